@@ -128,6 +128,7 @@ fn bootstrap(
     let key = |name: &str, list: &[String]| {
         let line = values.line(name).unwrap_or(0);
         ServerAddress::parse_list(&list.join(",")).map_err(|error| {
+            let error = properties.redact(name, &error.to_string());
             Problem::misuse(format!("{}:{line}: {name}: {error}", properties.file()))
         })
     };

@@ -10,6 +10,7 @@ mod explain_flags;
 mod explain_logs;
 mod explain_serve;
 mod full_disk;
+mod inputs;
 mod interrupts;
 mod leaders;
 mod misuse;

@@ -44,6 +44,7 @@ mod leaders;
 mod metadata;
 mod pool;
 mod producer;
+pub mod properties;
 mod retry;
 mod types;
 

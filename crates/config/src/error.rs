@@ -1,19 +1,19 @@
 use std::fmt;
 
-use crate::properties::PropertiesError;
+use crate::properties::{OVERRIDE_LINE, PropertiesError};
 
-/// Everything that is wrong with a file, so that a person mends it in one go.
+/// All errors in a configuration, so that they can be fixed together.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// The file is not a properties file.
     #[error(transparent)]
     Syntax(#[from] PropertiesError),
-    /// Entries that mean nothing; never empty.
+    /// Invalid or missing entries; never empty.
     #[error("{}", Lines(.0))]
     Problems(Vec<Problem>),
 }
 
-/// An entry that cannot be used, or that is missing.
+/// An invalid or missing entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
     /// The file, as the caller named it.
@@ -22,9 +22,9 @@ pub struct Problem {
     pub line: Option<u32>,
     /// The key.
     pub key: String,
-    /// The value, or `None` where it is a secret, or not there.
+    /// The value as written, or `None` if it is secret or missing.
     pub value: Option<String>,
-    /// What is wrong with it and what is allowed, as a clause.
+    /// A clause that describes the error and the valid values.
     pub what: String,
 }
 
@@ -37,10 +37,7 @@ impl fmt::Display for Problem {
             value,
             what,
         } = self;
-        write!(f, "{file}:")?;
-        if let Some(line) = line {
-            write!(f, "{line}:")?;
-        }
+        write_location(f, file, *line)?;
         match value {
             Some(value) => write!(f, " {key}={value}: {what}"),
             None => write!(f, " {key}: {what}"),
@@ -48,7 +45,7 @@ impl fmt::Display for Problem {
     }
 }
 
-/// Something about a file that a person should know and that stops nothing.
+/// A non-fatal finding about an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Warning {
     /// The file, as the caller named it.
@@ -57,7 +54,7 @@ pub struct Warning {
     pub line: u32,
     /// The key.
     pub key: String,
-    /// What is odd about it.
+    /// The message, which follows the key when displayed.
     pub what: String,
 }
 
@@ -69,7 +66,16 @@ impl fmt::Display for Warning {
             key,
             what,
         } = self;
-        write!(f, "{file}:{line}: {key} {what}")
+        write_location(f, file, Some(*line))?;
+        write!(f, " {key} {what}")
+    }
+}
+
+fn write_location(f: &mut fmt::Formatter<'_>, file: &str, line: Option<u32>) -> fmt::Result {
+    match line {
+        Some(OVERRIDE_LINE) => f.write_str("override:"),
+        Some(line) => write!(f, "{file}:{line}:"),
+        None => write!(f, "{file}:"),
     }
 }
 

@@ -1,20 +1,23 @@
 //! Kafka's properties files and key tables: text in, typed values out.
 //!
-//! Nothing here opens a file: a caller hands over the text and the name to blame in messages.
-//! [`Properties`] reads the
-//! `.properties` format of `java.util.Properties`, a [`KeyTable`] says which keys exist and what
-//! their values may be, and [`ClientSettings`] is what a client needs, parsed.
+//! This crate does no I/O: the caller supplies the text, a file name for messages, and a [`Lookup`]
+//! for config providers. [`Properties`] parses the format of `java.util.Properties`, a [`KeyTable`]
+//! defines keys and their valid values, and [`ClientSettings`] is a parsed client configuration.
 
 mod client;
 mod error;
 mod properties;
+mod providers;
 mod reading;
 mod table;
+mod text;
 mod values;
 
 pub use client::{ClientSettings, SecurityProtocol, client_keys};
 pub use error::{ConfigError, Problem, Warning};
-pub use properties::{Properties, PropertiesError, PropertiesErrorKind, Property, decode};
+pub use properties::{Properties, PropertiesError, PropertiesErrorKind, Property};
+pub use providers::Lookup;
 pub use reading::Reading;
 pub use table::{Key, KeyTable, Kind, Value, is_secret};
+pub use text::{TextError, decode, decode_text};
 pub use values::Values;

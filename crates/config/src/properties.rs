@@ -1,8 +1,11 @@
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use crate::providers::Resolution;
 use crate::table::is_secret;
+
+/// The line number of an entry that does not come from the file.
+pub(crate) const OVERRIDE_LINE: u32 = 0;
 
 /// The entries of a `.properties` file, in the order of the file.
 ///
@@ -10,10 +13,26 @@ use crate::table::is_secret;
 /// first `=`, `:` or blank that is not escaped; a backslash at the end of a line continues it;
 /// `\t`, `\n`, `\r`, `\f` and `\uXXXX` are escapes, and any other escaped character stands for
 /// itself. Blanks at the end of a value belong to it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Properties {
     file: String,
-    entries: Vec<Property>,
+    pub(crate) entries: Vec<Property>,
+    /// The keys whose values refer to config providers.
+    pub(crate) resolutions: BTreeMap<String, Resolution>,
+}
+
+impl fmt::Debug for Properties {
+    /// Shows config provider references instead of their values.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let as_written = |entry: &Property| Property {
+            value: self.template(&entry.key).unwrap_or(&entry.value).to_owned(),
+            ..entry.clone()
+        };
+        f.debug_struct("Properties")
+            .field("file", &self.file)
+            .field("entries", &Vec::from_iter(self.iter().map(as_written)))
+            .finish()
+    }
 }
 
 /// One entry of a properties file.
@@ -39,7 +58,7 @@ impl fmt::Debug for Property {
     }
 }
 
-/// A properties file that Java would not read either.
+/// A syntax error in a properties file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{file}:{line}: {kind}")]
 pub struct PropertiesError {
@@ -47,11 +66,11 @@ pub struct PropertiesError {
     pub file: String,
     /// The line that the entry begins on; the first line is 1.
     pub line: u32,
-    /// What is wrong with it.
+    /// The kind of error.
     pub kind: PropertiesErrorKind,
 }
 
-/// What makes a properties file unreadable.
+/// The kinds of syntax error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PropertiesErrorKind {
     /// A `\u` that four hexadecimal digits do not follow.
@@ -62,18 +81,8 @@ pub enum PropertiesErrorKind {
     LoneSurrogate(u16),
 }
 
-/// The text of a properties file: UTF-8, with or without a byte order mark; where it is not UTF-8,
-/// ISO-8859-1, which is what Java's loader takes every file for.
-pub fn decode(bytes: &[u8]) -> Cow<'_, str> {
-    let bytes = bytes.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(bytes);
-    match std::str::from_utf8(bytes) {
-        Ok(text) => Cow::Borrowed(text),
-        Err(_) => Cow::Owned(bytes.iter().copied().map(char::from).collect()),
-    }
-}
-
 impl Properties {
-    /// Reads the text of a file; `file` is its name in messages.
+    /// Parses the text of a file. `file` is the name used in messages.
     pub fn parse(file: &str, text: &str) -> Result<Self, PropertiesError> {
         let mut entries = Vec::new();
         for logical in LogicalLines::new(text) {
@@ -94,6 +103,7 @@ impl Properties {
         Ok(Self {
             file: file.to_owned(),
             entries,
+            resolutions: BTreeMap::new(),
         })
     }
 
@@ -102,7 +112,19 @@ impl Properties {
         Self {
             file: String::new(),
             entries: Vec::new(),
+            resolutions: BTreeMap::new(),
         }
+    }
+
+    /// Overrides the value of a key. The new entry has line number 0.
+    pub fn set(&mut self, key: &str, value: &str) {
+        self.resolutions.remove(key);
+        self.entries.retain(|entry| entry.key != key);
+        self.entries.push(Property {
+            key: key.to_owned(),
+            value: value.to_owned(),
+            line: OVERRIDE_LINE,
+        });
     }
 
     /// The entries that a predicate keeps.
@@ -116,6 +138,7 @@ impl Properties {
         Self {
             file: self.file.clone(),
             entries,
+            resolutions: self.resolutions.clone(),
         }
     }
 
@@ -124,12 +147,12 @@ impl Properties {
         &self.file
     }
 
-    /// The entry that counts for a key: the last one.
+    /// The effective entry for a key, which is the last one.
     pub fn get(&self, key: &str) -> Option<&Property> {
         self.entries.iter().rev().find(|entry| entry.key == key)
     }
 
-    /// The entries that count, each key once, in the order in which the keys first appear.
+    /// The effective entry of each key, in order of the key's first appearance.
     pub fn effective(&self) -> impl Iterator<Item = &Property> {
         let last: BTreeMap<&str, &Property> = self
             .entries
@@ -217,7 +240,7 @@ impl Iterator for LogicalLines<'_> {
     }
 }
 
-/// What is before the backslash, where the line ends in an odd number of them.
+/// Strips the continuation backslash, if the line ends in an odd number of backslashes.
 fn continued(line: &str) -> Option<&str> {
     let backslashes = line.bytes().rev().take_while(|&byte| byte == b'\\').count();
     if backslashes % 2 == 1 {

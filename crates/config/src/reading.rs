@@ -5,8 +5,8 @@ use crate::properties::{Properties, Property};
 use crate::table::{Key, Kind, Value, is_secret};
 use crate::values::Values;
 
-/// A file on its way to settings: the values that are allowed each by itself, and what is wrong so
-/// far, so that a person hears of everything at once.
+/// A validation in progress. It collects values, errors and warnings, so that all errors are
+/// reported together.
 #[derive(Debug)]
 pub struct Reading<'a> {
     properties: &'a Properties,
@@ -39,19 +39,25 @@ impl<'a> Reading<'a> {
                     file: self.properties.file().to_owned(),
                     line: Some(entry.line),
                     key: entry.key.clone(),
-                    value: shown.then(|| entry.value.clone()),
+                    value: shown.then(|| self.as_written(entry)),
                     what: format!("the value must be {allowed}"),
                 });
             }
         }
     }
 
-    /// The values so far. A key whose value is not allowed has its default, and is not given.
+    fn as_written(&self, entry: &Property) -> String {
+        let template = self.properties.template(&entry.key);
+        template.unwrap_or(&entry.value).to_owned()
+    }
+
+    /// The values so far. A key with an invalid value reads as unset, and makes [`Reading::finish`]
+    /// fail.
     pub fn values(&self) -> &Values {
         &self.values
     }
 
-    /// Says what is wrong with a key that the file has, or that it lacks.
+    /// Records an error for a key, which may be missing from the file.
     pub fn wrong(&mut self, key: &str, what: impl Into<String>) {
         let entry = self.properties.get(key);
         let shown = entry.filter(|_| !is_secret(key));
@@ -59,32 +65,32 @@ impl<'a> Reading<'a> {
             file: self.properties.file().to_owned(),
             line: entry.map(|entry| entry.line),
             key: key.to_owned(),
-            value: shown.map(|entry| entry.value.clone()),
-            what: what.into(),
+            value: shown.map(|entry| self.as_written(entry)),
+            what: self.properties.redact(key, &what.into()),
         });
     }
 
-    /// Says what a person should know about an entry.
+    /// Records a warning for an entry.
     pub fn warn(&mut self, entry: &Property, what: &str) {
         self.values.warnings.push(Warning {
             file: self.properties.file().to_owned(),
             line: entry.line,
             key: entry.key.clone(),
-            what: what.to_owned(),
+            what: self.properties.redact(&entry.key, what),
         });
     }
 
-    /// Whether the file has a key, with a value that is allowed or not.
+    /// Whether the file sets the key, even to an invalid value.
     pub fn has(&self, key: &str) -> bool {
         self.properties.get(key).is_some()
     }
 
-    /// The file that is read.
+    /// The properties being validated.
     pub fn properties(&self) -> &'a Properties {
         self.properties
     }
 
-    /// The values, if nothing is wrong.
+    /// Returns the values, or all recorded errors.
     pub fn finish(self) -> Result<Values, ConfigError> {
         if self.problems.is_empty() {
             Ok(self.values)

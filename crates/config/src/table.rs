@@ -3,6 +3,7 @@ use std::time::Duration;
 
 use crate::error::ConfigError;
 use crate::properties::Properties;
+use crate::providers::Resolution;
 use crate::reading::Reading;
 use crate::values::Values;
 
@@ -11,26 +12,25 @@ use crate::values::Values;
 pub struct Key {
     /// Kafka's name, such as `request.timeout.ms`.
     pub name: &'static str,
-    /// What its values are.
+    /// The value type.
     pub kind: Kind,
-    /// The value of a file that does not have the key, written as a file would; `None` where there
-    /// is none.
+    /// The default value in properties syntax, if there is one.
     pub default: Option<&'static str>,
-    /// One sentence for people.
+    /// A one-sentence description.
     pub doc: &'static str,
 }
 
-/// What the values of a key are.
+/// The type and valid range of a key's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// A number of 32 bits, bounds included.
+    /// A 32-bit integer with inclusive bounds.
     Int {
         /// The smallest allowed value.
         min: i32,
         /// The largest allowed value.
         max: i32,
     },
-    /// A number of 64 bits, bounds included.
+    /// A 64-bit integer with inclusive bounds.
     Long {
         /// The smallest allowed value.
         min: i64,
@@ -48,7 +48,7 @@ pub enum Kind {
     String,
     /// Text that is never shown.
     Password,
-    /// Texts separated by commas.
+    /// A comma-separated list.
     List,
     /// `true` or `false`, in any case.
     Bool,
@@ -65,7 +65,7 @@ pub enum Value {
     Long(i64),
     /// Of [`Kind::Millis`].
     Duration(Duration),
-    /// Of [`Kind::String`] and [`Kind::Password`], blanks at both ends cut off, as Kafka does.
+    /// Of [`Kind::String`] and [`Kind::Password`], trimmed as in Kafka.
     String(String),
     /// Of [`Kind::List`].
     List(Vec<String>),
@@ -76,7 +76,7 @@ pub enum Value {
 }
 
 impl Kind {
-    /// Reads a value; the error says what is allowed, to follow "must be".
+    /// Parses a value. The error describes the valid values and completes "must be".
     pub fn parse(self, text: &str) -> Result<Value, String> {
         let text = text.trim();
         match self {
@@ -133,13 +133,12 @@ pub fn is_secret(key: &str) -> bool {
 /// The keys that a program reads.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyTable {
-    /// The keys that mean something.
+    /// The supported keys.
     pub keys: &'static [Key],
-    /// Keys that Kafka's own programs know and this one has no use for; one that ends in `.` stands
-    /// for all that begin like it.
+    /// Kafka keys that have no effect here and cause a warning. A name ending in `.` is a prefix.
     pub unused: &'static [&'static str],
-    /// Keys that are passed over without a word, since nobody expects them to do anything here; `.`
-    /// as in [`KeyTable::unused`].
+    /// Keys that do not apply to this program and are ignored without a warning. A name ending in
+    /// `.` is a prefix.
     pub silent: &'static [&'static str],
 }
 
@@ -149,16 +148,23 @@ impl KeyTable {
         self.keys.iter().find(|key| key.name == name)
     }
 
-    /// Parses every entry. Values that are not allowed are errors, all of them reported; keys that
-    /// mean nothing are warnings, once a key.
+    /// Parses every entry. Reports all invalid values as errors, and each unknown key as a warning.
     pub fn read(&self, properties: &Properties) -> Result<Values, ConfigError> {
         self.begin(properties).finish()
     }
 
-    /// Parses every entry, and leaves room for rules that one value alone cannot break.
+    /// Parses every entry, and lets the caller add checks that span several keys.
     pub fn begin<'a>(&self, properties: &'a Properties) -> Reading<'a> {
         let mut reading = Reading::new(properties, self.defaults());
         for entry in properties.effective() {
+            if let Some(Resolution::Failed(cause)) = properties.resolutions.get(&entry.key) {
+                let message = format!("cannot be resolved: {cause}");
+                match self.key(&entry.key) {
+                    Some(key) => reading.wrong(key.name, message),
+                    None => reading.warn(entry, &message),
+                }
+                continue;
+            }
             match self.key(&entry.key) {
                 Some(key) => reading.take(key, entry),
                 None if matches(self.silent, &entry.key) => {}
@@ -190,42 +196,25 @@ impl KeyTable {
         }
     }
 
-    /// The key that a mistyped one was probably meant to be.
+    /// The closest known key to a mistyped one.
     fn nearest(&self, typed: &str) -> Option<&'static str> {
-        const MOST_EDITS: usize = 3;
+        const MAX_EDITS: usize = 3;
         let others = [self.unused, self.silent].concat();
         let names = self.keys.iter().map(|key| key.name).chain(others);
-        let scored = names.map(|name| (edits(typed, name), name));
+        let scored = names
+            .filter(|name| name.len().abs_diff(typed.len()) <= MAX_EDITS)
+            .map(|name| (strsim::levenshtein(typed, name), name));
         let (edits, name) = scored.min()?;
-        (edits <= MOST_EDITS && edits * 3 <= name.len()).then_some(name)
+        (edits <= MAX_EDITS && edits * 3 <= name.len()).then_some(name)
     }
 }
 
-/// Whether a list has a key. A name that ends in `.` stands for all that begin like it.
+/// Whether `list` covers `key`. A name ending in `.` is a prefix.
 fn matches(list: &[&str], key: &str) -> bool {
     list.iter().any(|name| match name.strip_suffix('.') {
         Some(_) => key.starts_with(name),
         None => key == *name,
     })
-}
-
-/// Levenshtein's distance, in bytes.
-fn edits(from: &str, to: &str) -> usize {
-    const LONGEST: usize = 100;
-    if from.len() > LONGEST {
-        return LONGEST;
-    }
-    let mut row: Vec<usize> = (0..=to.len()).collect();
-    for (i, a) in from.bytes().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, b) in to.bytes().enumerate() {
-            let substituted = diagonal + usize::from(a != b);
-            diagonal = row[j + 1];
-            row[j + 1] = substituted.min(diagonal + 1).min(row[j] + 1);
-        }
-    }
-    row[to.len()]
 }
 
 #[cfg(test)]

@@ -15,12 +15,12 @@ pub struct Values {
 }
 
 impl Values {
-    /// What a person should know about the file.
+    /// The warnings recorded during validation.
     pub fn warnings(&self) -> &[Warning] {
         &self.warnings
     }
 
-    /// The line of the file that has this key, or `None` where the default holds.
+    /// The line that sets this key, or `None` if the default applies.
     pub fn line(&self, name: &str) -> Option<u32> {
         self.lines.get(name).copied()
     }

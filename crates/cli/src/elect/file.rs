@@ -10,6 +10,9 @@ use crate::errors::Problem;
 use crate::patterns::check_name;
 use klamm_client::TopicPartition;
 
+/// Size limit of the file, enough for a million partitions.
+pub(super) const MAX_BYTES: u64 = 128 << 20;
+
 /// The form of the file; what else is in it has no meaning.
 #[derive(Deserialize)]
 struct Document {
@@ -49,7 +52,6 @@ const FORM: &str = r#"the form is {"partitions": [{"topic": "orders", "partition
 
 /// Reads the file of `--path-to-json-file`; `name` is what messages call it.
 pub(crate) fn parse(name: &str, text: &str) -> Result<Vec<TopicPartition>, Problem> {
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     if text.trim().is_empty() {
         return Err(Problem::misuse(format!("{name} is empty")).next(FORM));
     }

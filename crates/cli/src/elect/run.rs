@@ -42,8 +42,14 @@ pub(crate) fn run(args: &ElectArgs, out: &Output) -> Result<Exit, Problem> {
 
 fn read_list(path: Option<&Path>) -> Result<Vec<TopicPartition>, Problem> {
     let (name, bytes) = match path {
-        Some(path) => (path.display().to_string(), input::file(path)),
-        None => ("standard input".to_owned(), input::standard()),
+        Some(path) => (
+            path.display().to_string(),
+            input::file(path, file::MAX_BYTES),
+        ),
+        None => (
+            "standard input".to_owned(),
+            input::limited(std::io::stdin(), file::MAX_BYTES),
+        ),
     };
     let text = bytes.and_then(input::text).map_err(|error| {
         Problem::misuse(format!("{name} cannot be read"))

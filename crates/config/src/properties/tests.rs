@@ -110,13 +110,6 @@ fn the_last_of_a_repeated_key_counts() {
 }
 
 #[test]
-fn text_is_utf8_or_else_latin1() {
-    assert_eq!(decode("a=\u{e9}".as_bytes()), "a=\u{e9}");
-    assert_eq!(decode(b"a=\xE9"), "a=\u{e9}");
-    assert_eq!(decode(b"\xEF\xBB\xBFa=1"), "a=1");
-}
-
-#[test]
 fn debug_hides_secrets() {
     let properties = Properties::parse("f", "ssl.key.password=hunter2\na=1").expect("readable");
     let debug = format!("{properties:?}");

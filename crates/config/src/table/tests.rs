@@ -88,14 +88,7 @@ fn a_wrong_secret_is_not_shown() {
 }
 
 #[test]
-fn distances() {
-    assert_eq!(edits("", "abc"), 3);
-    assert_eq!(edits("kitten", "sitting"), 3);
-    assert_eq!(edits("same", "same"), 0);
-}
-
-#[test]
-fn rules_of_several_keys_are_said_with_those_of_one() {
+fn cross_key_and_value_errors_are_reported_together() {
     static TABLE: KeyTable = KeyTable {
         keys: &[
             Key {

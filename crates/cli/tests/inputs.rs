@@ -1,0 +1,89 @@
+//! Encodings, config providers, size limits and command-line spellings.
+
+use std::fs;
+
+use crate::support::{FakeCluster, klamm, part};
+
+const ELECT: &str = "elect --election-type preferred";
+
+async fn cluster() -> FakeCluster {
+    FakeCluster::start(&[1, 2], &[("-t", vec![part(2, &[1, 2], &[1, 2])])]).await
+}
+
+fn utf16(text: &str) -> Vec<u8> {
+    text.encode_utf16().flat_map(u16::to_le_bytes).collect()
+}
+
+#[tokio::test]
+async fn utf16_files_are_read() {
+    for bom in ["", "\u{feff}"] {
+        let cluster = cluster().await;
+        let temp = tempfile::tempdir().unwrap();
+        let dir = temp.path().display();
+        let write = |name, text: &str| {
+            fs::write(temp.path().join(name), utf16(&format!("{bom}{text}\r\n"))).unwrap();
+        };
+        write("client", &format!("bootstrap.servers=:{}", cluster.port()));
+        write(
+            "list",
+            r#"{"partitions": [{"topic": "-t", "partition": 0}]}"#,
+        );
+        let run = klamm(&format!(
+            "{ELECT} --command-config {dir}/client --path-to-json-file {dir}/list"
+        ))
+        .await;
+        assert_eq!((run.code, &*run.stderr), (Some(0), ""));
+        assert_eq!(cluster.elections(), [Some(1)]);
+    }
+}
+
+#[tokio::test]
+async fn config_providers_read_allowed_files_and_hide_their_values() {
+    let cluster = cluster().await;
+    let temp = tempfile::tempdir().unwrap();
+    let dir = temp.path().display();
+    fs::create_dir(temp.path().join("s")).unwrap();
+    fs::write(temp.path().join("s/good"), format!("{}\n", cluster.address)).unwrap();
+    fs::write(temp.path().join("s/bad"), "hunter2").unwrap();
+    for (reference, code, message) in [
+        ("s:good", 0, "1 elected"),
+        ("s:bad", 2, "the port is missing"),
+        ("s/..:client", 2, "outside the provider's allowed.paths"),
+    ] {
+        let text = format!(
+            "config.providers=d,e
+            config.providers.d.class=org.apache.kafka.common.config.provider.DirectoryConfigProvider
+            config.providers.d.param.allowed.paths={dir}/s
+            config.providers.e.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider
+            client.id=${{e:TMPDIR}}
+            bootstrap.servers=${{d:{dir}/{reference}}}"
+        );
+        fs::write(temp.path().join("client"), text).unwrap();
+        let run = klamm(&format!(
+            "{ELECT} --all-topic-partitions --command-config {dir}/client"
+        ))
+        .await;
+        assert_eq!(run.code, Some(code), "{run}");
+        let output = run.to_string();
+        assert!(
+            output.contains(message) && !output.contains("hunter2"),
+            "{run}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn oversized_files_are_rejected() {
+    let cluster = cluster().await;
+    let sparse = tempfile::NamedTempFile::new().unwrap();
+    sparse.as_file().set_len(129 << 20).unwrap();
+    for command in [
+        format!("{ELECT} {} --path-to-json-file", cluster.flag()),
+        "leaders --command-config".to_owned(),
+        "server --config".to_owned(),
+    ] {
+        let run = klamm(&format!("{command} {}", sparse.path().display())).await;
+        assert_eq!(run.code, Some(2), "{run}");
+        assert!(run.stderr.contains("exceeds the limit"), "{run}");
+    }
+}

@@ -1,0 +1,77 @@
+//! Loads Kafka properties files from disk and resolves their config providers.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+pub use klamm_config::Properties;
+use klamm_config::{Lookup, PropertiesError, decode_text};
+
+/// Size limit of a properties file, and of each file that a config provider reads.
+const MAX_FILE_BYTES: usize = 4 << 20;
+
+/// A properties file could not be loaded.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum LoadError {
+    /// The file is unreadable, larger than 4 MiB, or not text.
+    #[error("failed to read {}: {cause}", path.display())]
+    Read {
+        /// The file.
+        path: PathBuf,
+        /// The underlying error.
+        cause: io::Error,
+    },
+    /// The file has a syntax error.
+    #[error(transparent)]
+    Syntax(#[from] PropertiesError),
+}
+
+/// Reads a properties file and [resolves](Properties::resolve) its config provider references
+/// against the process environment and the file system. This function blocks.
+pub fn load(path: impl AsRef<Path>) -> Result<Properties, LoadError> {
+    load_with_overrides(path, &[])
+}
+
+/// Like [`load`], but first sets the given keys. Their values may contain references too.
+pub fn load_with_overrides(
+    path: impl AsRef<Path>,
+    overrides: &[(String, String)],
+) -> Result<Properties, LoadError> {
+    let path = path.as_ref();
+    let text = System.read(path).map_err(|cause| LoadError::Read {
+        path: path.to_owned(),
+        cause,
+    })?;
+    let mut properties = Properties::parse(&path.display().to_string(), &text)?;
+    for (key, value) in overrides {
+        properties.set(key, value);
+    }
+    Ok(properties.resolve(&System))
+}
+
+struct System;
+
+impl Lookup for System {
+    fn variable(&self, name: &str) -> Option<String> {
+        std::env::var(name).ok()
+    }
+
+    fn read(&self, path: &Path) -> io::Result<String> {
+        let mut bytes = Vec::new();
+        File::open(path)?
+            .take(MAX_FILE_BYTES as u64 + 1)
+            .read_to_end(&mut bytes)?;
+        if bytes.len() > MAX_FILE_BYTES {
+            let message = format!("the file exceeds the limit of {} MiB", MAX_FILE_BYTES >> 20);
+            return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
+        }
+        decode_text(&bytes)
+            .map(String::from)
+            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+    }
+
+    fn canonicalize(&self, path: &Path) -> io::Result<PathBuf> {
+        path.canonicalize()
+    }
+}
