@@ -30,7 +30,8 @@ impl ServerAddress {
         self.port
     }
 
-    /// Parses a list separated by commas. Empty entries and repeated ones are left out.
+    /// Parses a comma-separated bootstrap list, skipping empty and duplicate entries. As in Apache
+    /// Kafka's clients, an empty host (`:9092`) means `localhost`.
     pub fn parse_list(text: &str) -> Result<Vec<Self>, ParseAddressError> {
         let mut list = Vec::new();
         for entry in text
@@ -38,7 +39,7 @@ impl ServerAddress {
             .map(str::trim)
             .filter(|entry| !entry.is_empty())
         {
-            let address = entry.parse()?;
+            let address = Self::parse(entry, Some("localhost"))?;
             if !list.contains(&address) {
                 list.push(address);
             }
@@ -60,7 +61,7 @@ impl fmt::Display for ServerAddress {
     }
 }
 
-/// A text is not a server's address.
+/// A server address failed to parse.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
     "{text:?} is not a server address: {problem}; write host:port, such as localhost:9092 or [::1]:9092"
@@ -83,8 +84,21 @@ impl FromStr for ServerAddress {
     type Err = ParseAddressError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
+        Self::parse(text, None)
+    }
+}
+
+impl ServerAddress {
+    fn parse(text: &str, default_host: Option<&str>) -> Result<Self, ParseAddressError> {
         let fail = |problem| ParseAddressError::new(text, problem);
-        // Apache's clients take the address with a listener's protocol before it, too.
+        let parts = text.split(|c: char| c.is_whitespace() || ";|\u{ff0c}".contains(c));
+        if parts.filter(|part| part.contains(':')).count() > 1 {
+            return Err(fail("servers must be separated by commas"));
+        }
+        if text.contains(['"', '\'']) {
+            return Err(fail("it must not contain quotes"));
+        }
+        // Apache Kafka's clients accept and ignore a listener name prefix.
         let rest = text
             .trim()
             .split_once("://")
@@ -107,17 +121,18 @@ impl FromStr for ServerAddress {
             }
             None => rest.rsplit_once(':').ok_or(fail("the port is missing"))?,
         };
-        if host.is_empty() {
-            return Err(fail("the host is missing"));
-        }
+        let host = match host {
+            "" => default_host.ok_or(fail("the host is missing"))?,
+            host => host,
+        };
         if !rest.starts_with('[') {
             if host.contains(':') {
-                return Err(fail("an IPv6 address goes in brackets"));
+                return Err(fail("an IPv6 address must be in brackets"));
             }
             let allowed = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
             if !host.chars().all(allowed) {
                 return Err(fail(
-                    "a host name has letters, digits, '-', '.' and '_' only",
+                    "a host name must contain only letters, digits, '-', '.' and '_'",
                 ));
             }
         }
@@ -136,7 +151,7 @@ mod tests {
     use expect_test::expect;
 
     #[test]
-    fn addresses_come_back_as_they_were_written() {
+    fn addresses_round_trip() {
         for text in [
             "localhost:9092",
             "10.0.0.1:1",
@@ -154,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_skip_what_is_empty_or_named_twice() {
+    fn lists_skip_empty_and_duplicate_entries() {
         let list = ServerAddress::parse_list(" a:1, b:2,,a:1 ,").unwrap();
         assert_eq!(
             list,
@@ -164,7 +179,30 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_address_is_refused_with_the_reason() {
+    fn empty_host_in_a_list_is_localhost() {
+        let list = ServerAddress::parse_list(":1,PLAINTEXT://:2").unwrap();
+        assert_eq!(
+            list,
+            [1, 2].map(|port| ServerAddress::new("localhost", port))
+        );
+    }
+
+    #[test]
+    fn wrong_separators_and_quotes_are_named() {
+        for (text, advice) in [
+            ("a:1 b:2", "commas"),
+            ("a:1;b:2", "commas"),
+            ("[::1]:1\n[::1]:2", "commas"),
+            ("a:1 | SSL://b:2", "commas"),
+            ("'a:1,b:2'", "quotes"),
+        ] {
+            let error = ServerAddress::parse_list(text).unwrap_err().to_string();
+            assert!(error.contains(advice), "{error}");
+        }
+    }
+
+    #[test]
+    fn invalid_addresses_are_rejected_with_the_reason() {
         let texts = [
             "",
             "localhost",
@@ -187,11 +225,11 @@ mod tests {
             "" is not a server address: the port is missing; write host:port, such as localhost:9092 or [::1]:9092
             "localhost" is not a server address: the port is missing; write host:port, such as localhost:9092 or [::1]:9092
             ":9092" is not a server address: the host is missing; write host:port, such as localhost:9092 or [::1]:9092
-            "::1:9092" is not a server address: an IPv6 address goes in brackets; write host:port, such as localhost:9092 or [::1]:9092
+            "::1:9092" is not a server address: an IPv6 address must be in brackets; write host:port, such as localhost:9092 or [::1]:9092
             "[::1]" is not a server address: the port is missing; write host:port, such as localhost:9092 or [::1]:9092
             "[::1:9092" is not a server address: the bracket is not closed; write host:port, such as localhost:9092 or [::1]:9092
             "[host]:1" is not a server address: there is no IPv6 address in the brackets; write host:port, such as localhost:9092 or [::1]:9092
-            "a b:1" is not a server address: a host name has letters, digits, '-', '.' and '_' only; write host:port, such as localhost:9092 or [::1]:9092
+            "a b:1" is not a server address: a host name must contain only letters, digits, '-', '.' and '_'; write host:port, such as localhost:9092 or [::1]:9092
             "h:0" is not a server address: the port is not a number from 1 to 65535; write host:port, such as localhost:9092 or [::1]:9092
             "h:65536" is not a server address: the port is not a number from 1 to 65535; write host:port, such as localhost:9092 or [::1]:9092
             "h:" is not a server address: the port is not a number from 1 to 65535; write host:port, such as localhost:9092 or [::1]:9092

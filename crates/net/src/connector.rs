@@ -1,3 +1,7 @@
+//! Opens streams to servers.
+
+mod rotation;
+
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
@@ -5,10 +9,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
+use self::rotation::{Attempt, TrackedStream};
 use crate::{Cause, ServerAddress};
 
 /// A stream of bytes to and from a server.
@@ -16,7 +22,7 @@ pub trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Transport for T {}
 
-/// How bytes reach a server: over TCP, or in memory in tests.
+/// Opens streams to servers: over TCP, or in memory in tests.
 pub trait Connector: Send + Sync + 'static {
     /// Opens a stream to a server.
     #[expect(
@@ -29,10 +35,11 @@ pub trait Connector: Send + Sync + 'static {
     ) -> Pin<Box<dyn Future<Output = Result<Box<dyn Transport>, Cause>> + Send + 'a>>;
 }
 
-/// Connects over TCP, without TLS. All addresses of a host are tried in the resolver's order.
+/// Connects over TCP with keepalive, without TLS. A host's addresses are tried in the resolver's
+/// order, except that addresses that failed to respond to this process are tried last.
 #[derive(Clone, Copy, Debug)]
 pub struct TcpConnector {
-    /// How long each address is tried, Kafka's `socket.connection.setup.timeout.ms`.
+    /// The connect timeout per address, Kafka's `socket.connection.setup.timeout.ms`.
     pub timeout: Duration,
 }
 
@@ -58,20 +65,27 @@ impl Connector for TcpConnector {
             let addresses = lookup_host((server.host(), server.port()))
                 .await
                 .map_err(|error| Cause::Resolve(Arc::new(error)))?;
-            let mut last = None;
-            for address in addresses {
-                match self.connect_one(address).await {
-                    Ok(stream) => return Ok(Box::new(stream) as Box<dyn Transport>),
-                    Err(cause) => last = Some(cause),
-                }
-            }
-            let none = || Cause::Resolve(Arc::new(io::Error::other("it has none")));
-            Err(last.unwrap_or_else(none))
+            let stream = self.connect_any(addresses.collect()).await?;
+            Ok(Box::new(stream) as Box<dyn Transport>)
         })
     }
 }
 
 impl TcpConnector {
+    async fn connect_any(&self, mut addresses: Vec<SocketAddr>) -> Result<TrackedStream, Cause> {
+        rotation::sort(&mut addresses);
+        let mut last_error = None;
+        for address in addresses {
+            let attempt = Attempt::new(address);
+            match self.connect_one(address).await {
+                Ok(stream) => return Ok(TrackedStream { stream, attempt }),
+                Err(cause) => last_error = Some(cause),
+            }
+        }
+        let empty = || Cause::Resolve(Arc::new(io::Error::other("no addresses returned")));
+        Err(last_error.unwrap_or_else(empty))
+    }
+
     async fn connect_one(&self, address: SocketAddr) -> Result<TcpStream, Cause> {
         let stream = match timeout(self.timeout, TcpStream::connect(address)).await {
             Err(_) => {
@@ -85,10 +99,14 @@ impl TcpConnector {
             Ok(Err(error)) => return Err(Cause::Connect(Arc::new(error))),
             Ok(Ok(stream)) => stream,
         };
-        // A request is written whole: waiting to fill a packet only delays it.
+        // Requests are written whole, so Nagle's algorithm would only delay them.
         stream
             .set_nodelay(true)
+            .and_then(|()| SockRef::from(&stream).set_keepalive(true))
             .map_err(|error| Cause::Connect(Arc::new(error)))?;
         Ok(stream)
     }
 }
+
+#[cfg(test)]
+mod tests;

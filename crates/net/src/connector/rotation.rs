@@ -1,0 +1,114 @@
+//! Rotation through the addresses of a host name.
+//!
+//! An address has failed if a connection attempt ends before the server sends a byte. That covers
+//! refused connections, dropped SYNs, and proxies that accept and then close or hang. Failures are
+//! recorded on drop, because the caller's deadline may cancel an attempt.
+
+use std::collections::BTreeMap;
+use std::io::{self, IoSlice};
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::time::Instant;
+
+/// Age at which a failure may be forgotten.
+const RETENTION: Duration = Duration::from_secs(600);
+
+/// The last failure of each address. It is process-wide because `TcpConnector` is a `Copy` value,
+/// and so that one connection's failure spares the others a timeout.
+fn failures() -> MutexGuard<'static, BTreeMap<SocketAddr, Instant>> {
+    static FAILURES: Mutex<BTreeMap<SocketAddr, Instant>> = Mutex::new(BTreeMap::new());
+    FAILURES.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Moves failed addresses to the end, with the most recent failure last.
+pub(super) fn sort(addresses: &mut [SocketAddr]) {
+    let failures = failures();
+    addresses.sort_by_key(|address| failures.get(address).copied());
+}
+
+/// A connection attempt, which counts as failed unless the server responds.
+pub(super) struct Attempt {
+    /// `None` once the server has responded.
+    pending: Option<SocketAddr>,
+}
+
+impl Attempt {
+    pub(super) fn new(address: SocketAddr) -> Self {
+        Self {
+            pending: Some(address),
+        }
+    }
+
+    fn succeed(&mut self) {
+        if let Some(address) = self.pending.take() {
+            failures().remove(&address);
+        }
+    }
+}
+
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        if let Some(address) = self.pending {
+            let mut failures = failures();
+            failures.retain(|_, failed_at| failed_at.elapsed() < RETENTION);
+            failures.insert(address, Instant::now());
+        }
+    }
+}
+
+/// A stream whose first received byte completes its [`Attempt`].
+pub(super) struct TrackedStream {
+    pub(super) stream: TcpStream,
+    pub(super) attempt: Attempt,
+}
+
+impl AsyncRead for TrackedStream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buf.filled().len();
+        let poll = Pin::new(&mut self.stream).poll_read(cx, buf);
+        if buf.filled().len() > before {
+            self.attempt.succeed();
+        }
+        poll
+    }
+}
+
+impl AsyncWrite for TrackedStream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, buf)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(cx, bufs)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
