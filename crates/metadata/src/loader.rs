@@ -10,12 +10,18 @@ pub struct Loader {
     image: Image,
     /// The records of the transaction that is open.
     open: Option<Vec<Record>>,
+    /// Whether a bootstrap transaction is open directly inside another one. Earlier versions of
+    /// klamm wrote this when the bootstrap records exceeded one batch.
+    in_nested_bootstrap: bool,
 }
 
 impl Loader {
     /// A loader that begins with an image, such as that of a snapshot.
     pub fn new(image: Image) -> Self {
-        Self { image, open: None }
+        Self {
+            image,
+            ..Self::default()
+        }
     }
 
     /// The image without what an open transaction has.
@@ -39,6 +45,16 @@ impl Loader {
         let (_, name) = record.kind();
         match (record, &mut self.open) {
             (Record::BeginTransaction(_), open @ None) => *open = Some(Vec::new()),
+            (Record::BeginTransaction(begin), Some(records))
+                if records.is_empty()
+                    && !self.in_nested_bootstrap
+                    && begin.name.as_deref() == Some("Bootstrap records") =>
+            {
+                self.in_nested_bootstrap = true;
+            }
+            (Record::EndTransaction(_), Some(_)) if self.in_nested_bootstrap => {
+                self.in_nested_bootstrap = false;
+            }
             (Record::EndTransaction(_), Some(records)) => {
                 let records = std::mem::take(records);
                 self.open = None;
@@ -46,7 +62,10 @@ impl Loader {
                     .iter()
                     .try_for_each(|record| self.image.apply(record));
             }
-            (Record::AbortTransaction(_), open @ Some(_)) => *open = None,
+            (Record::AbortTransaction(_), open @ Some(_)) => {
+                *open = None;
+                self.in_nested_bootstrap = false;
+            }
             (
                 Record::BeginTransaction(_)
                 | Record::EndTransaction(_)

@@ -48,3 +48,32 @@ fn transactions_neither_nest_nor_end_unbegun() {
     assert_eq!(loader.apply(begin), out_of_place("BeginTransactionRecord"));
     assert!(loader.in_transaction());
 }
+
+#[test]
+fn nested_bootstrap_transaction_of_earlier_versions_loads() {
+    let begin = |name: &str| {
+        Record::from(BeginTransactionRecord {
+            name: Some(name.into()),
+            ..Default::default()
+        })
+    };
+    let end = || Record::from(EndTransactionRecord::default());
+    let nested = [
+        begin("klamm"),
+        begin("Bootstrap records"),
+        producer_ids(1),
+        end(),
+        end(),
+    ];
+    // A crash can leave any prefix, which the next controller aborts before it bootstraps again.
+    for written in 0..nested.len() {
+        let mut loader = Loader::default();
+        let abort = (written > 0).then(|| Record::from(AbortTransactionRecord::default()));
+        for record in nested[..written].iter().chain(&abort).chain(&nested) {
+            assert_eq!(loader.image().next_producer_id(), 0);
+            loader.apply(record.clone()).unwrap();
+        }
+        assert!(!loader.in_transaction());
+        assert_eq!(loader.image().next_producer_id(), 1);
+    }
+}

@@ -74,6 +74,13 @@ pub(crate) fn batches(
         let limit = if atomic { usize::MAX } else { shared };
         return Ok(build(&values, limit, target)?);
     }
+    // Transactions do not nest.
+    if matches!(
+        records.last(),
+        Some(Record::EndTransaction(_) | Record::AbortTransaction(_))
+    ) {
+        return Ok(build(&values, shared, target)?);
+    }
     if !version.is_some_and(MetadataVersion::allows_transactions) {
         let records = values.len();
         return Err(BatchError::NoTransactions { records });

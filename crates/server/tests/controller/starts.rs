@@ -4,7 +4,7 @@ use std::net::TcpListener;
 
 use expect_test::expect;
 
-use crate::support::Home;
+use crate::support::{Broker, Follower, Home};
 
 async fn problem(home: &Home) -> String {
     let Err(error) = home.try_start().await else {
@@ -167,4 +167,17 @@ async fn an_older_bootstrap_file() {
     home.start().await.stop().await;
     let log = std::fs::read(home.log_dir().join("00000000000000000000.log")).expect("the log");
     assert!(log.windows(name.len()).any(|window| window == name));
+}
+
+#[tokio::test]
+async fn controller_restarts_when_the_bootstrap_records_exceed_one_batch() {
+    let mut home = Home::new();
+    home.set("internal.metadata.max.batch.size.in.bytes", "200");
+    home.set("broker.session.timeout.ms", "3600000");
+    let controller = home.start().await;
+    let _broker = Broker::started(&controller, 1).await;
+    controller.stop().await;
+    let controller = home.start().await;
+    let mut observer = Follower::new(&controller, -1).await;
+    observer.until_fenced(1, false).await;
 }
