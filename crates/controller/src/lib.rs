@@ -42,6 +42,7 @@ mod reassignments;
 mod refusal;
 mod registration;
 mod rounds;
+pub mod runtime;
 mod sessions;
 #[cfg(test)]
 mod testing;

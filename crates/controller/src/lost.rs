@@ -1,4 +1,5 @@
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use klamm_metadata::{Cluster, Partition};
 use klamm_protocol::BrokerId;
@@ -31,6 +32,13 @@ impl Lost {
     /// A broker is fenced early; its session would end then.
     pub fn add(&mut self, id: BrokerId, session_end: Now) {
         self.brokers.insert(id, session_end);
+    }
+
+    /// Extends every session by the length of a controller stall.
+    pub(crate) fn extend(&mut self, stall: Duration) {
+        for session_end in self.brokers.values_mut() {
+            *session_end = session_end.after(stall);
+        }
     }
 
     /// Forgets those who are back or gone, and those whose sessions are over by now. The answer is

@@ -9,9 +9,9 @@ use crate::Now;
 #[cfg(test)]
 mod tests;
 
-/// When each broker was last heard of. Only the active controller knows, and nobody writes it down.
+/// Broker heartbeat sessions. They exist only in the active controller's memory.
 ///
-/// A session belongs to one registration: that of an earlier one says nothing of the next.
+/// A session belongs to one broker epoch and does not carry over to the next registration.
 #[derive(Clone, Debug)]
 pub struct Sessions {
     timeout: Duration,
@@ -23,20 +23,20 @@ pub struct Sessions {
 #[derive(Clone, Copy, Debug)]
 struct Session {
     epoch: BrokerEpoch,
-    /// The offset of the registration's record. What changes for the broker's partitions comes before
-    /// it, so that it may be far behind the epoch.
+    /// The offset of the registration record. The partition changes that the registration causes
+    /// precede it, so it can be much greater than the broker epoch.
     registered_at: Offset,
     last_contact: Now,
-    /// How far the broker has followed the metadata log; `None` before its first heartbeat.
+    expires_at: Now,
+    /// The metadata offset in the broker's latest heartbeat; `None` before the first one.
     metadata_offset: Option<Offset>,
-    /// The log's end when the broker handed over its partitions.
+    /// The offset at which controlled shutdown had moved the broker's leaderships.
     shutdown_offset: Option<Offset>,
 }
 
 impl Sessions {
-    /// The sessions of a controller that becomes active, with the last offset of its log: every
-    /// unfenced broker has a full one first, since none could be heard of before. A fenced one has none
-    /// until it is.
+    /// Creates the sessions of a newly active controller whose last log offset is `begun_at`. Every
+    /// unfenced broker gets a full session. A fenced broker has none until it makes contact.
     pub fn new(timeout: Duration, cluster: &Cluster, begun_at: Offset, now: Now) -> Self {
         let mut sessions = Self {
             timeout,
@@ -49,12 +49,12 @@ impl Sessions {
         sessions
     }
 
-    /// A broker registered, or registered again, with the record at an offset.
+    /// Starts or renews a session for the registration record at offset `at`.
     pub fn registered(&mut self, id: BrokerId, epoch: BrokerEpoch, at: Offset, now: Now) {
         self.touch(id, epoch, now).registered_at = at;
     }
 
-    /// A heartbeat of a registered broker arrived.
+    /// Renews the session of a registered broker after a heartbeat.
     pub fn heard(&mut self, broker: &Broker, metadata_offset: Offset, now: Now) {
         self.touch(broker.id, broker.epoch, now).metadata_offset = Some(metadata_offset);
     }
@@ -62,9 +62,10 @@ impl Sessions {
     fn touch(&mut self, id: BrokerId, epoch: BrokerEpoch, now: Now) -> &mut Session {
         let session = Session {
             epoch,
-            // Nobody knows where it is, but that it was there when the controller began.
+            // The exact offset is unknown, but the record was in the log at activation.
             registered_at: self.begun_at,
             last_contact: now,
+            expires_at: now,
             metadata_offset: None,
             shutdown_offset: None,
         };
@@ -73,48 +74,56 @@ impl Sessions {
             *known = session;
         }
         known.last_contact = now;
+        known.expires_at = now.after(self.timeout);
         known
     }
 
-    /// A broker has handed over its partitions with the records up to an offset. The first such
-    /// offset counts.
+    /// Extends every session by the length of a controller stall.
+    pub(crate) fn extend(&mut self, stall: Duration) {
+        for session in self.brokers.values_mut() {
+            session.expires_at = session.expires_at.after(stall);
+        }
+    }
+
+    /// Records the offset at which controlled shutdown had moved the broker's leaderships. Only the
+    /// first call for a session has an effect.
     pub fn handed_over(&mut self, id: BrokerId, offset: Offset) {
         if let Some(session) = self.brokers.get_mut(&id) {
             session.shutdown_offset.get_or_insert(offset);
         }
     }
 
-    /// A broker is unregistered.
+    /// Removes the session of an unregistered broker.
     pub fn unregistered(&mut self, id: BrokerId) {
         self.brokers.remove(&id);
     }
 
-    /// Whether this registration of a broker, which may be fenced, has been heard of lately.
+    /// Whether the broker, which may be fenced, has an unexpired session.
     pub fn is_valid(&self, broker: &Broker, now: Now) -> bool {
         self.valid_until(broker, now).is_some()
     }
 
-    /// Whether a broker that has followed the metadata log up to an offset has seen its registration.
+    /// Whether a broker at `metadata_offset` has replayed its own registration.
     pub(crate) fn is_caught_up(&self, broker: &Broker, metadata_offset: Offset) -> bool {
         let session = self.brokers.get(&broker.id);
         let its = session.filter(|session| session.epoch == broker.epoch);
         metadata_offset >= its.map_or(self.begun_at, |session| session.registered_at)
     }
 
-    /// When the session of this registration of a broker ends, if it has not.
+    /// When the broker's session expires, unless it already has.
     pub(crate) fn valid_until(&self, broker: &Broker, now: Now) -> Option<Now> {
         self.end(broker).filter(|end| now <= *end)
     }
 
-    /// How long this registration of a broker has not been heard of.
+    /// The time since the last contact with this broker incarnation.
     pub fn unheard_for(&self, broker: &Broker, now: Now) -> Option<Duration> {
         let session = self.brokers.get(&broker.id)?;
         let is_its = session.epoch == broker.epoch;
         is_its.then(|| now.0.saturating_sub(session.last_contact.0))
     }
 
-    /// The unfenced broker whose session ended first, if one has. Brokers are fenced one by one, so
-    /// that each election knows of all those fenced before.
+    /// The unfenced broker whose session expired first, if any. Brokers are fenced one at a time,
+    /// so that each election sees the previous ones.
     pub fn stale<'a>(&self, cluster: &'a Cluster, now: Now) -> Option<&'a Broker> {
         let unfenced = cluster
             .brokers()
@@ -122,14 +131,14 @@ impl Sessions {
         unfenced.min_by_key(|broker| (self.end(broker), broker.id))
     }
 
-    /// When [`Sessions::stale`] is to be asked next; `None` while no broker is unfenced.
+    /// When to call [`Sessions::stale`] next; `None` while no broker is unfenced.
     pub fn next_deadline(&self, cluster: &Cluster) -> Option<Now> {
         let unfenced = cluster.brokers().filter(|broker| !broker.fenced);
         let ends = unfenced.map(|broker| self.end(broker).unwrap_or_default());
         ends.min().map(|end| end.after(Duration::from_nanos(1)))
     }
 
-    /// Whether a broker that has handed over its partitions may stop: every active broker knows.
+    /// Whether a controlled shutdown is complete: every active broker has seen the new leaders.
     pub(crate) fn may_stop(&self, broker: &Broker, cluster: &Cluster) -> bool {
         let session = self.brokers.get(&broker.id);
         let Some(offset) = session.and_then(|session| session.shutdown_offset) else {
@@ -147,6 +156,6 @@ impl Sessions {
     fn end(&self, broker: &Broker) -> Option<Now> {
         let session = self.brokers.get(&broker.id)?;
         let is_its = session.epoch == broker.epoch;
-        is_its.then(|| session.last_contact.after(self.timeout))
+        is_its.then_some(session.expires_at)
     }
 }

@@ -6,7 +6,7 @@ mod active;
 mod fatal;
 mod handle;
 mod pace;
-mod presence;
+mod peer;
 mod reading;
 mod refusals;
 mod rounds;
@@ -16,9 +16,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_controller::{Lost, Sessions};
+use klamm_controller::runtime::FailureDetector;
 use klamm_metadata::{AuthorizerConfig, CLUSTER_NAME, Image, Operation, ResourceType};
-use klamm_protocol::Offset;
+use klamm_protocol::{BrokerId, Offset};
 use klamm_raft::{Leadership, SendError};
 use tokio::sync::oneshot;
 use tokio::time::sleep_until;
@@ -28,11 +28,11 @@ pub use fatal::Fatal;
 pub(crate) use fatal::next_step;
 pub(crate) use handle::{Handle, Stopped, channels};
 pub(crate) use pace::Pace;
-pub(crate) use presence::{ConnectionId, Peer, Presence};
+pub(crate) use peer::{ConnectionId, Peer};
 pub(crate) use reading::Readiness;
 
 use crate::client::{Client, allows};
-use crate::clock::{Clock, Now};
+use crate::clock::Clock;
 use crate::metrics::Meters;
 use crate::node::NodeInfo;
 use crate::quorum::{DiskEvent, Loaded, Quorum, QuorumAnswer, QuorumEvent};
@@ -62,7 +62,6 @@ pub(crate) struct Controller {
     quorum: Quorum,
     /// The broker of the same node, if it is one.
     sharing: Option<Sharing>,
-    presence: Presence,
     meters: Meters,
     lead: Option<Lead>,
     /// What is committed, while this node does not lead.
@@ -81,7 +80,6 @@ impl Controller {
     ) -> Self {
         Self {
             clock,
-            presence: Presence::of(node.own_broker()),
             node,
             quorum,
             sharing,
@@ -96,6 +94,7 @@ impl Controller {
     /// Runs until it is told to stop, or cannot go on.
     pub(crate) async fn run(mut self, mut inputs: Inputs) -> Result<(), Fatal> {
         let mut batch = Vec::with_capacity(MAX_AT_ONCE);
+        let mut handled_until = Duration::ZERO;
         loop {
             self.settle()?;
             let deadline = self.deadline().map(|at| self.clock.instant(at).into());
@@ -105,7 +104,6 @@ impl Controller {
                     None => std::future::pending().await,
                 }
             };
-            let mut is_drained = true;
             let idle_since = self.clock.elapsed();
             tokio::select! {
                 biased;
@@ -115,18 +113,20 @@ impl Controller {
                     self.disk_event(event)?;
                 }
                 Some(id) = inputs.closed.recv() => {
-                    let now = self.woke(idle_since);
-                    self.presence.closed(id, now);
+                    self.woke(idle_since);
+                    if let Some(active) = self.active() {
+                        active.lead.detector.connections.close(id, active.now.into());
+                    }
                 }
                 count = inputs.work.recv_many(&mut batch, MAX_AT_ONCE) => {
                     if count == 0 {
                         // Nobody can reach it any more.
                         return Ok(());
                     }
-                    is_drained = count < MAX_AT_ONCE;
                     let mut begun = self.woke(idle_since);
                     for Work { queued, run } in batch.drain(..) {
                         run(&mut self);
+                        handled_until = queued;
                         // The disk begins with it while the next one is decided.
                         self.settle()?;
                         let now = self.clock.elapsed();
@@ -138,7 +138,11 @@ impl Controller {
                     self.woke(idle_since);
                 }
             }
-            self.tick(is_drained);
+            let now = self.clock.elapsed();
+            if inputs.work.is_empty() && inputs.closed.is_empty() {
+                handled_until = now;
+            }
+            self.tick(handled_until);
         }
     }
 
@@ -215,7 +219,7 @@ impl Controller {
 
     fn stand_by(&mut self) -> Result<(), Fatal> {
         if let Some(committed) = self.quorum.raft().high_watermark() {
-            self.quorum.settle_disk();
+            self.quorum.settle_disk()?;
             self.standby = self.quorum.store().load(committed)?.loader.into_image();
         }
         Ok(())
@@ -223,7 +227,7 @@ impl Controller {
 
     /// Takes over as the active controller.
     fn activate(&mut self, leadership: Leadership) -> Result<(), Fatal> {
-        self.quorum.settle_disk();
+        self.quorum.settle_disk()?;
         let end = self.quorum.raft().log().end();
         let Loaded { loader, log_bytes } = self.quorum.store().load(end)?;
         let in_transaction = loader.in_transaction();
@@ -233,21 +237,21 @@ impl Controller {
         self.standby = Image::new();
         self.lead = Some(Lead {
             epoch: leadership.epoch,
-            sessions: Sessions::new(
+            detector: FailureDetector::new(
                 self.node.settings.broker_session_timeout,
+                self.node.settings.connection_loss_grace,
+                self.node.own_broker(),
                 image.cluster(),
                 Offset(end.0 - 1),
                 now.into(),
             ),
             pace: Pace::new(&self.node.settings.metadata_log, log_bytes, now.elapsed),
             rounds: Rounds::new(RoundSettings::of(&self.node.settings), now.elapsed),
-            lost: self.awaited(&image, now),
             refusals: Refusals::default(),
             image,
             is_broken: false,
             begun_at: None,
         });
-        self.presence = Presence::of(self.node.own_broker());
         let mut records = Vec::new();
         if in_transaction {
             records.push(activation::abort_transaction());
@@ -275,24 +279,10 @@ impl Controller {
         }
     }
 
-    /// The fenced brokers that may come back with what they have alone: the controller before may have
-    /// fenced them early.
-    fn awaited(&self, image: &Image, now: Now) -> Lost {
-        let settings = &self.node.settings;
-        match settings.connection_loss_grace {
-            None => Lost::default(),
-            Some(_) => {
-                let now = klamm_controller::Now::from(now);
-                let session_end = now.after(settings.broker_session_timeout);
-                Lost::new(image.cluster(), session_end)
-            }
-        }
-    }
-
     /// Makes the image again from the log.
     fn reload(&mut self) -> Result<(), Fatal> {
         self.quorum.carry_out(self.clock.now().into())?;
-        self.quorum.settle_disk();
+        self.quorum.settle_disk()?;
         let end = self.quorum.raft().log().end();
         let image = self.quorum.store().load(end)?.loader.into_image();
         if let Some(lead) = &mut self.lead {
@@ -317,10 +307,12 @@ impl Controller {
     /// The active controller; `None` while this node is not it.
     pub(crate) fn active(&mut self) -> Option<Active<'_>> {
         let now = self.clock.now();
+        let lead = self.lead.as_mut()?;
+        lead.detector
+            .discount_stall(lead.image.cluster(), now.into());
         Some(Active {
-            lead: self.lead.as_mut()?,
+            lead,
             quorum: &mut self.quorum,
-            presence: &mut self.presence,
             meters: &mut self.meters,
             node: &self.node,
             now,
@@ -349,8 +341,11 @@ impl Controller {
         &self.quorum
     }
 
-    pub(crate) fn presence(&mut self) -> &mut Presence {
-        &mut self.presence
+    /// Attributes a connection to the broker that sent a Fetch request on it.
+    pub(crate) fn broker_fetched(&mut self, peer: &Peer, broker: BrokerId) {
+        if let Some(mut active) = self.active() {
+            active.identify(peer, broker, None);
+        }
     }
 
     /// Whether a client may do something to the cluster.

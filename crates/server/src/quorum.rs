@@ -133,9 +133,8 @@ impl Quorum {
     }
 
     /// Waits until all that was appended is in the files.
-    pub(crate) fn settle_disk(&self) {
-        // If the disk has failed, its event says so.
-        self.disk.settle();
+    pub(crate) fn settle_disk(&self) -> Result<(), StoreError> {
+        self.disk.barrier()
     }
 
     /// When to call [`Quorum::tick`].
@@ -189,7 +188,7 @@ impl Quorum {
         while next < up_to {
             let Some(records) = self.tail.read(next, VISIT_BYTES) else {
                 // What is no more in memory is on its way to the files, or in them.
-                self.settle_disk();
+                self.settle_disk()?;
                 return self.store.visit_log(next, up_to, visit);
             };
             for batch in replay::batches(records) {
@@ -249,7 +248,7 @@ impl Quorum {
             DiskEvent::SnapshotFailed(error) => {
                 tracing::error!(%error, "no snapshot could be made; the log stays as it is");
             }
-            DiskEvent::Failed(error) => return Err(error),
+            DiskEvent::Failed => return Err(self.disk.failure()),
         }
         Ok(())
     }
@@ -301,18 +300,14 @@ impl Quorum {
                 }
                 Output::Answer(answer) => self.answer(answer),
                 Output::Persist(state) => {
-                    // What was appended before is in the log first. If the disk has failed, its
-                    // event says so, and this write must not happen.
-                    if self.disk.settle() {
-                        let (version, voters) = (self.raft.kraft_version(), self.raft.voters());
-                        self.store.persist(state, version, voters)?;
-                    }
+                    self.disk.barrier()?;
+                    let (version, voters) = (self.raft.kraft_version(), self.raft.voters());
+                    self.store.persist(state, version, voters)?;
                 }
                 Output::Truncate(end) => {
-                    if self.disk.settle() {
-                        self.tail.truncate(end);
-                        self.store.log_mut().truncate_to(end)?;
-                    }
+                    self.disk.barrier()?;
+                    self.tail.truncate(end);
+                    self.store.log_mut().truncate_to(end)?;
                 }
                 Output::HighWatermark(offset) => {
                     self.events.push_back(QuorumEvent::Committed(offset));
@@ -336,10 +331,7 @@ impl Quorum {
 
     /// Puts the snapshot that has come in the place of the log.
     fn install(&mut self, id: OffsetAndEpoch, now: Now) -> Result<(), StoreError> {
-        if !self.disk.settle() {
-            // Its event says why the disk failed.
-            return Ok(());
-        }
+        self.disk.barrier()?;
         let len = self.incoming.finish()?;
         self.tail.truncate(Offset(0));
         self.store.log_mut().reset_to(id.offset)?;

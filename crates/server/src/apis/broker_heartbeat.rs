@@ -28,10 +28,14 @@ impl Decide for BrokerHeartbeatRequest {
         let broker = active.lead.image.cluster().broker(id);
         if let Some(broker) = broker.filter(|broker| broker.epoch.0 == self.broker_epoch) {
             let offset = Offset(self.current_metadata_offset);
-            active.lead.sessions.heard(broker, offset, call.arrived);
-            active.presence.claim(&call.peer, id, Some(broker.epoch));
+            active
+                .lead
+                .detector
+                .sessions
+                .heard(broker, offset, active.now.into());
+            active.identify(&call.peer, id, Some(broker.epoch));
         }
-        let decision = heartbeat(&active.view()?, &active.lead.sessions, self);
+        let decision = heartbeat(&active.view()?, &active.lead.detector.sessions, self);
         let was_fenced = broker_is_fenced(active, id);
         let pending = active.commit(decision)?;
         let is_fenced = broker_is_fenced(active, id);
@@ -41,7 +45,7 @@ impl Decide for BrokerHeartbeatRequest {
         if pending.response.handing_over {
             // Brokers tell the offset of the last record that they know.
             let last = Offset(pending.at.0 - 1);
-            active.lead.sessions.handed_over(id, last);
+            active.lead.detector.sessions.handed_over(id, last);
         }
         Ok(pending.map(|reply| reply.response))
     }

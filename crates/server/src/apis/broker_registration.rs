@@ -34,11 +34,15 @@ impl Decide for BrokerRegistrationRequest {
             cluster_id: &active.node.cluster_id,
             next_offset: active.next_offset(),
             earlier: known.map_or(EarlierRun::Gone, |known| {
-                active.presence.run(id, known.epoch)
+                active
+                    .lead
+                    .detector
+                    .connections
+                    .incarnation(id, known.epoch)
             }),
         };
         let now = active.moment();
-        let decided = registration.decide(&active.view()?, &active.lead.sessions, now);
+        let decided = registration.decide(&active.view()?, &active.lead.detector.sessions, now);
         let decision = match decided {
             Ok(decision) => decision,
             Err(error) => {
@@ -59,11 +63,11 @@ impl Decide for BrokerRegistrationRequest {
         active.lead.refusals.registered(id);
         // The registration is the last of the records.
         let at = Offset(pending.at.0 - 1);
-        active.lead.sessions.registered(id, epoch, at, now);
+        active.lead.detector.sessions.registered(id, epoch, at, now);
         if let Some(until) = awaited_until {
-            active.lead.lost.add(id, until);
+            active.lead.detector.early_fenced.add(id, until);
         }
-        active.presence.claim(&call.peer, id, Some(epoch));
+        active.identify(&call.peer, id, Some(epoch));
         Ok(pending.map(|registered| registered.response))
     }
 }

@@ -265,7 +265,7 @@ pub(super) fn quorate<R: Quorate>(caller: Caller, frame: Bytes) -> Answering<Ans
                 return;
             }
             if let Some(broker) = request.broker() {
-                controller.presence().claim(&call.peer, broker, None);
+                controller.broker_fetched(&call.peer, broker);
             }
             let request = request.into_quorum();
             controller.ask_quorum(&call.listener, call.version, request, answer);

@@ -38,8 +38,7 @@ impl Decide for UnregisterBrokerRequest {
             }
         };
         let pending = active.commit(decision)?;
-        active.lead.sessions.unregistered(id);
-        active.presence.forgotten(id);
+        active.lead.detector.sessions.unregistered(id);
         Ok(pending.map(|()| UnregisterBrokerResponse::default()))
     }
 }

@@ -1,14 +1,16 @@
-use klamm_controller::{ControllerConfig, Decision, LeaderChange, Lost, Sessions, View};
-use klamm_metadata::{ApplyError, CLUSTER_NAME, Image, Operation, Record, ResourceType};
-use klamm_protocol::{ErrorCode, LeaderEpoch, Offset};
+use klamm_controller::runtime::FailureDetector;
+use klamm_controller::{ControllerConfig, Decision, LeaderChange, View};
+use klamm_metadata::{
+    ApplyError, BrokerEpoch, CLUSTER_NAME, Image, Operation, Record, ResourceType,
+};
+use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset};
 use klamm_raft::{AppendError, KRaftVersion, UpgradeError};
 use thiserror::Error;
 
-use super::activation;
 use super::pace::Pace;
-use super::presence::Presence;
 use super::refusals::Refusals;
 use super::rounds::Rounds;
+use super::{Peer, activation};
 use crate::client::{Client, allows};
 use crate::clock::Now;
 use crate::metrics::Meters;
@@ -23,13 +25,11 @@ pub(crate) struct Lead {
     /// The cluster with all that was decided, committed or not.
     pub(crate) image: Image,
     /// When brokers were last heard of.
-    pub(crate) sessions: Sessions,
+    pub(crate) detector: FailureDetector,
     /// What is done from time to time.
     pub(crate) rounds: Rounds,
     /// When snapshots are made.
     pub(crate) pace: Pace,
-    /// Brokers that were fenced since their connections are gone.
-    pub(crate) lost: Lost,
     /// Registrations that were refused.
     pub(crate) refusals: Refusals,
     /// A record did not fit the image: it has to be made again.
@@ -43,7 +43,6 @@ pub(crate) struct Lead {
 pub(crate) struct Active<'a> {
     pub(crate) lead: &'a mut Lead,
     pub(crate) quorum: &'a mut Quorum,
-    pub(crate) presence: &'a mut Presence,
     pub(crate) meters: &'a mut Meters,
     pub(crate) node: &'a NodeInfo,
     pub(crate) now: Now,
@@ -110,7 +109,14 @@ impl<'a> Active<'a> {
     pub(crate) fn view(&self) -> Result<View<'_>, CommitError> {
         let config: &ControllerConfig = &self.node.settings.controller;
         let view = View::new(&self.lead.image, config).ok_or(CommitError::NotBegun)?;
-        Ok(view.awaiting(&self.lead.lost))
+        Ok(view.awaiting(&self.lead.detector.early_fenced))
+    }
+
+    /// Attributes a connection to a broker.
+    pub(crate) fn identify(&mut self, peer: &Peer, broker: BrokerId, epoch: Option<BrokerEpoch>) {
+        if let Some(id) = peer.id_if_open() {
+            self.lead.detector.connections.identify(id, broker, epoch);
+        }
     }
 
     /// The time for the controller's decisions.
@@ -228,18 +234,31 @@ impl<'a> Active<'a> {
 
     fn tell(&self, change: &LeaderChange) {
         let topic = self.lead.image.topics().by_id(change.place.topic);
-        tracing::info!(
-            target: "klamm::leaders",
-            topic = topic.map_or("?", |topic| topic.name()),
-            partition = change.place.index.0,
-            from = change.from.0,
-            to = change.to.0,
-            leader_epoch = change.epoch.0,
-            how = ?change.how,
-            why = change.why.name(),
-            by = self.by.map(|client| &*client.principal),
-            "leader changed"
-        );
+        // A tracing level must be a constant.
+        macro_rules! log {
+            ($level:ident, $message:literal) => {
+                tracing::$level!(
+                    target: "klamm::leaders",
+                    topic = topic.map_or("?", |topic| topic.name()),
+                    partition = change.place.index.0,
+                    from = change.from.0,
+                    to = change.to.0,
+                    leader_epoch = change.epoch.0,
+                    how = ?change.how,
+                    why = change.why.name(),
+                    by = self.by.map(|client| &*client.principal),
+                    $message
+                )
+            };
+        }
+        if change.how.is_unclean() {
+            log!(
+                warn,
+                "leader changed by an unclean election; records may be lost"
+            );
+        } else {
+            log!(info, "leader changed");
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
 
 use super::Controller;
-use super::presence::{ConnectionId, Peer};
+use super::peer::{ConnectionId, Peer};
 use crate::clock::{Clock, Now};
 use crate::quorum::DiskEvent;
 

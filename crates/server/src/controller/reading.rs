@@ -102,7 +102,7 @@ impl Controller {
         let unheard = self
             .lead
             .as_ref()
-            .and_then(|lead| lead.sessions.unheard_for(broker, now));
+            .and_then(|lead| lead.detector.sessions.unheard_for(broker, now));
         BrokerReading {
             id: broker.id,
             state: match (broker.fenced, broker.in_controlled_shutdown) {

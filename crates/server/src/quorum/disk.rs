@@ -1,4 +1,6 @@
+use std::cell::RefCell;
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, SyncSender, TryRecvError, channel, sync_channel};
 use std::thread::{self, JoinHandle};
@@ -10,31 +12,30 @@ use tokio::sync::mpsc::UnboundedSender;
 use super::snapshots::SnapshotError;
 use super::store::{Store, StoreError};
 
-/// What the disk tells the controller.
+/// The completion of background disk work.
 #[derive(Debug)]
 pub(crate) enum DiskEvent {
-    /// Everything up to this append is durable, as far as it is to be ([`Durability`]).
+    /// This append and all earlier ones have reached the configured [`Durability`].
     Flushed(AppendId),
-    /// A snapshot is complete and durable, of that many bytes; log and snapshots before `trim_to` may
-    /// go.
+    /// A snapshot of `len` bytes is durable. The log and snapshots before `trim_to` can be deleted.
     SnapshotMade {
         id: SnapshotId,
         len: u64,
         trim_to: Option<SnapshotId>,
     },
-    /// A snapshot could not be made.
+    /// Writing a snapshot failed.
     SnapshotFailed(SnapshotError),
-    /// The disk failed: nobody knows what is on it.
-    Failed(StoreError),
+    /// A write failed, so the contents of the log are unknown. [`Disk::failure`] returns the cause.
+    Failed,
 }
 
-/// When an append is said to be durable.
+/// When an append is reported as durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Durability {
-    /// When it is flushed. What a voter says that it has counts for what is committed.
+    /// After fsync. A voter's log counts towards the high watermark.
     Flushed,
-    /// When it is written. Nobody counts on what an observer has, as with Apache Kafka's brokers: after
-    /// a crash of the machine it fetches again what it has lost.
+    /// After the write. As in Apache Kafka, nothing depends on an observer's log: after a power
+    /// failure the observer fetches the lost records again.
     Written,
 }
 
@@ -42,16 +43,16 @@ enum Job {
     Append(Append, i64),
     /// Remove the log and the snapshots before a snapshot.
     Trim(SnapshotId),
-    /// Say so when everything before is as durable as it is to be.
+    /// Signal when all earlier appends are durable.
     Barrier(SyncSender<()>),
 }
 
-/// The thread that writes the log. Appends that come while it flushes share the next flush, if there is
-/// to be one.
+/// The log writer thread. Appends that arrive during an fsync share the next one.
 #[derive(Debug)]
 pub(crate) struct Disk {
     jobs: Option<Sender<Job>>,
-    thread: Option<JoinHandle<()>>,
+    thread: RefCell<Option<JoinHandle<Result<(), StoreError>>>>,
+    path: PathBuf,
 }
 
 impl Disk {
@@ -61,16 +62,18 @@ impl Disk {
         events: UnboundedSender<DiskEvent>,
     ) -> io::Result<Self> {
         let (jobs, queue) = channel();
+        let path = store.path().to_owned();
         let run = move || {
-            if let Err(error) = write(&store, durability, &queue, &events) {
-                // Nobody listens if the node is gone.
-                let _ = events.send(DiskEvent::Failed(error));
-            }
+            write(&store, durability, &queue, &events).inspect_err(|_| {
+                // The node may have stopped already.
+                let _ = events.send(DiskEvent::Failed);
+            })
         };
         let thread = thread::Builder::new().name("klamm-disk".into());
         Ok(Self {
             jobs: Some(jobs),
-            thread: Some(thread.spawn(run)?),
+            thread: RefCell::new(Some(thread.spawn(run)?)),
+            path,
         })
     }
 
@@ -82,14 +85,25 @@ impl Disk {
         self.send(Job::Trim(id));
     }
 
-    /// Waits until everything before is as durable as it is to be. False if the disk has failed.
-    pub(crate) fn settle(&self) -> bool {
+    /// Blocks until all earlier appends are durable.
+    pub(crate) fn barrier(&self) -> Result<(), StoreError> {
         let (done, is_done) = sync_channel(1);
         self.send(Job::Barrier(done));
-        is_done.recv().is_ok()
+        is_done.recv().map_err(|_| self.failure())
     }
 
-    /// What is sent after a failure is dropped: [`DiskEvent::Failed`] ends the node.
+    /// The error that stopped the writer thread. Must be called only after a failure.
+    pub(crate) fn failure(&self) -> StoreError {
+        match self.thread.take().map(JoinHandle::join) {
+            Some(Ok(Err(error))) => error,
+            _ => StoreError::Io {
+                path: self.path.clone(),
+                source: io::Error::other("the metadata log writer has stopped"),
+            },
+        }
+    }
+
+    /// A job sent after a failure is dropped: [`DiskEvent::Failed`] stops the node.
     fn send(&self, job: Job) {
         if let Some(jobs) = &self.jobs {
             let _ = jobs.send(job);
@@ -142,7 +156,7 @@ fn write(
     }
 }
 
-/// Flushes, and says up to which append.
+/// Flushes the log and reports the last durable append.
 fn flush(
     store: &Store,
     unflushed: &mut Option<AppendId>,

@@ -234,7 +234,9 @@ impl Store {
             found.extend(control.into_iter().map(|(_, record)| (of_snapshot, record)));
             Ok(())
         })?;
-        self.visit_log(from.end, self.log().end(), &mut |batch| {
+        // Release the read lock first: taking it twice deadlocks behind a waiting writer.
+        let end = self.log().end();
+        self.visit_log(from.end, end, &mut |batch| {
             found.extend(self.control_of(batch)?);
             Ok(())
         })?;

@@ -93,6 +93,7 @@ async fn one_connection_left_is_enough() {
     let one = Broker::started(&controller, 1).await;
     let two = Broker::started(&controller, 2).await;
     let mut observer = Follower::new(&controller, -1).await;
+    let _three = Broker::started(&controller, 3).await;
     let follower = one.into_follower();
     // Broker 2 loses all after broker 1 has lost one: when it is fenced, broker 1 could be.
     drop(two);
@@ -254,9 +255,26 @@ async fn it_can_be_turned_off() {
     let mut home = home("0", LONG_SESSION);
     home.set("metadata.max.idle.interval.ms", "1");
     let controller = home.start().await;
+    let _two = Broker::started(&controller, 2).await;
     drop(Broker::started(&controller, 1).await);
     let mut observer = Follower::new(&controller, -1).await;
     observer.fetch(100).await;
     observer.fetch_records(50).await;
     assert!(!observer.is_fenced(1));
+}
+
+#[tokio::test]
+async fn early_fencing_waits_while_most_brokers_are_disconnected() {
+    let mut home = home("1", LONG_SESSION);
+    home.set("metadata.max.idle.interval.ms", "1");
+    let controller = home.start().await;
+    drop(Broker::started(&controller, 1).await);
+    let mut observer = Follower::new(&controller, -1).await;
+    observer.until_fenced(1, false).await;
+    // Each record takes at least one grace period.
+    observer.fetch_records(50).await;
+    assert!(!observer.is_fenced(1));
+    // A connected broker shows that the controller's network works.
+    let _two = Broker::started(&controller, 2).await;
+    observer.until_fenced(1, true).await;
 }

@@ -201,6 +201,7 @@ async fn elections_are_counted_by_their_reasons() {
     home.set("klamm.broker.connection.loss.grace.ms", "1");
     let controller = home.start().await;
     let one = Broker::started(&controller, 1).await;
+    let _two = Broker::started(&controller, 2).await;
     let mut observer = Follower::new(&controller, -1).await;
     let client = controller.connect().await;
     client.create(&topic("orders", &[&[1]])).await;

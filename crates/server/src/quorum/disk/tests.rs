@@ -1,4 +1,4 @@
-use klamm_log::testing::{Crash, MemDir};
+use klamm_log::testing::{Crash, Fault, MemDir, Operation};
 use klamm_log::{Dir, LogOptions};
 use klamm_metadata::Record;
 use klamm_protocol::data::metadata::NoOpRecord;
@@ -120,4 +120,44 @@ fn an_observer_flushes_before_a_snapshot() {
     assert_eq!(store.log().flushed(), end);
     dir.crash(Crash::Lose, |_| 0);
     assert_eq!(open(&dir).log().end(), end);
+}
+
+#[test]
+fn barrier_returns_the_cause_of_a_failed_append() {
+    for operation in [Operation::Write, Operation::Sync] {
+        let dir = MemDir::default();
+        let (events, mut received) = unbounded_channel();
+        let disk = Disk::start(open(&dir), Durability::Flushed, events).unwrap();
+        let error = io::ErrorKind::StorageFull;
+        dir.fail(Fault {
+            operation,
+            after: 0,
+            error,
+        });
+        disk.append(append(0), 7);
+        let failure = disk.barrier().unwrap_err();
+        assert!(matches!(failure, StoreError::Log(_)), "{failure}");
+        assert!(matches!(received.try_recv(), Ok(DiskEvent::Failed)));
+        assert!(disk.barrier().is_err(), "the failure is permanent");
+    }
+}
+
+#[test]
+fn reading_control_records_does_not_deadlock_with_a_writer() {
+    let store = open(&MemDir::default());
+    store.log_mut().append(append(0).batches, 7).unwrap();
+    let shared = Arc::clone(&store);
+    let (done, finished) = channel();
+    let reader = thread::spawn(move || {
+        let read = (0..5_000).try_for_each(|_| shared.control(SnapshotId::BOOTSTRAP).map(drop));
+        done.send(read).unwrap();
+    });
+    thread::spawn(move || {
+        while !reader.is_finished() {
+            drop(store.log_mut());
+            thread::yield_now();
+        }
+    });
+    let read = finished.recv_timeout(std::time::Duration::from_secs(120));
+    read.expect("no deadlock").unwrap();
 }

@@ -1,0 +1,30 @@
+//! The identity of an inbound connection.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+pub(crate) use klamm_controller::runtime::ConnectionId;
+
+/// The connection on which a request arrived.
+#[derive(Clone, Debug)]
+pub(crate) struct Peer {
+    pub(crate) id: ConnectionId,
+    is_closed: Arc<AtomicBool>,
+}
+
+impl Peer {
+    pub(crate) fn new(id: ConnectionId) -> Self {
+        let is_closed = Arc::default();
+        Self { id, is_closed }
+    }
+
+    pub(crate) fn close(&self) {
+        self.is_closed.store(true, Ordering::Release);
+    }
+
+    /// The id, unless the connection has closed. A request that is still queued by then must not make
+    /// its broker count as connected.
+    pub(crate) fn id_if_open(&self) -> Option<ConnectionId> {
+        (!self.is_closed.load(Ordering::Acquire)).then_some(self.id)
+    }
+}
