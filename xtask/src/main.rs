@@ -16,11 +16,11 @@ const USAGE: &str = "\
 Usage: cargo xtask tidy
        cargo xtask schemas [--check | --update] DIR…
 
-tidy     checks the house rules over every file that git knows or could add
+tidy     runs the project's lints on every file that git does not ignore
 schemas  compares Apache Kafka's schema files below DIR with the ones in this project: a source
          tree, or folders of schema files, such as common/message of the clients' jar, unpacked
          --check   exit with 1 if they differ
-         --update  take them over, without comments and descriptions";
+         --update  import them, without comments and descriptions";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();

@@ -1,28 +1,26 @@
-//! House rules that a machine can check, each finding with what to do instead.
+//! Project lints that rustc and clippy do not cover. Each finding names its fix.
 
-mod allowed;
 mod bans;
 mod layers;
 mod modules;
-mod size;
 mod source;
+mod width;
 
 use std::fmt;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use allowed::Allowed;
 use source::Source;
 
-/// Something that breaks a rule.
+/// A violation of a rule.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Finding {
     /// The file, from the root.
     path: String,
     /// The line, counted from 1; 0 for the whole file.
     line: usize,
-    /// The rule's name, as the list of exceptions has it.
+    /// The rule's name.
     rule: &'static str,
     /// What is wrong, and what to do instead.
     text: String,
@@ -43,32 +41,29 @@ impl fmt::Display for Finding {
     }
 }
 
-/// Checks everything. Prints what it finds and says whether that is nothing.
+/// Runs every lint and prints the findings. Returns whether there were none.
 pub(crate) fn run(root: &Path) -> Result<bool, String> {
     let paths = files(root)?;
     let mut sources = Vec::new();
     for path in paths {
-        // Pictures and other bytes that are no text have no rules.
+        // Binary files are skipped.
         if let Ok(text) = fs::read_to_string(root.join(&path)) {
             sources.push(Source::new(path, text));
         }
     }
-    let allowed = fs::read_to_string(root.join(allowed::PATH)).unwrap_or_default();
-    let allowed = Allowed::parse(&allowed)?;
     let mut findings = Vec::new();
     for source in &sources {
         bans::check(source, &mut findings);
-        size::check(source, &mut findings);
+        width::check(source, &mut findings);
     }
     modules::check(&sources, &mut findings);
     layers::check(&metadata(root)?, &sources, &mut findings);
-    let mut findings = allowed.apply(findings, &sources);
     findings.sort();
     for finding in &findings {
         println!("{finding}");
     }
     match findings.len() {
-        0 => println!("tidy: {} files keep the house rules", sources.len()),
+        0 => println!("tidy: {} files checked, no findings", sources.len()),
         count => println!("tidy: {count} findings in {} files", sources.len()),
     }
     Ok(findings.is_empty())
@@ -94,7 +89,7 @@ fn files(root: &Path) -> Result<Vec<String>, String> {
     Ok(paths)
 }
 
-/// What cargo says of the workspace's crates.
+/// The output of `cargo metadata` for the workspace.
 fn metadata(root: &Path) -> Result<serde_json::Value, String> {
     let text = output(
         Command::new("cargo")

@@ -45,7 +45,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("xtask", &["klamm-schema"]),
 ];
 
-/// Who may use tokio.
+/// The crates that may use tokio.
 const ASYNC: &[&str] = &["klamm-net", "klamm-server", "klamm-client", "klamm-cli"];
 
 /// Compares the dependencies of the workspace's crates, as `cargo metadata` has them, with the layers.
@@ -82,7 +82,7 @@ pub(super) fn check(metadata: &Value, sources: &[Source], findings: &mut Vec<Fin
             }
         }
     }
-    // Every crate takes over its workspace's lints.
+    // Every crate must inherit its workspace's lints.
     for source in sources
         .iter()
         .filter(|source| source.name() == "Cargo.toml")
@@ -95,7 +95,7 @@ pub(super) fn check(metadata: &Value, sources: &[Source], findings: &mut Vec<Fin
                 path: source.path.clone(),
                 line: 0,
                 rule: "lints",
-                text: "takes over no lints; add `[lints]` with `workspace = true`".into(),
+                text: "inherits no lints; add `[lints]` with `workspace = true`".into(),
             });
         }
     }

@@ -1,13 +1,13 @@
+//! Line width and trailing spaces, where rustfmt does not enforce them.
+
 use super::Finding;
 use super::source::{Source, code};
 
-/// How many lines a file may have.
-pub(super) const MAX_LINES: usize = 400;
-/// How many columns a line of code may have, and the text of a comment.
+/// The maximum width of a line of code, or of a comment's text.
 const MAX_COLUMNS: usize = 100;
 
 pub(super) fn check(source: &Source, findings: &mut Vec<Finding>) {
-    if !is_written_by_hand(source) {
+    if !is_code(source) {
         return;
     }
     let mut find = |line, rule, text| {
@@ -18,19 +18,11 @@ pub(super) fn check(source: &Source, findings: &mut Vec<Finding>) {
             text,
         });
     };
-    let lines = source.lines().count();
-    if lines > MAX_LINES {
-        find(
-            0,
-            "long-file",
-            format!("{lines} lines; a file tells one story in {MAX_LINES}: split it"),
-        );
-    }
     for (number, line) in source.lines() {
         let columns = match comment(line) {
             Some(text) => text.chars().count(),
-            // What people read stays in one piece, so that a search finds it.
             None if source.is_test(number) => 0,
+            // String literals do not count: an unbroken message can be searched for.
             None => line.chars().count().min(code(line).chars().count()),
         };
         if columns > MAX_COLUMNS {
@@ -44,7 +36,7 @@ pub(super) fn check(source: &Source, findings: &mut Vec<Finding>) {
             find(
                 number,
                 "trailing-space",
-                "space at the end; remove it".into(),
+                "trailing whitespace; remove it".into(),
             );
         }
     }
@@ -60,8 +52,8 @@ fn comment(line: &str) -> Option<&str> {
     Some(text.trim_start())
 }
 
-/// Code: prose, data and lock files have lines of their own lengths.
-fn is_written_by_hand(source: &Source) -> bool {
+/// Whether the file is source code. Prose, data and lock files have no width limit.
+fn is_code(source: &Source) -> bool {
     let name = source.name();
     match name.rsplit_once('.') {
         Some((_, extension)) => matches!(extension, "rs" | "java" | "toml" | "sh"),
@@ -81,9 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn long_and_wide_code_is_found() {
-        assert_eq!(rules("a.rs", "x\n".repeat(401)), ["long-file"]);
-        assert_eq!(rules("a.rs", "x\n".repeat(400)), [""; 0]);
+    fn wide_lines_are_reported() {
         assert_eq!(rules("a.rs", "é".repeat(101)), ["wide-line"]);
         assert_eq!(rules("a.rs", "é".repeat(100)), [""; 0]);
         assert_eq!(
