@@ -108,7 +108,7 @@ impl Report {
             .iter()
             .map(|(moment, _)| format!("{moment:>9}"));
         let titles: Vec<String> = titles.collect();
-        let _ = writeln!(text, "leaders         {}", titles.join(" ").trim_start());
+        let _ = writeln!(text, "leaders         {}", titles.join(" "));
         for id in self.brokers() {
             let _ = write!(text, "  broker {:<6}", id.0);
             for (_, counts) in &self.leaders {

@@ -267,6 +267,10 @@ impl Stage {
             plural(self.leads(&restarted)[&killed], "partition")
         ));
 
+        // The timeline should show the imbalance that the election repairs.
+        talk.step(format!("producing while broker {killed} is idle"));
+        sleep(args.calm).await;
+
         talk.step("preferred leaders are elected");
         let elected = self.admin.elect_leaders(
             ElectionType::Preferred,

@@ -7,10 +7,6 @@ use klamm_server::EmbeddedCluster;
 use super::*;
 
 const TOPIC: &str = "drill";
-const SHORT: Patience = Patience {
-    still: Duration::from_millis(500),
-    whole: Duration::from_millis(500),
-};
 
 /// A client that knows these brokers alone.
 fn clients_of(cluster: &EmbeddedCluster, ids: &[BrokerId]) -> ClientConfig {
@@ -54,6 +50,25 @@ async fn send(config: ClientConfig, partition: i32, numbers: std::ops::Range<u64
     }
     producer.close().await;
     sent
+}
+
+/// Reads back with growing timeouts until partition 0 has been read.
+///
+/// The callers expect a timeout to expire, so it must be short, but no fixed timeout is long enough
+/// for the readable partition on a busy machine.
+async fn read_first_partition(config: &ClientConfig, sent: &[Vec<Sent>]) -> ReadBack {
+    let mut timeout = Duration::from_millis(250);
+    loop {
+        let patience = Patience {
+            still: timeout,
+            whole: timeout,
+        };
+        let read = read_back(config.clone(), &TOPIC.into(), sent, patience).await;
+        if read.numbers[0].is_some() || timeout > Duration::from_secs(30) {
+            return read;
+        }
+        timeout *= 2;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -109,7 +124,11 @@ async fn a_partition_without_a_leader_is_unread_and_the_others_are_read() {
     let gone = leaders(&admin).await[1].expect("a leader");
     cluster.kill_broker(gone).await.expect("it runs");
     let config = clients_of(&cluster, &ids);
-    let read = read_back(config.clone(), &TOPIC.into(), &sent, SHORT).await;
+    let admin = Admin::connect(config.clone()).await.expect("a broker");
+    while leaders(&admin).await[1].is_some() {
+        sleep(LOOK).await;
+    }
+    let read = read_first_partition(&config, &sent).await;
     assert_eq!(read.numbers, [Some((0..5).collect()), None], "{read:?}");
     assert_eq!(
         read.trouble.as_deref(),
@@ -118,7 +137,7 @@ async fn a_partition_without_a_leader_is_unread_and_the_others_are_read() {
     // Records that are not there are missing at the end of all patience, too.
     sent.truncate(1);
     sent[0].extend_from_within(..);
-    let read = read_back(config, &TOPIC.into(), &sent, SHORT).await;
+    let read = read_first_partition(&config, &sent).await;
     assert_eq!(read.numbers, [Some((0..5).collect())], "{read:?}");
     cluster.stop().await.expect("a clean end");
 }
