@@ -1,0 +1,111 @@
+//! Data directories written by a released klamm must open with all their contents.
+//!
+//! `format-1` was written by release 5a1ea95 and must never be regenerated. `up` is a two-broker
+//! `klamm up --dir` after a clean shutdown; `node` is a combined node after `kill -9`. Both have
+//! metadata snapshots and a topic `orders` with `retention.ms=-1`. Each of its two partitions holds
+//! the values `PARTITION-0` to `PARTITION-49`, in one uncompressed and one zstd segment.
+
+use std::fs;
+use std::path::Path;
+
+use klamm_client::{
+    Admin, Bootstrap, ClientConfig, ConfigResource, Consumer, ConsumerOptions, OffsetReset,
+    Producer, ProducerOptions, ProducerRecord, ServerAddress, TopicPartition,
+};
+use klamm_config::Properties;
+use klamm_server::settings::ServerSettings;
+use klamm_server::{EmbeddedCluster, ServerNode};
+use tempfile::TempDir;
+
+use crate::{PATIENCE, TOPIC};
+
+const STORED_RECORDS: usize = 50;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn embedded_cluster_directory_of_format_1_opens() {
+    let dir = copy_fixture("up");
+    let builder = EmbeddedCluster::builder().brokers(2).dir(dir.path());
+    let cluster = builder.start().await.unwrap();
+    assert_complete_and_writable(&cluster.bootstrap_servers()).await;
+    cluster.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn crashed_node_directory_of_format_1_opens() {
+    let dir = copy_fixture("node");
+    let text = format!(
+        "node.id=1\n\
+         process.roles=broker,controller\n\
+         listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0\n\
+         controller.listener.names=CONTROLLER\n\
+         controller.quorum.bootstrap.servers=127.0.0.1:1\n\
+         log.dirs={}\n",
+        dir.path().display()
+    );
+    let properties = Properties::parse("server.properties", &text).unwrap();
+    let (settings, _) = ServerSettings::read(&properties).unwrap();
+    let mut node = ServerNode::start(settings).await.unwrap();
+    node.ready().await.unwrap();
+    assert_complete_and_writable(&node.broker_addresses()[0].to_string()).await;
+    node.stop().await.unwrap();
+}
+
+/// Appends one record to each partition and expects it right after the stored ones.
+async fn assert_complete_and_writable(servers: &str) {
+    let servers = ServerAddress::parse_list(servers).unwrap();
+    let mut config = ClientConfig::new(Bootstrap::Brokers(servers));
+    config.default_api_timeout = PATIENCE;
+
+    let admin = Admin::connect(config.clone()).await.unwrap();
+    let topics = [ConfigResource::topic(TOPIC)];
+    let configs = admin.describe_configs(&topics, &Default::default()).await;
+    let configs = configs.unwrap().remove(&topics[0]).unwrap().unwrap();
+    assert_eq!(configs["retention.ms"].value.as_deref(), Some("-1"));
+
+    let producer = Producer::connect(config.clone(), ProducerOptions::default());
+    let producer = producer.await.unwrap();
+    let options = ConsumerOptions {
+        offset_reset: OffsetReset::Earliest,
+        ..ConsumerOptions::default()
+    };
+    let mut consumer = Consumer::connect(config, options).await.unwrap();
+    for partition in 0..2 {
+        let value = |number| format!("{partition}-{number}");
+        let record = ProducerRecord::new(TOPIC)
+            .partition(partition)
+            .value(value(STORED_RECORDS));
+        producer.send(record).await.unwrap().await.unwrap();
+
+        consumer.assign([TopicPartition::new(TOPIC, partition)]);
+        let mut values = Vec::new();
+        while values.last() != Some(&value(STORED_RECORDS)) {
+            let fetched = consumer.poll(PATIENCE).await.unwrap();
+            assert!(!fetched.is_empty(), "timed out after {values:?}");
+            for record in fetched.iter().flat_map(|fetched| fetched.records()) {
+                values.push(String::from_utf8(record.unwrap().value().unwrap().into()).unwrap());
+            }
+        }
+        assert_eq!(values, (0..=STORED_RECORDS).map(value).collect::<Vec<_>>());
+    }
+    producer.close().await;
+}
+
+fn copy_fixture(name: &str) -> TempDir {
+    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/embedded/format-1");
+    let dir = tempfile::tempdir().unwrap();
+    copy_tree(&fixtures.join(name), dir.path());
+    dir
+}
+
+fn copy_tree(from: &Path, to: &Path) {
+    fs::create_dir_all(to).unwrap();
+    for entry in fs::read_dir(from).unwrap() {
+        let entry = entry.unwrap();
+        let target = to.join(entry.file_name());
+        if entry.file_type().unwrap().is_dir() {
+            copy_tree(&entry.path(), &target);
+        } else {
+            fs::copy(entry.path(), target).unwrap();
+        }
+    }
+}
