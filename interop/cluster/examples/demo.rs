@@ -1,8 +1,9 @@
-//! The demo's story, told as it happens. `interop/demo` builds what it needs and runs it.
+//! Repairs leadership on an Apache Kafka cluster after a broker crash. `interop/demo` runs it.
 
-#![allow(clippy::print_stdout, reason = "it is a program, and tells a story")]
+#![allow(clippy::print_stdout, reason = "an example program")]
 
 use std::env;
+use std::ffi::OsStr;
 use std::process::{Command, ExitCode};
 use std::time::Instant;
 
@@ -13,30 +14,24 @@ const TOPIC: &str = "orders";
 const VICTIM: u32 = 1;
 
 fn main() -> ExitCode {
-    let Some(klamm) = env::var_os("KLAMM") else {
-        println!("KLAMM names no klamm binary; run interop/demo, which builds it");
+    let Some(binary) = env::var_os("KLAMM") else {
+        println!("KLAMM is not set; run interop/demo, which builds klamm");
         return ExitCode::from(2);
-    };
-    let klamm = |args: &str| {
-        println!("\n$ klamm {args} --bootstrap-server …");
-        args.split(' ')
-            .fold(Command::new(&klamm), |mut command, arg| {
-                command.arg(arg);
-                command
-            })
     };
     let start = Instant::now();
     say("Starting three Apache Kafka brokers (about 15 seconds) …");
     let cluster = Spec::combined(3)
         .property("broker.session.timeout.ms", "6000")
         .start();
+    let bootstrap = cluster.bootstrap();
+    let klamm = |args: &str| run(&binary, &format!("{args} --bootstrap-server {bootstrap}"));
     let replicas: Vec<[i32; 3]> = (0..12)
         .map(|p| [0, 1, 2].map(|r| (p + r) % 3 + 1))
         .collect();
     let replicas: Vec<&[i32]> = replicas.iter().map(|replicas| &replicas[..]).collect();
     cluster.create_topic(TOPIC, &replicas, &[]);
     say("A topic of 12 partitions, three replicas each. Leadership is spread evenly:");
-    let mut passed = run(klamm("leaders"), &cluster);
+    let mut passed = klamm("leaders");
 
     say(&format!(
         "Broker {VICTIM} crashes (kill -9). Kafka notices when its session times out …"
@@ -49,7 +44,7 @@ fn main() -> ExitCode {
             .all(|p| p.leader > 0 && p.leader != VICTIM as i32)
     });
     say("The other brokers lead its partitions:");
-    passed &= run(klamm("leaders"), &cluster);
+    passed &= klamm("leaders");
 
     say(&format!("Broker {VICTIM} comes back and catches up …"));
     cluster.restart(VICTIM);
@@ -58,13 +53,14 @@ fn main() -> ExitCode {
         partitions.iter().all(|p| p.isr.len() == p.replicas.len())
     });
     say("It is in sync, and leads nothing: leadership does not come back by itself.");
-    passed &= run(klamm("leaders"), &cluster);
+    passed &= klamm("leaders");
 
     say("What would an election change?");
     let elect = "elect --election-type preferred --all-topic-partitions";
-    passed &= run(klamm(&format!("{elect} --dry-run")), &cluster);
-    say("Good. Elect:");
-    passed &= run(klamm(elect), &cluster);
+    passed &= klamm(&format!("{elect} --dry-run"));
+    say("Run the election. The short forms that Apache Kafka's tool accepts work too:");
+    let (_, port) = bootstrap.rsplit_once(':').expect("HOST:PORT");
+    passed &= run(&binary, &format!("{elect} -bootstrap-server :{port}"));
 
     say("Apache Kafka's own tool finds nothing left to elect:");
     let args = ["--election-type", "preferred", "--all-topic-partitions"];
@@ -87,7 +83,7 @@ fn main() -> ExitCode {
     if passed {
         ExitCode::SUCCESS
     } else {
-        println!("Something above did not go as told; please report it.");
+        println!("A step above failed; please report it.");
         ExitCode::FAILURE
     }
 }
@@ -96,16 +92,13 @@ fn say(text: &str) {
     println!("\n# {text}");
 }
 
-/// Runs klamm on the cluster, its output going where this program's goes; true if it succeeded.
-fn run(mut klamm: Command, cluster: &Cluster) -> bool {
-    match klamm
-        .arg("--bootstrap-server")
-        .arg(cluster.bootstrap())
-        .status()
-    {
+/// Prints a klamm command line and runs it. Returns whether it succeeded.
+fn run(binary: &OsStr, args: &str) -> bool {
+    println!("\n$ klamm {args}");
+    match Command::new(binary).args(args.split(' ')).status() {
         Ok(status) => status.success(),
         Err(error) => {
-            println!("klamm cannot be run: {error}");
+            println!("failed to run klamm: {error}");
             false
         }
     }
