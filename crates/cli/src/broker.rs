@@ -40,7 +40,7 @@ async fn serve(settings: BrokerSettings) -> Result<Exit, Problem> {
     };
     let mut node = node.map_err(|error| start_problem(&error))?;
     for address in node.addresses() {
-        tracing::info!(node = id.0, %address, "port taken");
+        tracing::info!(node = id.0, %address, "bound broker listener");
     }
     if let Ok(ready) = interrupt.race(node.ready()).await {
         ready.map_err(|error| fatal_problem(&error))?;

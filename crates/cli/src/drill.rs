@@ -46,7 +46,7 @@ pub(crate) fn run(args: &DrillArgs, out: &Output) -> Result<Exit, Problem> {
         false => None,
     };
     let page = args.html.as_deref().map(PageFile::open).transpose()?;
-    node::log_lines(args.log_level);
+    crate::logging::init(args.log_level.into())?;
     let drilled = match &target {
         Some(target) => node::run(elsewhere::told(args, target, out))?,
         None => node::run(story::told(args, out))?,

@@ -17,6 +17,7 @@ mod explain;
 mod input;
 mod interrupt;
 mod leaders;
+mod logging;
 mod metadata;
 mod node;
 mod output;
@@ -69,11 +70,13 @@ fn main() -> ExitCode {
         Command::Completions(args) => pages::completions(args, &out),
         Command::Man(args) => pages::man(args, &out),
     };
+    logging::flush();
     match result {
         Ok(exit) => exit.into(),
         Err(problem) => {
-            out.problem(&problem);
-            problem.exit().into()
+            let exit = problem.exit();
+            logging::print_before_exit(move || out.problem(&problem));
+            exit.into()
         }
     }
 }

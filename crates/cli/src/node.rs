@@ -53,20 +53,11 @@ pub(crate) fn settings<T>(
         let file = args.config.display();
         Problem::misuse(format!("{file} is no configuration of {what}")).because(error.to_string())
     })?;
-    log_lines(args.log_level);
+    crate::logging::init(args.log_level.into())?;
     for warning in warnings {
         tracing::warn!("{warning}");
     }
     Ok(settings)
-}
-
-/// Begins to write log lines.
-pub(crate) fn log_lines(level: LogLevel) {
-    tracing_subscriber::fmt()
-        .with_max_level(LevelFilter::from(level))
-        .with_writer(std::io::stderr)
-        .with_ansi(false)
-        .init();
 }
 
 /// Runs what serves until it ends.

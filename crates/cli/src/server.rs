@@ -45,7 +45,7 @@ async fn serve(settings: ServerSettings) -> Result<Exit, Problem> {
         tracing::info!(node = id.0, %address, "listening for controllers and brokers");
     }
     for address in node.broker_addresses() {
-        tracing::info!(node = id.0, %address, "port taken");
+        tracing::info!(node = id.0, %address, "bound broker listener");
     }
     if let Some(address) = node.http_address() {
         tracing::info!(node = id.0, %address, "health and metrics");

@@ -72,7 +72,7 @@ fn property(text: &str) -> Result<(String, String), String> {
 }
 
 pub(crate) fn run(args: &UpArgs, out: &Output) -> Result<Exit, Problem> {
-    node::log_lines(args.log_level);
+    crate::logging::init(args.log_level.into())?;
     node::run(serve(args, out))
 }
 
@@ -93,19 +93,23 @@ async fn serve(args: &UpArgs, out: &Output) -> Result<Exit, Problem> {
     };
     let mut cluster = started.map_err(|error| start_problem(&error, args))?;
     let ready = ready(&cluster, began.elapsed(), args.output);
-    match out.results(&ready) {
-        // Whoever started it in the background may not read what it says.
-        Ok(()) | Err(WriteError::Closed) => {}
-        Err(WriteError::Problem(problem)) => return Err(problem),
-    }
-    if out.stderr_is_terminal {
-        let what = if cluster.is_temporary() {
-            "Ctrl-C stops it; its records go with it (--dir keeps them)."
-        } else {
-            "Ctrl-C stops it; the same command goes on with its records."
-        };
-        out.talk(what);
-    }
+    tracing::info!(bootstrap_servers = %cluster.bootstrap_servers(), "cluster is ready");
+    let hint = out
+        .stderr_is_terminal
+        .then(|| match cluster.is_temporary() {
+            true => "Press Ctrl-C to stop. The data is then deleted (use --dir to keep it).",
+            false => "Press Ctrl-C to stop. The same command restarts the cluster with its data.",
+        });
+    // Blocked or unwritable output must neither stop the cluster nor delay its shutdown.
+    tokio::task::spawn_blocking(move || {
+        let out = Output::detect();
+        if let Err(WriteError::Problem(error)) = out.results(&ready) {
+            tracing::warn!(%error, "failed to print the bootstrap servers");
+        }
+        if let Some(hint) = hint {
+            out.talk(hint);
+        }
+    });
     if let Ok(error) = interrupt.race(cluster.failed()).await {
         return Err(Problem::failure("the cluster has stopped").because(error.to_string()));
     }

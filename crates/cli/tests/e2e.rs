@@ -13,6 +13,7 @@ mod full_disk;
 mod inputs;
 mod interrupts;
 mod leaders;
+mod logging;
 mod misuse;
 mod server;
 mod storage;

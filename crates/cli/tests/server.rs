@@ -58,7 +58,7 @@ impl Home {
         loop {
             let line = lines.next_line().await.expect("text");
             let line = line.expect("it says that it serves");
-            if let Some((_, told)) = line.split_once("port taken node=1 address=") {
+            if let Some((_, told)) = line.split_once("bound broker listener node=1 address=") {
                 address = Some(told.to_owned());
             }
             if line.contains("serving node=1") {

@@ -118,20 +118,44 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
     }
 
-    /// The next frame without its length, or `None` where the stream ends between frames.
+    /// Returns the next frame without its length prefix, or `None` if the stream ends between frames.
     ///
-    /// Dropping the future loses nothing: the next call goes on where it stopped.
+    /// Cancel safe, like all methods of this type: the next call resumes an interrupted read.
     pub async fn next(&mut self) -> Result<Option<Bytes>, FrameError> {
+        let Some((len, _)) = self.peek(usize::MAX).await? else {
+            return Ok(None);
+        };
+        self.buffer.advance(4);
+        Ok(Some(self.buffer.split_to(len).freeze()))
+    }
+
+    /// Like [`FrameReader::next`], for a caller that has budgeted memory for the frame: the buffer is
+    /// allocated in one step, and freed with the frame instead of being kept for reuse.
+    pub async fn next_preallocated(&mut self) -> Result<Option<Bytes>, FrameError> {
+        let Some((len, _)) = self.peek(0).await? else {
+            return Ok(None);
+        };
+        let capacity = 4 + len + READ_BYTES;
+        if self.buffer.capacity() < capacity {
+            let received = std::mem::replace(&mut self.buffer, BytesMut::with_capacity(capacity));
+            self.buffer.extend_from_slice(&received);
+        }
+        let frame = self.next().await?;
+        self.buffer = BytesMut::from(&self.buffer[..]);
+        Ok(frame)
+    }
+
+    /// Returns the length of the next frame and its first `count` bytes, or all of a shorter frame,
+    /// without consuming it. Returns `None` if the stream ends between frames.
+    pub async fn peek(&mut self, count: usize) -> Result<Option<(usize, &[u8])>, FrameError> {
         loop {
-            let missing = match self.frame_len()? {
-                Some(len) if self.buffer.len() >= 4 + len => {
-                    self.buffer.advance(4);
-                    return Ok(Some(self.buffer.split_to(len).freeze()));
-                }
-                Some(len) => 4 + len - self.buffer.len(),
-                None => 4 - self.buffer.len(),
-            };
-            // At most as much again as has come already.
+            let len = self.frame_len()?;
+            let end = 4 + len.unwrap_or(0).min(count);
+            let missing = end.saturating_sub(self.buffer.len());
+            if let (Some(len), 0) = (len, missing) {
+                return Ok(Some((len, &self.buffer[4..end])));
+            }
+            // Grow by no more than has been received so far.
             self.buffer
                 .reserve(missing.min(self.buffer.len()).max(READ_BYTES));
             match self.stream.read_buf(&mut self.buffer).await {

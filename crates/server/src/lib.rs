@@ -35,6 +35,7 @@ pub use controller::Fatal;
 pub use descriptors::raise_limit;
 pub use embedded::{EmbeddedCluster, EmbeddedClusterBuilder, EmbeddedError};
 pub use machine::random_uuid;
+pub use metrics::count_dropped_log_line;
 pub use node::{ControllerNode, StartError};
 pub use quorum::{ReplayError, StoreError};
 pub use replicas::OpenError;

@@ -4,6 +4,7 @@ mod answer;
 mod connection;
 mod due;
 mod limits;
+mod memory;
 mod patient;
 
 use std::future::Future;
@@ -14,7 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::net::{TcpListener, TcpSocket, lookup_host};
+use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 use tokio::sync::watch;
 
 use crate::apis::Unserved;
@@ -22,8 +23,9 @@ use crate::client::Client;
 use crate::controller::{ConnectionId, Peer};
 use crate::settings::ConnectionSettings;
 pub(crate) use answer::{Answer, Run};
-use connection::Serving;
+use connection::Connection;
 pub(crate) use limits::{Limits, Tallies, Tally};
+pub(crate) use memory::RequestMemory;
 
 /// How long a listener waits after the system refused to accept, for want of descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
@@ -164,12 +166,11 @@ impl Bound {
                 tracing::warn!(%address, "connection refused: there are too many");
                 continue;
             };
-            // An answer is written whole: waiting to fill a packet only delays it.
-            if let Err(error) = stream.set_nodelay(true) {
-                tracing::debug!(%address, %error, "connection");
+            if let Err(error) = configure(&stream) {
+                tracing::debug!(%address, %error, "failed to set socket options");
                 continue;
             }
-            let serving = Serving {
+            let connection = Connection {
                 origin: Origin {
                     listener: Arc::clone(&self.name),
                     client: Client::anonymous(address.ip()),
@@ -178,15 +179,17 @@ impl Bound {
                 address,
                 service: service.clone(),
                 settings: Arc::clone(&settings),
+                memory: limits.memory.clone(),
                 is_paused: self.is_paused.clone(),
             };
             let mut closing = closing.clone();
             tokio::spawn(async move {
+                let (read, write) = stream.into_split();
                 tokio::select! {
-                    () = serving.run(stream) => {}
+                    () = connection.run(read, write) => {}
                     _ = closing.wait_for(|closing| *closing) => {}
                 }
-                serving.closed();
+                connection.service.closed(&connection.origin);
                 drop(place);
             });
         }
@@ -198,12 +201,14 @@ pub(crate) fn listen<S: Service>(
     bound: Vec<Bound>,
     service: &S,
     settings: &ConnectionSettings,
+    max_request_memory: usize,
     tallies: &Tallies,
     closing: &watch::Receiver<bool>,
 ) {
     let settings = Arc::new(settings.clone());
+    let memory = RequestMemory::new(max_request_memory);
     for bound in bound {
-        let limits = Limits::new(&settings);
+        let limits = Limits::new(&settings, memory.clone());
         tallies.add(bound.name(), &limits);
         let serve = bound.serve(
             limits,
@@ -224,4 +229,27 @@ fn socket(address: SocketAddr, backlog: u32) -> io::Result<TcpListener> {
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
     socket.listen(backlog)
+}
+
+/// Sets the options of an accepted socket.
+fn configure(stream: &TcpStream) -> io::Result<()> {
+    // Responses are written whole, so waiting to fill a packet only delays them.
+    stream.set_nodelay(true)?;
+    // As in Apache Kafka, the operating system's keepalive intervals apply.
+    Ok(rustix::net::sockopt::set_socket_keepalive(stream, true)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn accepted_sockets_use_keepalive_and_nodelay() {
+        let bound = Bound::bind("TEST", Some("127.0.0.1"), 0, 1).await.unwrap();
+        let _client = TcpStream::connect(bound.address()).await.unwrap();
+        let (stream, _) = bound.listener.accept().await.unwrap();
+        configure(&stream).unwrap();
+        assert!(rustix::net::sockopt::socket_keepalive(&stream).unwrap());
+        assert!(stream.nodelay().unwrap());
+    }
 }

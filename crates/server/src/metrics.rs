@@ -12,10 +12,19 @@ pub(crate) use meters::Meters;
 pub(crate) use window::Summary;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use klamm_protocol::BrokerId;
 
 use crate::listener::Tally;
+
+static DROPPED_LOG_LINES: AtomicU64 = AtomicU64::new(0);
+
+/// Increments the process-wide metric `klamm_log_lines_dropped_total`. An application whose log writer
+/// can drop lines calls this for each one.
+pub fn count_dropped_log_line() {
+    DROPPED_LOG_LINES.fetch_add(1, Ordering::Relaxed);
+}
 
 /// What the controller's task tells when it is asked. It costs no look at any partition.
 #[derive(Clone, Debug)]

@@ -25,7 +25,7 @@ use crate::machine::random_id;
 use crate::parts::{Home, PLAINTEXT, bind, endpoints, open_store, raft_settings, static_voters};
 use crate::quorum::{Durability, Quorum, StoreError};
 use crate::replicas::OpenError;
-use crate::settings::{ControllerSettings, Role};
+use crate::settings::{ControllerSettings, Role, max_request_memory};
 use crate::shared::{Shared, share};
 
 /// What the parts of a node know of it.
@@ -252,7 +252,8 @@ impl ControllerNode {
         let tallies = broker.as_ref().map(|broker| broker.tallies.clone());
         let tallies = tallies.unwrap_or_default();
         let connections = &node.settings.connections;
-        listen(bound, &service, connections, &tallies, &is_closing);
+        let memory = max_request_memory(&node.settings.controller.properties);
+        listen(bound, &service, connections, memory, &tallies, &is_closing);
         if let Some(http) = http {
             let endpoint = HttpEndpoint::new(handle, tallies, broker.map(|broker| broker.signals));
             tokio::spawn(endpoint.serve(http, is_closing));

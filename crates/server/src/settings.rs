@@ -30,6 +30,7 @@ use klamm_net::ServerAddress;
 pub use authorization::TokenSettings;
 pub use broker::BrokerSettings;
 pub use connections::ConnectionSettings;
+pub(crate) use connections::max_request_memory;
 pub use listeners::Listener;
 pub use metadata_log::MetadataLogSettings;
 pub use node::{NodeSettings, Role};

@@ -128,3 +128,18 @@ async fn segments_arrive_in_order_through_a_narrow_stream() {
     writing.await.unwrap().unwrap();
     assert!(got == expected);
 }
+
+#[tokio::test]
+async fn reader_does_not_retain_a_preallocated_frame() {
+    let long = vec![7; 100_000];
+    for chunk in [5, 1_000, 1 << 20] {
+        let mut frames = reader(framed(&[&long, b"next"]), chunk);
+        assert_eq!(
+            frames.peek(2).await.unwrap(),
+            Some((long.len(), &long[..2]))
+        );
+        let frame = frames.next_preallocated().await.unwrap().unwrap();
+        assert!(frame == long && frame.is_unique());
+        assert_eq!(frames.next().await.unwrap().unwrap(), "next");
+    }
+}

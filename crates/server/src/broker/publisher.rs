@@ -7,6 +7,7 @@ use super::feed::Feed;
 use super::lifecycle::{Signals, Stage};
 use super::{Published, Touched};
 use crate::listener::{Bound, Tallies, listen};
+use crate::settings::max_request_memory;
 
 /// Hands on what the observer sees: first to the replicas, then to everything else.
 #[derive(Debug)]
@@ -37,7 +38,8 @@ impl Publisher {
         let listeners = std::mem::take(&mut self.listeners);
         let settings = &broker.settings.connections;
         let (tallies, closing) = (&self.tallies, &self.closing);
-        listen(listeners, &self.service, settings, tallies, closing);
+        let memory = max_request_memory(&broker.settings.configs.properties);
+        listen(listeners, &self.service, settings, memory, tallies, closing);
         self.signals.ready.send_replace(true);
         loop {
             let (published, touched) = self.feed.next().await;

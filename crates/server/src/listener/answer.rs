@@ -6,7 +6,7 @@ use bytes::Bytes;
 use klamm_net::write_segments;
 use klamm_protocol::Segments;
 use klamm_protocol::wire::Gapped;
-use tokio::io::{AsyncWriteExt, Interest};
+use tokio::io::{AsyncWrite, AsyncWriteExt, Interest, WriteHalf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedWriteHalf;
 
@@ -14,6 +14,22 @@ use super::patient::Patient;
 
 /// Bytes read at a time where the system does not send them from the file.
 const READ_BYTES: usize = 256 * 1024;
+
+/// The writing half of a transport.
+pub(super) trait ResponseSink: AsyncWrite + Unpin {
+    /// The socket, if bytes reach it unchanged. Only then may `sendfile` bypass the transport.
+    fn plain_socket(&self) -> Option<&TcpStream> {
+        None
+    }
+}
+
+impl ResponseSink for OwnedWriteHalf {
+    fn plain_socket(&self) -> Option<&TcpStream> {
+        Some(self.as_ref())
+    }
+}
+
+impl<T: AsyncWrite> ResponseSink for WriteHalf<T> {}
 
 /// Bytes of an answer that are in a file still when it goes out.
 pub(crate) trait Run: fmt::Debug + Send + Sync {
@@ -80,54 +96,67 @@ impl Answer {
     /// Writes it. After an error nothing more can be: the other side waits for the rest of a frame.
     ///
     /// A run goes as soon as it is sent: it keeps a file open.
-    pub(super) async fn write(self, stream: &mut Patient<OwnedWriteHalf>) -> Result<(), Unwritten> {
+    pub(super) async fn write(
+        self,
+        stream: &mut Patient<impl ResponseSink>,
+    ) -> Result<(), Unwritten> {
         if self.parts.is_empty() {
             return Ok(write_segments(stream, &self.last).await?);
         }
-        hold_back(stream.stream(), true);
+        set_cork(stream.stream(), true);
         for (before, run) in self.parts {
             write_segments(stream, &before).await?;
             send(stream, &*run).await?;
         }
         write_segments(stream, &self.last).await?;
-        hold_back(stream.stream(), false);
+        set_cork(stream.stream(), false);
         Ok(())
     }
 }
 
-/// Has the system wait, or not any more, until a packet is full: what comes between runs is short, and
-/// as packets of its own would wake the reader each time.
+/// Sets or clears TCP_CORK. The bytes between file regions are few, and as packets of their own they
+/// would wake the reader each time.
 #[cfg(target_os = "linux")]
-fn hold_back(stream: &OwnedWriteHalf, holds: bool) {
-    let socket: &TcpStream = stream.as_ref();
-    if let Err(error) = rustix::net::sockopt::set_tcp_cork(socket, holds) {
-        tracing::debug!(%error, "there are more packets than needed");
+fn set_cork(sink: &impl ResponseSink, cork: bool) {
+    if let Some(socket) = sink.plain_socket()
+        && let Err(error) = rustix::net::sockopt::set_tcp_cork(socket, cork)
+    {
+        tracing::debug!(%error, "failed to set TCP_CORK");
     }
 }
 
 #[cfg(not(target_os = "linux"))]
-fn hold_back(_stream: &OwnedWriteHalf, _holds: bool) {}
+fn set_cork(_sink: &impl ResponseSink, _cork: bool) {}
 
-/// Sends a run: as far as the system does it by itself, and the rest through memory.
-async fn send(stream: &mut Patient<OwnedWriteHalf>, run: &dyn Run) -> Result<(), Unwritten> {
+/// Sends a file region with `sendfile` where possible, and through memory otherwise.
+async fn send(stream: &mut Patient<impl ResponseSink>, run: &dyn Run) -> Result<(), Unwritten> {
     let mut sent = 0;
     while sent < run.len() {
-        let socket: &TcpStream = stream.stream().as_ref();
-        let attempt = || run.send(socket.as_fd(), sent);
-        let sending = socket.async_io(Interest::WRITABLE, attempt);
-        match stream.moved(sending).await {
-            Ok(0) => return Err(Unwritten::Unreadable(io::ErrorKind::UnexpectedEof.into())),
-            Ok(count) => sent += count,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) if error.kind() == io::ErrorKind::TimedOut => return Err(error.into()),
-            // Not every file system can do it. What else is wrong shows again where it belongs to.
-            Err(_) => {
-                let bytes = run.read(sent, READ_BYTES);
-                let bytes = bytes.map_err(Unwritten::Unreadable)?;
-                stream.write_all(&bytes).await?;
-                sent += bytes.len();
+        let result = match stream.stream().plain_socket() {
+            Some(socket) => {
+                let attempt = || run.send(socket.as_fd(), sent);
+                stream
+                    .moved(socket.async_io(Interest::WRITABLE, attempt))
+                    .await
             }
+            None => Err(io::ErrorKind::Unsupported.into()),
+        };
+        let count = match result {
+            Ok(count) => count,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+            Err(error) if error.kind() == io::ErrorKind::TimedOut => return Err(error.into()),
+            // Not every file system supports `sendfile`. Any other error recurs in the read or in the
+            // write, which shows whether the file or the socket failed.
+            Err(_) => {
+                let bytes = run.read(sent, READ_BYTES).map_err(Unwritten::Unreadable)?;
+                stream.write_all(&bytes).await?;
+                bytes.len()
+            }
+        };
+        if count == 0 {
+            return Err(Unwritten::Unreadable(io::ErrorKind::UnexpectedEof.into()));
         }
+        sent += count;
     }
     Ok(())
 }

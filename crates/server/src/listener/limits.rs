@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::RequestMemory;
 use crate::descriptors::Descriptors;
 use crate::settings::ConnectionSettings;
 
@@ -21,6 +22,8 @@ pub(crate) struct Limits {
     /// Its own places, and those that all listeners of the process share.
     places: [Arc<Semaphore>; 2],
     counts: Mutex<Counts>,
+    /// Shared by all listeners of the same broker or controller.
+    pub(super) memory: RequestMemory,
 }
 
 #[derive(Debug, Default)]
@@ -40,6 +43,8 @@ pub(crate) struct Tally {
     pub(crate) accepted: u64,
     /// How many were closed at once, since there were too many.
     pub(crate) refused: u64,
+    /// Reserved request memory of the broker or controller that owns the listener.
+    pub(crate) request_bytes: usize,
 }
 
 /// What became of the connections of a node, by listener. Clones are of the same node.
@@ -80,12 +85,16 @@ pub(crate) struct Place {
 }
 
 impl Limits {
-    pub(crate) fn new(settings: &ConnectionSettings) -> Arc<Self> {
+    pub(crate) fn new(settings: &ConnectionSettings, memory: RequestMemory) -> Arc<Self> {
         let of_process = &Descriptors::of_process().connections;
-        Self::within(Arc::clone(of_process), settings)
+        Self::within(Arc::clone(of_process), settings, memory)
     }
 
-    fn within(of_process: Arc<Semaphore>, settings: &ConnectionSettings) -> Arc<Self> {
+    fn within(
+        of_process: Arc<Semaphore>,
+        settings: &ConnectionSettings,
+        memory: RequestMemory,
+    ) -> Arc<Self> {
         let mut overrides = HashMap::new();
         for (host, max) in &settings.max_per_ip_overrides {
             for ip in addresses(host) {
@@ -98,6 +107,7 @@ impl Limits {
             overrides,
             places: [Arc::new(Semaphore::new(OWN_PLACES)), of_process],
             counts: Mutex::default(),
+            memory,
         })
     }
 
@@ -132,6 +142,7 @@ impl Limits {
             open: counts.all,
             accepted: counts.accepted,
             refused: counts.refused,
+            request_bytes: self.memory.reserved_bytes(),
         }
     }
 }
@@ -189,7 +200,7 @@ mod tests {
             max_request_bytes: 1,
             listen_backlog: 1,
         };
-        Limits::within(Arc::clone(of_process), &settings)
+        Limits::within(Arc::clone(of_process), &settings, RequestMemory::new(1))
     }
 
     #[test]
@@ -231,6 +242,7 @@ mod tests {
             open,
             accepted,
             refused,
+            request_bytes: 0,
         };
         assert_eq!(limits.tally(), tally(3, 3, 2));
         drop(first);

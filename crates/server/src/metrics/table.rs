@@ -1,7 +1,9 @@
 //! Every metric that there is.
 
+use std::sync::atomic::Ordering;
+
 use super::text::{Head, Kind, Samples};
-use super::{BrokerReading, BrokerState, Scrape};
+use super::{BrokerReading, BrokerState, DROPPED_LOG_LINES, Scrape};
 
 /// A metric.
 #[derive(Debug)]
@@ -14,7 +16,7 @@ pub(super) struct Metric {
 pub(super) const METRICS: &[Metric] = &[
     gauge(
         "kafka_controller_kafkacontroller_activecontrollercount",
-        "1 while this node is the active controller, or else 0.",
+        "1 if this node is the active controller, otherwise 0.",
         |scrape, out| out.value(i32::from(scrape.controller.is_active)),
     ),
     gauge(
@@ -37,7 +39,7 @@ pub(super) const METRICS: &[Metric] = &[
     ),
     gauge(
         "kafka_controller_kafkacontroller_controlledshutdownbrokercount",
-        "Brokers that hand over their partitions before they stop, or have.",
+        "Brokers that have started or completed a controlled shutdown.",
         |scrape, out| out.value(brokers(scrape, |broker| broker.in_controlled_shutdown)),
     ),
     labelled(
@@ -55,7 +57,7 @@ pub(super) const METRICS: &[Metric] = &[
         "kafka_controller_kafkacontroller_timesincelastheartbeatreceivedms",
         Kind::Gauge,
         "broker",
-        "How long a broker was not heard of. Only the active controller knows.",
+        "Time since the broker's last heartbeat. Reported by the active controller only.",
         |scrape, out| {
             for broker in &scrape.controller.brokers {
                 if let Some(unheard) = broker.unheard_ms {
@@ -66,12 +68,12 @@ pub(super) const METRICS: &[Metric] = &[
     ),
     gauge(
         "kafka_controller_kafkacontroller_globaltopiccount",
-        "Topics.",
+        "Number of topics.",
         |scrape, out| out.value(scrape.controller.topics),
     ),
     gauge(
         "kafka_controller_kafkacontroller_globalpartitioncount",
-        "Partitions of all topics.",
+        "Number of partitions in all topics.",
         |scrape, out| out.value(scrape.controller.partitions),
     ),
     gauge(
@@ -81,22 +83,22 @@ pub(super) const METRICS: &[Metric] = &[
     ),
     gauge(
         "kafka_controller_kafkacontroller_preferredreplicaimbalancecount",
-        "Partitions that are led by another than their preferred leader, or by nobody.",
+        "Partitions that are offline or not led by their preferred replica.",
         |scrape, out| out.value(scrape.controller.off_preferred),
     ),
     gauge(
         "kafka_controller_kafkacontroller_metadataerrorcount",
-        "Decisions that did not fit the metadata, since the start: each is a bug.",
+        "Metadata records that failed to apply since startup. Each one indicates a bug.",
         |scrape, out| out.value(scrape.controller.metadata_errors),
     ),
     gauge(
         "kafka_controller_kafkacontroller_ignoredstaticvoters",
-        "1 where controller.quorum.voters is set and the log has the voters, or else 0.",
+        "1 if controller.quorum.voters is ignored because the log defines the voters, otherwise 0.",
         |scrape, out| out.value(i32::from(scrape.controller.ignores_static_voters)),
     ),
     gauge(
         "kafka_controller_kafkacontroller_lastappliedrecordoffset",
-        "The offset of the last record that decisions go by, committed or not.",
+        "The offset of the last applied record, committed or not.",
         |scrape, out| out.value(scrape.controller.applied_end - 1),
     ),
     gauge(
@@ -111,63 +113,63 @@ pub(super) const METRICS: &[Metric] = &[
     ),
     gauge(
         "kafka_controller_kafkacontroller_lastappliedrecordlagms",
-        "How long ago that was.",
+        "Time since this node last appended records.",
         |scrape, out| out.value(scrape.controller.now_ms - scrape.controller.last_append_ms),
     ),
     gauge(
         "kafka_controller_kafkacontroller_newactivecontrollerscount",
-        "How often this node saw a controller become active.",
+        "Controller activations seen by this node.",
         |scrape, out| out.value(scrape.controller.new_active_controllers),
     ),
     gauge(
         "kafka_controller_kafkacontroller_eventqueueoperationsstartedcount",
-        "How much work the controller's task has begun: requests, and questions of this endpoint.",
+        "Events the controller has started to process, including HTTP health checks and scrapes.",
         |scrape, out| out.value(scrape.controller.queue_time.count),
     ),
     labelled(
         "kafka_controller_controllereventmanager_eventqueuetimems",
         Kind::Summary,
         "quantile",
-        "How long work waited for the controller's task, in the last 2.5 to 5 minutes.",
+        "Time that events waited in the controller's queue, over the last 2.5 to 5 minutes.",
         |scrape, out| out.summary(&scrape.controller.queue_time),
     ),
     labelled(
         "kafka_controller_controllereventmanager_eventqueueprocessingtimems",
         Kind::Summary,
         "quantile",
-        "How long the controller's task worked on it, in the last 2.5 to 5 minutes.",
+        "Time spent processing an event, over the last 2.5 to 5 minutes.",
         |scrape, out| out.summary(&scrape.controller.processing_time),
     ),
     gauge(
         "kafka_controller_controllereventmanager_avgidleratio",
-        "The part of the last 2.5 to 5 minutes in which the controller's task had nothing to do.",
+        "The fraction of the last 2.5 to 5 minutes in which the controller was idle.",
         |scrape, out| out.value(scrape.controller.idle_ratio),
     ),
     counter(
         "kafka_controller_controllerstats_uncleanleaderelections_total",
-        "Elections by this node that may have lost records.",
+        "Unclean leader elections performed by this node. They may have lost records.",
         |scrape, out| out.value(scrape.controller.unclean_elections),
     ),
     counter(
         "kafka_controller_controllerstats_electionfromeligibleleaderreplicas_total",
-        "Elections by this node of eligible leader replicas.",
+        "Leaders that this node elected from the eligible leader replicas (ELR).",
         |scrape, out| out.value(scrape.controller.eligible_elections),
     ),
     gauge(
         "kafka_server_metadataloader_currentmetadataversion",
-        "The level of metadata.version; 0 before there is one.",
+        "The level of metadata.version, or 0 if it is not set yet.",
         |scrape, out| out.value(scrape.controller.metadata_version),
     ),
     gauge(
         "kafka_server_metadataloader_currentcontrollerid",
-        "The active controller; -1 where it is not known.",
+        "The ID of the active controller, or -1 if unknown.",
         |scrape, out| out.value(scrape.controller.leader.map_or(-1, |id| id.0)),
     ),
     labelled(
         "kafka_server_metadataloader_finalizedlevel",
         Kind::Gauge,
         "featureName",
-        "The level of each feature.",
+        "The finalized level of each feature.",
         |scrape, out| {
             for (name, level) in &scrape.controller.features {
                 out.labelled(feature_name(name), level);
@@ -176,25 +178,25 @@ pub(super) const METRICS: &[Metric] = &[
     ),
     gauge(
         "kafka_server_snapshotemitter_latestsnapshotgeneratedbytes",
-        "The length of the last snapshot that this run of the node made; 0 before the first.",
+        "The size of the latest snapshot written since startup, or 0 if there is none.",
         |scrape, out| out.value(scrape.controller.snapshot_bytes),
     ),
     gauge(
         "kafka_server_snapshotemitter_latestsnapshotgeneratedagems",
-        "How long ago that was, or the node started.",
+        "Time since the latest snapshot was written, or since startup if there is none.",
         |scrape, out| out.value(scrape.controller.snapshot_age_ms),
     ),
     labelled(
         "kafka_server_raftmetrics_current_state",
         Kind::Gauge,
         "current_state",
-        "1 for what this node is in the quorum: leader, follower, observer, candidate, \
+        "1 for this node's current Raft state: leader, follower, observer, candidate, \
          prospective, prospective-voted, unattached or unattached-voted.",
         |scrape, out| out.labelled(scrape.controller.quorum_state, 1),
     ),
     gauge(
         "kafka_server_raftmetrics_current_leader",
-        "The leader of the quorum; -1 where it is not known.",
+        "The ID of the quorum leader, or -1 if unknown.",
         |scrape, out| out.value(scrape.controller.leader.map_or(-1, |id| id.0)),
     ),
     gauge(
@@ -204,17 +206,17 @@ pub(super) const METRICS: &[Metric] = &[
     ),
     gauge(
         "kafka_server_raftmetrics_high_watermark",
-        "The end of what is committed; -1 where it is not known.",
+        "The high watermark of the metadata log, or -1 if unknown.",
         |scrape, out| out.value(scrape.controller.high_watermark.unwrap_or(-1)),
     ),
     gauge(
         "kafka_server_raftmetrics_log_end_offset",
-        "The end of the metadata log.",
+        "The end offset of the metadata log.",
         |scrape, out| out.value(scrape.controller.log_end),
     ),
     gauge(
         "kafka_server_raftmetrics_log_end_epoch",
-        "The epoch of its last record.",
+        "The epoch of the last record in the metadata log.",
         |scrape, out| out.value(scrape.controller.log_end_epoch),
     ),
     gauge(
@@ -224,24 +226,24 @@ pub(super) const METRICS: &[Metric] = &[
     ),
     gauge(
         "kafka_server_raftmetrics_number_of_observers",
-        "Brokers and others that follow the metadata log. Only the leader knows.",
+        "Brokers and other observers fetching the metadata log. Known to the leader only.",
         |scrape, out| out.value(scrape.controller.observers),
     ),
     gauge(
         "kafka_server_raftmetrics_commit_latency_avg",
-        "How many milliseconds records took to be committed, in the last 2.5 to 5 minutes.",
+        "Mean commit latency in milliseconds, over the last 2.5 to 5 minutes.",
         |scrape, out| out.value(scrape.controller.commit_latency.mean_ms),
     ),
     gauge(
         "kafka_server_raftmetrics_commit_latency_max",
-        "The most that they took.",
+        "Maximum commit latency in milliseconds, over the last 2.5 to 5 minutes.",
         |scrape, out| out.value(scrape.controller.commit_latency.max_ms),
     ),
     labelled(
         "klamm_leader_changes_total",
         Kind::Counter,
         "why",
-        "Changes of leaders by this node, by the reasons of the log.",
+        "Leader changes made by this node, by the reason given in the log.",
         |scrape, out| {
             for (why, count) in &scrape.controller.leader_changes {
                 out.labelled(why, count);
@@ -255,12 +257,12 @@ pub(super) const METRICS: &[Metric] = &[
     ),
     gauge(
         "klamm_queued_work",
-        "How much work waits for the controller's task at the moment; 1,000 at most.",
+        "Events waiting in the controller's queue, which holds at most 1,000.",
         |scrape, out| out.value(scrape.queued),
     ),
     gauge(
         "klamm_waiting_answers",
-        "Answers that wait until what they depend on is committed.",
+        "Responses waiting for a commit.",
         |scrape, out| out.value(scrape.controller.waiting_answers),
     ),
     labelled(
@@ -289,7 +291,7 @@ pub(super) const METRICS: &[Metric] = &[
         "klamm_connections_refused_total",
         Kind::Counter,
         "listener",
-        "Connections that were closed at once, since there were too many.",
+        "Connections closed immediately because a connection limit was reached.",
         |scrape, out| {
             for (listener, tally) in &scrape.listeners {
                 out.labelled(listener, tally.refused);
@@ -297,10 +299,26 @@ pub(super) const METRICS: &[Metric] = &[
         },
     ),
     labelled(
+        "klamm_request_memory_bytes",
+        Kind::Gauge,
+        "listener",
+        "Reserved request memory. All listeners of one role report the same shared value.",
+        |scrape, out| {
+            for (listener, tally) in &scrape.listeners {
+                out.labelled(listener, tally.request_bytes);
+            }
+        },
+    ),
+    counter(
+        "klamm_log_lines_dropped_total",
+        "Log lines dropped because standard error was blocked or not writable.",
+        |_, out| out.value(DROPPED_LOG_LINES.load(Ordering::Relaxed)),
+    ),
+    labelled(
         "klamm_build_info",
         Kind::Gauge,
         "version",
-        "1, with the version of klamm.",
+        "Always 1; the label holds the klamm version.",
         |_, out| out.labelled(env!("CARGO_PKG_VERSION"), 1),
     ),
     gauge(

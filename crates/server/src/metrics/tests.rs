@@ -6,7 +6,7 @@ use super::table::METRICS;
 
 /// The table of the documentation, made of the one that metrics are written by.
 fn documented() -> String {
-    let mut text = String::from("| metric | label | what it is |\n| --- | --- | --- |\n");
+    let mut text = String::from("| metric | label | description |\n| --- | --- | --- |\n");
     for metric in METRICS {
         let head = metric.head;
         let label = match head.label {

@@ -44,6 +44,17 @@ impl ConnectionSettings {
     }
 }
 
+/// Returns `queued.max.request.bytes` from a node's validated properties. Unlike in Apache Kafka, the
+/// default is bounded.
+pub(crate) fn max_request_memory(properties: &BTreeMap<String, String>) -> usize {
+    let value = properties.get("queued.max.request.bytes");
+    match value.and_then(|value| value.parse::<i64>().ok()) {
+        None => 256 << 20,
+        Some(..=0) => usize::MAX,
+        Some(bytes) => usize::try_from(bytes).unwrap_or(usize::MAX),
+    }
+}
+
 fn overrides(reading: &mut Reading<'_>) -> BTreeMap<String, usize> {
     const KEY: &str = "max.connections.per.ip.overrides";
     let mut overrides = BTreeMap::new();

@@ -70,6 +70,11 @@ pub(super) static KEYS: KeyTable = KeyTable {
             "104857600",
             "The largest request.",
         ),
+        without_default(
+            "queued.max.request.bytes",
+            long(i64::MIN),
+            "Memory for large requests: 256 MiB if unset, unlimited if 0 or negative.",
+        ),
         key(
             "socket.listen.backlog.size",
             int(1),

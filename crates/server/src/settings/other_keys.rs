@@ -14,7 +14,6 @@ pub(super) const UNUSED: &[&str] = &[
     "metric.reporters",
     "metrics.",
     "principal.builder.class",
-    "queued.max.request.bytes",
     "sasl.",
     "security.providers",
     "server.max.startup.time.ms",

@@ -288,3 +288,35 @@ async fn an_end_of_the_node_is_an_end_of_its_endpoint() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn brokers_are_served_while_request_memory_is_exhausted() {
+    const REQUEST_BYTES: i32 = 100 << 20;
+    for (setting, reserved) in [
+        (None, 256 << 20),
+        (Some("1000000"), 1_000_000),
+        (Some("-1"), 3 * REQUEST_BYTES),
+    ] {
+        let mut home = home();
+        if let Some(value) = setting {
+            home.set("queued.max.request.bytes", value);
+        }
+        let controller = home.start().await;
+        let mut senders = Vec::new();
+        for _ in 0..3 {
+            let mut stream = TcpStream::connect(controller.node().addresses()[0])
+                .await
+                .unwrap();
+            stream.write_i32(REQUEST_BYTES).await.unwrap();
+            stream.write_all(&[0; 40_000]).await.unwrap();
+            senders.push(stream);
+        }
+        let metric = "klamm_request_memory_bytes{listener=\"CONTROLLER\"}";
+        let is = async |bytes| scrape(&controller).await[metric] == f64::from(bytes);
+        until("memory is reserved", async || is(reserved).await).await;
+        let mut broker = Broker::started(&controller, 1).await;
+        assert!(!broker.heartbeat().await.is_fenced);
+        drop(senders);
+        until("memory is released", async || is(0).await).await;
+    }
+}

@@ -186,3 +186,15 @@ fn a_gap_takes_no_other_run() {
     let last = segments(b"after");
     Answer::filled(Gapped { gaps, last }, vec![Box::new(run(10, &[]))]);
 }
+
+#[tokio::test]
+async fn other_transports_do_not_use_sendfile() {
+    let (answer, whole) = answer(vec![run(2 * READ_BYTES + 1, &[Attempt::Ends])]);
+    let (mut client, server) = tokio::io::duplex(whole.len());
+    let mut sink = Patient::new(tokio::io::split(server).1, None);
+    answer.write(&mut sink).await.unwrap();
+    drop(sink);
+    let mut received = Vec::new();
+    client.read_to_end(&mut received).await.unwrap();
+    assert!(received == whole);
+}

@@ -20,7 +20,7 @@ use super::serving::{Leaders, Serving};
 use crate::broker::Touched;
 use crate::clock::Clock;
 use crate::descriptors::Descriptors;
-use crate::listener::{Bound, Limits};
+use crate::listener::{Bound, Limits, RequestMemory};
 use crate::replicas::{LogDir, OpenError, Opening, Question, Replicas};
 use crate::settings::BrokerSettings;
 
@@ -181,7 +181,7 @@ impl Cluster {
             leaders: self.leaders.clone(),
         };
         let connections = Arc::new(settings.connections);
-        let limits = Limits::new(&connections);
+        let limits = Limits::new(&connections, RequestMemory::new(usize::MAX));
         let tasks = vec![
             tokio::spawn(self.controller.clone().answer(asked)),
             tokio::spawn(publish),

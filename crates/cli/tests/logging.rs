@@ -1,0 +1,104 @@
+//! A node keeps serving, and exits normally, whatever happens to its standard output and error.
+
+use std::io::Write;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::process::Stdio;
+use std::time::Duration;
+
+use klamm_client::{Admin, Bootstrap, ClientConfig, NewTopic, ServerAddress};
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::process::{Child, Command};
+use tokio::time::timeout;
+
+use crate::support::{Signal, signal};
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// A stream on which every write blocks, and its reading end.
+fn blocked() -> (Stdio, UnixStream) {
+    let (mut writer, reader) = UnixStream::pair().expect("a socket pair");
+    writer.set_nonblocking(true).expect("non-blocking mode");
+    while writer.write(&[0; 512]).is_ok() {}
+    writer.set_nonblocking(false).expect("blocking mode");
+    (OwnedFd::from(writer).into(), reader)
+}
+
+/// Streams on which every write fails.
+fn unwritable() -> Vec<Stdio> {
+    let (closed, _) = blocked();
+    let mut streams = vec![closed];
+    if cfg!(target_os = "linux") {
+        let full = std::fs::File::options().write(true).open("/dev/full");
+        streams.push(full.expect("/dev/full").into());
+    }
+    streams
+}
+
+fn up(flags: &str, stdout: Stdio, stderr: Stdio) -> Child {
+    Command::new(env!("CARGO_BIN_EXE_klamm"))
+        .args("up --port 0 --brokers 1 --log-level info".split(' '))
+        .args(flags.split_whitespace())
+        .stdout(stdout)
+        .stderr(stderr)
+        .kill_on_drop(true)
+        .spawn()
+        .expect("klamm starts")
+}
+
+/// Waits for the line that ends in the bootstrap address, and commits a change through it.
+async fn create_topic(output: impl tokio::io::AsyncRead + Unpin, before_address: &str) {
+    let mut lines = BufReader::new(output).lines();
+    let servers = loop {
+        let line = timeout(TIMEOUT, lines.next_line()).await.expect("output");
+        let line = line.expect("text").expect("klamm is running");
+        if let Some((_, address)) = line.split_once(before_address) {
+            break ServerAddress::parse_list(address).expect("an address");
+        }
+    };
+    let config = ClientConfig::new(Bootstrap::Brokers(servers));
+    let admin = Admin::connect(config).await.expect("a connection");
+    let topics = [NewTopic::new("orders", 1, 1)];
+    let results = admin.create_topics(&topics, Default::default()).await;
+    for (_, result) in results.expect("a response") {
+        result.expect("the topic is created");
+    }
+}
+
+async fn exit_code(mut child: Child) -> Option<i32> {
+    let status = timeout(TIMEOUT, child.wait()).await.expect("klamm exits");
+    status.expect("an exit status").code()
+}
+
+#[tokio::test]
+async fn cluster_survives_blocked_closed_or_full_stderr() {
+    let (blocked, _reader) = blocked();
+    for stderr in unwritable().into_iter().chain([blocked]) {
+        let mut child = up("", Stdio::piped(), stderr);
+        create_topic(child.stdout.take().unwrap(), "bootstrap servers ").await;
+        signal(&child, Signal::TERM);
+        assert_eq!(exit_code(child).await, Some(0));
+    }
+}
+
+#[tokio::test]
+async fn cluster_survives_blocked_closed_or_full_stdout() {
+    let (blocked, _reader) = blocked();
+    for stdout in unwritable().into_iter().chain([blocked]) {
+        let mut child = up("", stdout, Stdio::piped());
+        create_topic(child.stderr.take().unwrap(), "bootstrap_servers=").await;
+        signal(&child, Signal::TERM);
+        assert_eq!(exit_code(child).await, Some(0));
+    }
+}
+
+#[tokio::test]
+async fn failed_start_exits_although_stderr_is_blocked() {
+    let (stderr, _reader) = blocked();
+    let child = up(
+        "--property queued.max.request.bytes=1G",
+        Stdio::null(),
+        stderr,
+    );
+    assert_eq!(exit_code(child).await, Some(2));
+}
