@@ -7,6 +7,7 @@
 mod broker;
 mod client_metrics;
 mod group;
+mod node;
 mod topic;
 mod value;
 
@@ -17,9 +18,11 @@ use thiserror::Error;
 pub use broker::{BrokerKey, broker_key, broker_keys};
 pub use client_metrics::{CLIENT_METRICS_KEYS, validate_client_metrics};
 pub use group::{GROUP_KEYS, validate_group};
+pub use node::{Explicit, NodeConfig, Scope};
 pub use topic::{TOPIC_KEYS, topic_config, validate_topic};
 pub use value::ConfigValue;
 
+use broker::RETENTION_TIMES;
 use value::Check;
 
 #[cfg(test)]
@@ -117,19 +120,20 @@ pub struct Synonym {
 }
 
 impl Synonym {
-    /// The value in units of the other key. Kafka takes what is no number for its default.
+    /// Converts a value to the other key's unit. Any negative retention time becomes -1, which means
+    /// unlimited. Text that is not a number is returned unchanged, so it stays invalid.
     pub fn convert<'a>(&self, value: &'a str) -> Cow<'a, str> {
-        match self.factor {
-            1 => value.into(),
-            factor => {
-                let number = value.trim().parse::<i32>().map_or(0, i64::from);
-                number.saturating_mul(factor).to_string().into()
+        match ConfigType::Long.parse(value) {
+            Ok(ConfigValue::Number(..0)) if RETENTION_TIMES.contains(&self.name) => "-1".into(),
+            Ok(ConfigValue::Number(number)) if self.factor != 1 => {
+                number.saturating_mul(self.factor).to_string().into()
             }
+            _ => value.into(),
         }
     }
 }
 
-/// Why a resource may not have its configs. The text is Kafka's.
+/// Why the configs of a resource are invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ConfigError {
@@ -167,6 +171,15 @@ pub enum ConfigError {
     /// Each value is one of its key, and they do not go together, or not with the node's own.
     #[error("{0}")]
     Conflict(String),
+    /// A broker key can be set only in the node's file.
+    #[error("Cannot update these configs dynamically: [{0}]")]
+    NotDynamic(&'static str),
+    /// A key store or trust store key lacks its listener prefix.
+    #[error("{0} can be updated only for one listener: prefix it with listener.name.NAME.")]
+    NeedsListener(&'static str),
+    /// A per-broker key is set as a cluster default.
+    #[error("{0} cannot be a cluster default: specify a broker id")]
+    NeedsBroker(String),
 }
 
 /// The keys of a kind of resource with a table of its own.

@@ -3,7 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use super::ConfigType;
+use super::{Check, ConfigError, ConfigType, ConfigValue, TOPIC_KEYS, row};
+
+/// The node keys for the retention time, in order of precedence.
+pub(super) const RETENTION_TIMES: &[&str] = &[
+    "log.retention.ms",
+    "log.retention.minutes",
+    "log.retention.hours",
+];
 
 /// A key of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +61,34 @@ pub fn broker_keys() -> impl Iterator<Item = &'static BrokerKey> {
 }
 
 impl BrokerKey {
+    /// Parses a value. Ranges are checked for dynamic keys and for the keys that topics inherit.
+    pub fn parse(&self, text: &str) -> Result<ConfigValue, ConfigError> {
+        row(self.name, self.kind, "", self.check(), &[]).parse(text)
+    }
+
+    fn check(&self) -> Check {
+        match self.name {
+            name if RETENTION_TIMES.contains(&name) => Check::RetentionTime,
+            name if !self.dynamic => inherited_check(name),
+            "follower.replication.throttled.rate"
+            | "leader.replication.throttled.rate"
+            | "log.cleaner.backoff.ms"
+            | "log.cleaner.io.buffer.size"
+            | "max.connection.creation.rate"
+            | "max.connections"
+            | "max.connections.per.ip"
+            | "replica.alter.log.dirs.io.max.bytes.per.second" => Check::AtLeast(0),
+            "num.recovery.threads.per.data.dir"
+            | "num.replica.fetchers"
+            | "producer.id.expiration.ms" => Check::AtLeast(1),
+            "ssl.client.auth" => Check::OneOf(&["required", "requested", "none"]),
+            name if name.ends_with(".threads") || name.starts_with("remote.") => Check::AtLeast(1),
+            name if name.ends_with(".assignment.interval.ms") => Check::AtLeast(0),
+            name if name.ends_with(".cached.buffer.max.bytes") => Check::AtLeast(512 << 10),
+            name => inherited_check(name),
+        }
+    }
+
     /// The names whose values hold for a name of nodes, the closest first: smaller units before larger
     /// ones, a listener's own before what holds for all.
     pub fn synonyms(name: &str) -> Vec<&str> {
@@ -61,11 +96,7 @@ impl BrokerKey {
             &["log.roll.ms", "log.roll.hours"],
             &["log.roll.jitter.ms", "log.roll.jitter.hours"],
             &["log.flush.interval.ms", "log.flush.scheduler.interval.ms"],
-            &[
-                "log.retention.ms",
-                "log.retention.minutes",
-                "log.retention.hours",
-            ],
+            RETENTION_TIMES,
         ];
         let in_units = UNITS.iter().find(|names| names.contains(&name));
         match (in_units, listener_base(name)) {
@@ -76,8 +107,15 @@ impl BrokerKey {
     }
 }
 
+/// The check of the topic key that inherits from a node key, if there is one.
+fn inherited_check(name: &str) -> Check {
+    let mut keys = TOPIC_KEYS.iter();
+    let key = keys.find(|key| key.synonyms.iter().any(|synonym| synonym.name == name));
+    key.map_or(Check::Any, |key| key.check)
+}
+
 /// The name without the listener that it is for: `listener.name.NAME.`.
-fn listener_base(name: &str) -> Option<&str> {
+pub(super) fn listener_base(name: &str) -> Option<&str> {
     let (listener, base) = name.strip_prefix("listener.name.")?.split_once('.')?;
     (!listener.is_empty()).then_some(base)
 }

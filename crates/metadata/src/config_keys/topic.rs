@@ -61,6 +61,18 @@ pub fn topic_config<'a>(
     effective(key, own, node)
 }
 
+/// Checks that a node's defaults for local retention and copy lag fit its total retention.
+pub(super) fn validate_retention_defaults<'a>(
+    node: &dyn Fn(&str) -> Option<&'a str>,
+) -> Result<(), ConfigError> {
+    let new = &BTreeMap::new();
+    let defaults = Effective { new, node };
+    for (local, all) in LOCAL_AND_ALL {
+        defaults.check_local(local, all)?;
+    }
+    defaults.check_lags()
+}
+
 /// What holds for a topic.
 struct Effective<'v, 'a> {
     new: &'v BTreeMap<&'v str, &'v str>,
@@ -118,6 +130,10 @@ impl Effective<'_, '_> {
                 }
             }
         }
+        self.check_lags()
+    }
+
+    fn check_lags(&self) -> Result<(), ConfigError> {
         self.check_lag("remote.copy.lag.ms", "local.retention.ms", "retention.ms")?;
         self.check_lag(
             "remote.copy.lag.bytes",

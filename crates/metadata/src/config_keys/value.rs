@@ -26,6 +26,8 @@ pub(super) enum Check {
     AtLeast(i64),
     /// A number between two, both included.
     Between(i64, i64),
+    /// A positive time, or any negative number for unlimited.
+    RetentionTime,
     /// The levels of gzip.
     GzipLevel,
     /// One of these words.
@@ -65,6 +67,10 @@ impl ConfigKey {
                 value.shown(),
                 format!("Value must be no more than {max}"),
             )),
+            (Check::RetentionTime, ConfigValue::Number(0)) => {
+                let what = "Value must be at least 1, or -1 for unlimited retention";
+                Err(refuse(value.shown(), what.to_owned()))
+            }
             (Check::GzipLevel, ConfigValue::Number(level)) if !is_gzip_level(*level) => {
                 let what = "Value must be between 1 and 9 or equal to -1";
                 Err(refuse(value.shown(), what.to_owned()))

@@ -1,0 +1,189 @@
+//! The effective configuration of one node, and the validation of dynamic changes to it.
+
+use std::collections::BTreeMap;
+
+use klamm_protocol::BrokerId;
+
+use super::broker::listener_base;
+use super::topic::validate_retention_defaults;
+use super::{ConfigError, ConfigKey, ConfigValue, Synonym, broker_key};
+use crate::{ConfigResource, Configs};
+
+/// Thread counts that one dynamic change may at most halve or double.
+const THREAD_POOLS: [&str; 6] = [
+    "background.threads",
+    "log.cleaner.threads",
+    "num.io.threads",
+    "num.network.threads",
+    "num.recovery.threads.per.data.dir",
+    "num.replica.fetchers",
+];
+
+/// The nodes that a dynamic broker config applies to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Scope {
+    /// One node.
+    Node,
+    /// Every node: the cluster default.
+    Cluster,
+}
+
+impl Scope {
+    /// Checks that a key may have this dynamic value. Unknown keys pass, because they may belong to
+    /// a plugin.
+    pub fn validate(self, name: &str, value: &str) -> Result<(), ConfigError> {
+        if let Some(key) = broker_key(name) {
+            if !key.dynamic && key.name == name {
+                return Err(ConfigError::NotDynamic(key.name));
+            }
+            let stores = ["ssl.key.", "ssl.keystore.", "ssl.truststore."];
+            if stores.iter().any(|prefix| name.starts_with(prefix)) {
+                return Err(ConfigError::NeedsListener(key.name));
+            }
+            key.parse(value)?;
+        }
+        if self == Self::Cluster && is_per_node(name) {
+            return Err(ConfigError::NeedsBroker(name.to_owned()));
+        }
+        Ok(())
+    }
+}
+
+fn is_per_node(name: &str) -> bool {
+    if let Some(base) = listener_base(name) {
+        return !matches!(
+            base,
+            "max.connections" | "max.connection.creation.rate" | "num.network.threads"
+        );
+    }
+    let prefixes = ["cordoned.", "listener", "principal.", "sasl.", "ssl."];
+    prefixes.iter().any(|prefix| name.starts_with(prefix)) && broker_key(name).is_some()
+}
+
+/// The explicit value of a topic key.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub enum Explicit {
+    /// The valid value with the highest precedence.
+    Value(ConfigValue),
+    /// No level sets the key.
+    Unset,
+    /// Every value that is set is invalid, so the default is probably not what the operator wants.
+    Invalid,
+}
+
+/// The configuration of a node: its dynamic values, the cluster defaults and its file, in order of
+/// precedence.
+///
+/// Controllers store dynamic broker configs without validation, so lookups skip invalid values.
+#[derive(Clone)]
+pub struct NodeConfig<'a> {
+    node: BTreeMap<&'a str, &'a str>,
+    cluster: BTreeMap<&'a str, &'a str>,
+    file: &'a BTreeMap<String, String>,
+}
+
+impl<'a> NodeConfig<'a> {
+    /// Combines the dynamic configs of node `id` with its file.
+    pub fn new(configs: &'a Configs, id: BrokerId, file: &'a BTreeMap<String, String>) -> Self {
+        Self {
+            node: configs.values(&ConfigResource::node(id)).collect(),
+            cluster: configs.values(&ConfigResource::all_nodes()).collect(),
+            file,
+        }
+    }
+
+    /// Resolves a topic key from the topic's `own` value and the node's synonyms for the key.
+    pub fn resolve(&self, key: &ConfigKey, own: Option<&str>) -> Explicit {
+        // Only the first synonym is ever dynamic, so this order also ranks dynamic above static.
+        let inherit = |synonym: &'static Synonym| {
+            let candidates = self.candidates(synonym.name);
+            candidates.map(move |text| key.parse(&synonym.convert(text?)).ok())
+        };
+        let own = own.map(|text| key.parse(text).ok());
+        let inherited = key.synonyms.iter().flat_map(inherit);
+        let mut candidates = own.into_iter().chain(inherited).peekable();
+        if candidates.peek().is_none() {
+            return Explicit::Unset;
+        }
+        candidates
+            .flatten()
+            .next()
+            .map_or(Explicit::Invalid, Explicit::Value)
+    }
+
+    /// Validates changes to the dynamic configs of a scope; a value of `None` deletes its key.
+    /// Faults in the stored configs do not block a change, so that they can be repaired.
+    pub fn validate_changes(
+        &self,
+        scope: Scope,
+        changes: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
+    ) -> Result<(), ConfigError> {
+        let mut changed = self.clone();
+        let values = match scope {
+            Scope::Node => &mut changed.node,
+            Scope::Cluster => &mut changed.cluster,
+        };
+        for (name, value) in changes {
+            let Some(value) = value else {
+                values.remove(name);
+                continue;
+            };
+            // Kafka accepts a negative flush interval, although it cannot apply one.
+            if name != "log.flush.interval.ms" || value.trim().parse::<i64>().is_err() {
+                scope.validate(name, value)?;
+            }
+            values.insert(name, value);
+        }
+        for name in THREAD_POOLS {
+            let (old, new) = (self.number(name), changed.number(name));
+            if new < old / 2 || new > old * 2 {
+                return Err(ConfigError::Conflict(format!(
+                    "{name} must be between half and double its current value of {old}"
+                )));
+            }
+        }
+        match changed.check_consistency() {
+            result if result == self.check_consistency() => Ok(()),
+            result => result,
+        }
+    }
+
+    fn check_consistency(&self) -> Result<(), ConfigError> {
+        let buffer = self.number("log.cleaner.dedupe.buffer.size");
+        if buffer / self.number("log.cleaner.threads") <= 1 << 20 {
+            let text = "log.cleaner.dedupe.buffer.size must exceed 1 MiB per cleaner thread";
+            return Err(ConfigError::Conflict(text.to_owned()));
+        }
+        validate_retention_defaults(&|name| self.value(name))
+    }
+
+    /// The values that are set for a node key, by precedence, with `None` for each invalid one.
+    fn candidates(&self, name: &str) -> impl Iterator<Item = Option<&'a str>> + use<'a> {
+        let dynamic = |scope: Scope, values: &BTreeMap<&str, &'a str>| {
+            let value = *values.get(name)?;
+            Some(scope.validate(name, value).is_ok().then_some(value))
+        };
+        let file = self.file.get(name).map(|value| {
+            let is_valid = broker_key(name).is_none_or(|key| key.parse(value).is_ok());
+            is_valid.then_some(value.as_str())
+        });
+        let node = dynamic(Scope::Node, &self.node);
+        let cluster = dynamic(Scope::Cluster, &self.cluster);
+        [node, cluster, file].into_iter().flatten()
+    }
+
+    fn value(&self, name: &str) -> Option<&'a str> {
+        self.candidates(name).flatten().next()
+    }
+
+    fn number(&self, name: &str) -> i64 {
+        let value =
+            broker_key(name).and_then(|key| key.parse(self.value(name).or(key.default)?).ok());
+        match value {
+            Some(ConfigValue::Number(number)) => number,
+            _ => unreachable!("{name} is a numeric key with a default"),
+        }
+    }
+}
