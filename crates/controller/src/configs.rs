@@ -1,5 +1,6 @@
 //! Changes of configs: what a request makes of them, and whether it may.
 
+mod forwarding;
 mod requests;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +18,7 @@ use crate::create_topics::check_name;
 use crate::refusal::Refusal;
 use crate::{ElectionConfig, View};
 
+pub use forwarding::{validate_alter_configs, validate_incremental_alter_configs};
 pub(crate) use requests::{Request, authorize, guard, resource};
 
 use requests::kind_name;
@@ -37,6 +39,56 @@ pub(crate) enum Op<'a> {
     Append(&'a str),
     /// Items are taken from its list.
     Subtract(&'a str),
+}
+
+impl<'a> Op<'a> {
+    const SET: i8 = 0;
+    const DELETE: i8 = 1;
+    const APPEND: i8 = 2;
+    const SUBTRACT: i8 = 3;
+
+    /// Decodes an operation of IncrementalAlterConfigs.
+    pub(crate) fn from_wire(key: &str, code: i8, value: Option<&'a str>) -> Result<Self, Refusal> {
+        let items =
+            || value.ok_or_else(|| invalid(format!("Null value not supported for : {key}")));
+        match code {
+            Self::SET => Ok(Self::Set(value)),
+            Self::DELETE => Ok(Self::Set(None)),
+            Self::APPEND => items().map(Self::Append),
+            Self::SUBTRACT => items().map(Self::Subtract),
+            _ => Err(invalid(format!("Unknown operations type {code}"))),
+        }
+    }
+
+    /// Returns the key's new value, or `None` if the key is deleted.
+    fn apply(
+        self,
+        resource: &ConfigResource,
+        key: &str,
+        old: Option<&str>,
+    ) -> Result<Option<String>, Refusal> {
+        Ok(match self {
+            Self::Set(value) => value.map(str::to_owned),
+            Self::Append(items) => {
+                let mut list = list(resource, key, old, "APPEND")?;
+                for item in split(items) {
+                    if !list.contains(&item) {
+                        list.push(item);
+                    }
+                }
+                Some(list.join(","))
+            }
+            Self::Subtract(items) => {
+                let mut list = list(resource, key, old, "SUBTRACT")?;
+                for item in split(items) {
+                    if let Some(at) = list.iter().position(|known| *known == item) {
+                        list.remove(at);
+                    }
+                }
+                Some(list.join(","))
+            }
+        })
+    }
 }
 
 /// Where a change comes from.
@@ -80,27 +132,7 @@ impl<'a> ConfigChanges<'a> {
                 continue;
             }
             let old = stored(self.view, resource, key);
-            let new = match *op {
-                Op::Set(value) => value.map(str::to_owned),
-                Op::Append(items) => {
-                    let mut list = list(resource, key, old, "APPEND")?;
-                    for item in split(items) {
-                        if !list.contains(&item) {
-                            list.push(item);
-                        }
-                    }
-                    Some(list.join(","))
-                }
-                Op::Subtract(items) => {
-                    let mut list = list(resource, key, old, "SUBTRACT")?;
-                    for item in split(items) {
-                        if let Some(at) = list.iter().position(|known| *known == item) {
-                            list.remove(at);
-                        }
-                    }
-                    Some(list.join(","))
-                }
-            };
+            let new = op.apply(resource, key, old)?;
             // A node reads files again when its configs are set to what they are.
             if old != new.as_deref() || resource.kind == ConfigResourceKind::BROKER {
                 records.push(record(resource, key, new.as_deref()));

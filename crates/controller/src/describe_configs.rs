@@ -342,7 +342,7 @@ fn is_read_only(name: &str) -> bool {
 }
 
 fn is_taken(name: &str, value: &str) -> bool {
-    broker_key(name).is_none_or(|key| key.dynamic && key.kind.parse(value).is_ok())
+    broker_key(name).is_none_or(|key| key.dynamic && key.parse(value).is_ok())
 }
 
 fn synonym(name: &str, value: Option<&str>, source: ConfigSource) -> DescribeConfigsSynonym {

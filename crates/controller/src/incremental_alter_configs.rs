@@ -70,23 +70,10 @@ impl IncrementalAlterConfigs<'_> {
         authorize(&resource, self.may_alter)?;
         let ops = asked.configs.iter().map(|config| {
             let value = config.value.as_deref();
-            let items = || {
-                let text = format!("Null value not supported for : {}", config.name);
-                value.ok_or_else(|| Refusal::new(ErrorCode::INVALID_REQUEST, text))
-            };
-            let op = match config.config_operation {
-                0 => Op::Set(value),
-                1 => Op::Set(None),
-                2 => Op::Append(items()?),
-                3 => Op::Subtract(items()?),
-                unknown => {
-                    let text = format!("Unknown operations type {unknown}");
-                    return Err(Refusal::new(ErrorCode::INVALID_REQUEST, text));
-                }
-            };
+            let op = Op::from_wire(&config.name, config.config_operation, value)?;
             Ok((&*config.name, op))
         });
-        let ops = ops.collect::<Result<Vec<_>, _>>()?;
+        let ops = ops.collect::<Result<Vec<_>, Refusal>>()?;
         changes.change(&resource, &ops)
     }
 }

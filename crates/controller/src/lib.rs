@@ -58,6 +58,7 @@ pub use alter_partition::AlterPartition;
 pub use alter_user_scram_credentials::alter_user_scram_credentials;
 pub use assign_dirs::assign_replicas_to_dirs;
 pub use change::{Change, ChangeRules, WantedChange};
+pub use configs::{validate_alter_configs, validate_incremental_alter_configs};
 pub use controller_registration::register_controller;
 pub use create_acls::CreateAcls;
 pub use create_partitions::CreatePartitions;

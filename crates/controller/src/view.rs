@@ -1,6 +1,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_metadata::{Image, MetadataVersion, Partition, Topic, directory};
+use klamm_metadata::{ConfigResource, Image, MetadataVersion, Partition, Topic, directory};
 use klamm_protocol::{BrokerId, Uuid};
 
 use crate::{ChangeRules, ElectionKind, Lost};
@@ -157,8 +157,10 @@ impl<'a> View<'a> {
     /// How many replicas must be in sync for a topic to be written to: `min.insync.replicas`, and no
     /// more than its first partition has replicas.
     pub fn min_isr(&self, topic: &Topic) -> usize {
-        let value = self.topic_value(topic, ElectionConfig::MinInsyncReplicas);
-        let wanted = value.and_then(|value| value.trim().parse().ok());
+        let wanted = self.topic_value(topic, ElectionConfig::MinInsyncReplicas, |text| {
+            let count = text.parse::<i32>().ok().filter(|count| *count >= 1)?;
+            usize::try_from(count).ok()
+        });
         let first = topic.partitions().next();
         let replicas = first.map_or(usize::MAX, |(_, partition)| partition.replicas().len());
         wanted
@@ -168,10 +170,9 @@ impl<'a> View<'a> {
 
     /// Whether `unclean.leader.election.enable` holds for a topic.
     pub fn allows_unclean_elections(&self, topic: &Topic) -> bool {
-        match self.topic_value(topic, ElectionConfig::UncleanLeaderElection) {
-            Some(value) => value.trim().eq_ignore_ascii_case("true"),
-            None => self.config.unclean_leader_election,
-        }
+        let parse = |text: &str| text.to_ascii_lowercase().parse().ok();
+        self.topic_value(topic, ElectionConfig::UncleanLeaderElection, parse)
+            .unwrap_or(self.config.unclean_leader_election)
     }
 
     /// Whether a replica may lead and be in sync: its broker is active and its directory online.
@@ -216,9 +217,17 @@ impl<'a> View<'a> {
             || self.image.cluster().controller(id).is_some()
     }
 
-    fn topic_value(&self, topic: &Topic, config: ElectionConfig) -> Option<&'a str> {
-        self.image
-            .configs()
-            .topic_value(topic.name(), self.config.node_id, config.key())
+    /// The dynamic value for a topic. Node configs are stored without validation, so an invalid one
+    /// falls back to the cluster default.
+    fn topic_value<T>(
+        &self,
+        topic: &Topic,
+        config: ElectionConfig,
+        parse: impl Fn(&str) -> Option<T>,
+    ) -> Option<T> {
+        let (configs, key) = (self.image.configs(), config.key());
+        let closest = configs.topic_value(topic.name(), self.config.node_id, key)?;
+        parse(closest.trim())
+            .or_else(|| parse(configs.value(&ConfigResource::all_nodes(), key)?.trim()))
     }
 }
