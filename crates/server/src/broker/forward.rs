@@ -1,5 +1,6 @@
-//! What clients ask of the controller: whatever broker they ask, it goes there in an Envelope
-//! (KIP-590), and so does the answer come back.
+//! Forwards admin requests to the active controller in an Envelope (KIP-590).
+
+mod configs;
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -16,7 +17,6 @@ use klamm_protocol::messages::create_topics::{
 };
 use klamm_protocol::messages::delete_topics::{DeleteTopicsRequest, DeleteTopicsResponse};
 use klamm_protocol::messages::envelope::EnvelopeRequest;
-use klamm_protocol::messages::request_header::RequestHeader;
 use klamm_protocol::{EncodeError, ErrorCode, Segments, Uuid, encode as encode_message};
 use tokio::time::{Instant, timeout};
 
@@ -25,121 +25,120 @@ use crate::apis::{Answering, Api, Unserved, decode, encode};
 use crate::client::Client;
 use crate::listener::Answer;
 
-/// How long this broker may take to know of a change that was made; it takes milliseconds.
-const KNOWN_TIMEOUT: Duration = Duration::from_secs(10);
-/// The version in which principals are written, which is the only one.
+pub(super) use configs::{ConfigRequest, validated};
+
+/// The longest wait for a committed change to reach this broker, which normally takes milliseconds.
+const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The only version of the principal format.
 const PRINCIPAL_VERSION: i16 = 0;
 
-/// Hands a request over to the active controller, and its answer back.
+/// Forwards a request and relays the controller's response.
 pub(super) fn forwarded<R: Api>(call: Call, frame: Bytes) -> Answering<Option<Answer>> {
     Answering::new(async move {
-        // What cannot be read is this broker's to refuse.
+        // A malformed request closes the client's connection, not the one to the controller.
         let (header, request) = decode::<R>(&frame)?;
-        match hand_over::<R>(&call, &header, &request, frame).await? {
-            Handed::Answer(answer) => passed_on::<R>(&call, &answer),
-            Handed::Refused(refused) => Ok(Some(refused.into())),
+        match send(&call, &request, frame).await? {
+            Outcome::Response(bytes) => relay::<R>(&call, &bytes),
+            Outcome::Failed(response) => Ok(Some(encode::<R>(&header, &response)?.into())),
         }
     })
 }
 
-/// The same, and the answer is held back until this broker knows of the change: clients ask it next
-/// for what they have made, and some take it for gone where the broker does not know of it yet.
+/// Like [`forwarded`], but delays the response until this broker's metadata has the change. Some
+/// clients look up a topic right after creating it, and treat a miss as a deletion.
 pub(super) fn changed<R: Change>(call: Call, frame: Bytes) -> Answering<Option<Answer>> {
     Answering::new(async move {
         let (header, request) = decode::<R>(&frame)?;
-        let answer = match hand_over::<R>(&call, &header, &request, frame).await? {
-            Handed::Answer(answer) => answer,
-            Handed::Refused(refused) => return Ok(Some(refused.into())),
+        let before = call.broker.published().image;
+        let bytes = match send(&call, &request, frame).await? {
+            Outcome::Response(bytes) => bytes,
+            Outcome::Failed(response) => return Ok(Some(encode::<R>(&header, &response)?.into())),
         };
-        if let Ok((_, response)) = decode_response::<R>(&answer, call.version) {
+        if let Ok((_, response)) = decode_response::<R>(&bytes, call.version) {
             let mut published = call.broker.published.clone();
-            let known = published.wait_for(|now| request.is_known(&response.value, &now.image));
-            // Where it does not come to know, the controller has carried it out all the same.
-            let _ = timeout(KNOWN_TIMEOUT, known).await;
+            let visible =
+                published.wait_for(|now| request.is_visible(&response.value, &before, &now.image));
+            // The change is committed even if this times out.
+            let _ = timeout(VISIBILITY_TIMEOUT, visible).await;
         }
-        passed_on::<R>(&call, &answer)
+        relay::<R>(&call, &bytes)
     })
 }
 
-/// What has become of a request that was handed over.
-enum Handed {
-    /// The controller's answer, header and all.
-    Answer(Bytes),
-    /// This broker's own.
-    Refused(Segments),
+/// The result of forwarding a request.
+enum Outcome<R: Api> {
+    /// The controller's encoded response, with its header.
+    Response(Bytes),
+    /// An error response from this broker.
+    Failed(R::Response),
 }
 
-async fn hand_over<R: Api>(
-    call: &Call,
-    header: &RequestHeader,
-    request: &R,
-    frame: Bytes,
-) -> Result<Handed, Unserved> {
-    const { assert!(R::FORWARDABLE, "the controller takes it from brokers") };
+async fn send<R: Api>(call: &Call, request: &R, frame: Bytes) -> Result<Outcome<R>, Unserved> {
+    const { assert!(R::FORWARDABLE, "the API must be forwardable") };
     let envelope = envelope(&call.origin.client, frame);
     let deadline = Instant::now() + call.broker.settings.request_timeout;
-    let refuse = |code, text: Option<&str>| {
-        let refused = request.refused(call.version, code, text);
-        encode::<R>(header, &refused).map(Handed::Refused)
-    };
+    let fail =
+        |code, text: Option<&str>| Ok(Outcome::Failed(request.refused(call.version, code, text)));
     match call.broker.forwarding.ask(&envelope, deadline).await {
         Ok(response) => match (ErrorCode(response.error_code), response.response_data) {
-            (ErrorCode::NONE, Some(answer)) => Ok(Handed::Answer(answer)),
-            // As Apache Kafka: the client looks anew for versions.
+            (ErrorCode::NONE, Some(bytes)) => Ok(Outcome::Response(bytes)),
+            // Like Apache Kafka, close the connection so that the client renegotiates versions.
             (ErrorCode::UNSUPPORTED_VERSION, _) => {
                 Err(Unserved::Unknown(R::api_version(call.version)))
             }
             (code, _) => {
-                tracing::warn!(api = %R::KEY, %code, "the controller refuses an envelope");
-                refuse(ErrorCode::UNKNOWN_SERVER_ERROR, None)
+                tracing::warn!(api = %R::KEY, %code, "the controller rejected a forwarded request");
+                fail(ErrorCode::UNKNOWN_SERVER_ERROR, None)
             }
         },
         Err(error) => {
-            tracing::warn!(api = %R::KEY, %error, "a request for the controller");
-            refuse(ErrorCode::REQUEST_TIMED_OUT, Some(&error.to_string()))
+            tracing::warn!(api = %R::KEY, %error, "failed to forward request to the controller");
+            fail(ErrorCode::REQUEST_TIMED_OUT, Some(&error.to_string()))
         }
     }
 }
 
-fn passed_on<R: Api>(call: &Call, answer: &Bytes) -> Result<Option<Answer>, Unserved> {
+fn relay<R: Api>(call: &Call, response: &Bytes) -> Result<Option<Answer>, Unserved> {
     let api = R::api_version(call.version);
-    let framed = framed(answer);
-    framed
-        .map(|answer| Some(answer.into()))
+    framed(response)
+        .map(|frame| Some(frame.into()))
         .map_err(|error| Unserved::Encode { api, error })
 }
 
-/// A change that clients look for after it.
+/// A request whose effect clients expect to see as soon as they have its response.
 pub(super) trait Change: Api {
-    /// Whether all that an answer says was done is in an image.
-    fn is_known(&self, response: &Self::Response, image: &Image) -> bool;
+    /// Whether `image` has every change that `response` reports. `before` predates the request.
+    fn is_visible(&self, response: &Self::Response, before: &Image, image: &Image) -> bool;
 }
 
 impl Change for CreateTopicsRequest {
-    fn is_known(&self, response: &CreateTopicsResponse, image: &Image) -> bool {
-        let made = response.topics.iter().filter(|topic| topic.error_code == 0);
+    fn is_visible(&self, response: &CreateTopicsResponse, _: &Image, image: &Image) -> bool {
+        let created = response.topics.iter().filter(|topic| topic.error_code == 0);
         let is_there = |topic: &CreatableTopicResult| image.topics().by_name(&topic.name).is_some();
-        self.validate_only || made.into_iter().all(is_there)
+        self.validate_only || created.into_iter().all(is_there)
     }
 }
 
 impl Change for DeleteTopicsRequest {
-    fn is_known(&self, response: &DeleteTopicsResponse, image: &Image) -> bool {
+    fn is_visible(&self, response: &DeleteTopicsResponse, before: &Image, image: &Image) -> bool {
         let mut gone = response
             .responses
             .iter()
             .filter(|topic| topic.error_code == 0);
         let topics = image.topics();
         gone.all(|topic| match (&topic.name, topic.topic_id) {
-            // Of older versions; one that was made since has the name again, and is not waited for.
-            (Some(name), Uuid::ZERO) => topics.by_name(name).is_none(),
+            // Older versions return no id. A topic with another id than before was re-created.
+            (Some(name), Uuid::ZERO) => {
+                let deleted = before.topics().by_name(name);
+                deleted.is_none_or(|topic| topics.by_id(topic.id()).is_none())
+            }
             (_, id) => topics.by_id(id).is_none(),
         })
     }
 }
 
 impl Change for CreatePartitionsRequest {
-    fn is_known(&self, response: &CreatePartitionsResponse, image: &Image) -> bool {
+    fn is_visible(&self, response: &CreatePartitionsResponse, _: &Image, image: &Image) -> bool {
         let grown = response
             .results
             .iter()
@@ -156,7 +155,7 @@ impl Change for CreatePartitionsRequest {
     }
 }
 
-/// An envelope around a request as it came.
+/// Wraps an encoded request in an envelope.
 fn envelope(client: &Client, frame: Bytes) -> EnvelopeRequest {
     EnvelopeRequest {
         request_data: frame,
@@ -185,10 +184,10 @@ fn principal(client: &Client) -> Bytes {
     bytes.freeze()
 }
 
-/// An answer as it goes out: with its length before it.
-fn framed(answer: &Bytes) -> Result<Segments, EncodeError> {
+/// Adds the size prefix to a response.
+fn framed(response: &Bytes) -> Result<Segments, EncodeError> {
     Segments::write_framed(|mut writer| {
-        writer.raw(answer);
+        writer.raw(response);
         writer
     })
 }
@@ -196,7 +195,39 @@ fn framed(answer: &Bytes) -> Result<Segments, EncodeError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use klamm_protocol::data::metadata::TopicRecord;
     use klamm_protocol::decode as decode_message;
+    use klamm_protocol::messages::delete_topics::DeletableTopicResult;
+
+    #[test]
+    fn deletion_does_not_wait_for_a_recreated_topic() {
+        let [old, new] = [7, 8].map(|byte| Uuid::from_bytes([byte; 16]));
+        let [before, recreated] = [old, new].map(|topic_id| {
+            let record = TopicRecord {
+                name: "orders".into(),
+                topic_id,
+                ..Default::default()
+            };
+            let mut image = Image::new();
+            image.apply(&record.into()).unwrap();
+            image
+        });
+        for topic_id in [Uuid::ZERO, old] {
+            let result = DeletableTopicResult {
+                name: Some("orders".into()),
+                topic_id,
+                ..Default::default()
+            };
+            let response = DeleteTopicsResponse {
+                responses: vec![result],
+                ..Default::default()
+            };
+            let request = DeleteTopicsRequest::default();
+            assert!(!request.is_visible(&response, &before, &before));
+            assert!(request.is_visible(&response, &before, &Image::new()));
+            assert!(request.is_visible(&response, &before, &recreated));
+        }
+    }
 
     #[test]
     fn an_envelope_names_the_client() {
@@ -215,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_get_their_length_back() {
+    fn response_gets_a_size_prefix() {
         let framed = framed(&Bytes::from_static(b"abc")).unwrap().into_bytes();
         assert_eq!(&framed[..], b"\0\0\0\x03abc");
     }

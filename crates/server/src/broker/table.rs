@@ -43,7 +43,7 @@ use klamm_protocol::{ApiKey, Request, VersionRange};
 
 use super::apis::fetched;
 use super::call::{Call, Serve, served};
-use super::forward::{Change, changed, forwarded};
+use super::forward::{Change, ConfigRequest, changed, forwarded, validated};
 use crate::apis::{Answering, Api};
 use crate::listener::Answer;
 
@@ -85,6 +85,14 @@ const fn controllers<R: Api>() -> Row {
     }
 }
 
+/// A config change, which this broker validates before it forwards it.
+const fn configs<R: ConfigRequest>() -> Row {
+    Row {
+        serve: validated::<R>,
+        ..controllers::<R>()
+    }
+}
+
 /// One whose answer comes when this broker knows of the change.
 const fn changes<R: Change>() -> Row {
     Row {
@@ -118,7 +126,7 @@ pub(super) const TABLE: &[Row] = &[
     controllers::<CreateAclsRequest>(),
     controllers::<DeleteAclsRequest>(),
     own::<DescribeConfigsRequest>(),
-    controllers::<AlterConfigsRequest>(),
+    configs::<AlterConfigsRequest>(),
     own::<DescribeLogDirsRequest>(),
     own::<SaslAuthenticateRequest>(),
     changes::<CreatePartitionsRequest>(),
@@ -127,7 +135,7 @@ pub(super) const TABLE: &[Row] = &[
     own::<ExpireDelegationTokenRequest>(),
     own::<DescribeDelegationTokenRequest>(),
     controllers::<ElectLeadersRequest>(),
-    controllers::<IncrementalAlterConfigsRequest>(),
+    configs::<IncrementalAlterConfigsRequest>(),
     controllers::<AlterPartitionReassignmentsRequest>(),
     controllers::<ListPartitionReassignmentsRequest>(),
     own::<DescribeClientQuotasRequest>(),

@@ -108,3 +108,48 @@ async fn what_brokers_refuse_and_hand_over() {
     let unknown = ErrorCode::CONTROLLER_ID_NOT_REGISTERED;
     assert_eq!(ErrorCode(gone.error_code), unknown);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_valid_config_changes_are_forwarded() {
+    let cluster = Cluster::of(1).await;
+    let connection = connect(&cluster, 1).await;
+    let set = |name: &str, key: &str, value: Option<&str>| AlterConfigsResource {
+        resource_type: BROKER,
+        resource_name: name.into(),
+        configs: vec![AlterableConfig {
+            name: key.into(),
+            value: value.map(Into::into),
+            ..AlterableConfig::default()
+        }],
+        ..AlterConfigsResource::default()
+    };
+    let longest = "x".repeat(i16::MAX as usize);
+    for invalid in [
+        set("", "log.retention.hours", Some("72h")),
+        set("", "log.retention.hours", Some("72")),
+        set("", "log.retention.ms", Some("30d")),
+        set("", "log.retention.ms", Some("0")),
+        set("", "log.retention.ms", Some(&longest)),
+        set("", "log.retention.ms", None),
+        set("", "log.cleanup.policy", Some("Compact")),
+        set("", "log.local.retention.ms", Some("-1")),
+        set("", "min.insync.replicas", Some("two")),
+        set("", "num.io.threads", Some("17")),
+        set("", "ssl.protocol", Some("TLSv1.3")),
+        set("2", "log.retention.ms", Some("1")),
+    ] {
+        let request = IncrementalAlterConfigsRequest {
+            resources: vec![invalid, set("1", "log.retention.bytes", Some("-1"))],
+            ..IncrementalAlterConfigsRequest::default()
+        };
+        for version in [0, 1] {
+            let results = ask(&connection, version, &request).await.responses;
+            let codes: Vec<_> = results.iter().map(|it| ErrorCode(it.error_code)).collect();
+            assert_eq!(
+                codes,
+                [ErrorCode::INVALID_REQUEST, ErrorCode::NONE],
+                "{request:?}"
+            );
+        }
+    }
+}

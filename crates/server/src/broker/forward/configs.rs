@@ -1,0 +1,118 @@
+//! AlterConfigs and IncrementalAlterConfigs, which the broker validates before it forwards them.
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+use klamm_controller::{View, validate_alter_configs, validate_incremental_alter_configs};
+use klamm_protocol::ErrorCode;
+use klamm_protocol::frame::{decode_response, encode_request};
+use klamm_protocol::messages::{alter_configs, incremental_alter_configs};
+
+use super::{Outcome, send};
+use crate::apis::{Answering, Api, Unserved, decode, encode};
+use crate::broker::call::Call;
+use crate::listener::Answer;
+
+/// A request that changes the configs of several resources, each with its own result.
+pub(in crate::broker) trait ConfigRequest: Api {
+    /// Returns a request with the valid resources, if any, and a response with the others' errors.
+    fn split(&self, view: &View<'_>) -> (Option<Self>, Self::Response);
+
+    /// Combines the broker's errors with the controller's response, in request order.
+    fn merge(&self, errors: Self::Response, response: Self::Response) -> Self::Response;
+}
+
+/// Forwards the valid resources of a request and refuses the others.
+pub(in crate::broker) fn validated<R: ConfigRequest>(
+    call: Call,
+    frame: Bytes,
+) -> Answering<Option<Answer>> {
+    Answering::new(async move {
+        let (header, request) = decode::<R>(&frame)?;
+        let (valid, errors) = {
+            let image = call.broker.published().image;
+            let view = View::new(&image, &call.broker.settings.configs);
+            request.split(&view.ok_or(Unserved::Stopped)?)
+        };
+        let Some(valid) = valid else {
+            return Ok(Some(encode::<R>(&header, &errors)?.into()));
+        };
+        let api = R::api_version(call.version);
+        let client_id = header.client_id.as_ref();
+        let frame = encode_request(header.correlation_id, client_id, call.version, &valid)
+            .map_err(|error| Unserved::Encode { api, error })?;
+        // An envelope carries the request without its size prefix.
+        let frame = frame.into_bytes().slice(size_of::<i32>()..);
+        let response = match send(&call, &valid, frame).await? {
+            Outcome::Failed(response) => response,
+            Outcome::Response(bytes) => match decode_response::<R>(&bytes, call.version) {
+                Ok((_, response)) => response.value,
+                Err(error) => {
+                    let text = format!("failed to decode the controller's response: {error}");
+                    valid.refused(call.version, ErrorCode::UNKNOWN_SERVER_ERROR, Some(&text))
+                }
+            },
+        };
+        let response = request.merge(errors, response);
+        Ok(Some(encode::<R>(&header, &response)?.into()))
+    })
+}
+
+/// The two APIs have distinct generated types with the same fields.
+macro_rules! config_request {
+    ($api:ident :: $request:ident, $validate:ident) => {
+        impl ConfigRequest for $api::$request {
+            fn split(&self, view: &View<'_>) -> (Option<Self>, Self::Response) {
+                let mut valid = Self {
+                    validate_only: self.validate_only,
+                    ..Self::default()
+                };
+                let mut errors = Self::Response::default();
+                for (resource, result) in self.resources.iter().zip($validate(view, self)) {
+                    let Err((code, message)) = result else {
+                        valid.resources.push(resource.clone());
+                        continue;
+                    };
+                    errors.responses.push($api::AlterConfigsResourceResponse {
+                        error_code: code.0,
+                        error_message: Some(truncated(&message).into()),
+                        resource_type: resource.resource_type,
+                        resource_name: resource.resource_name.clone(),
+                        ..Default::default()
+                    });
+                }
+                ((!valid.resources.is_empty()).then_some(valid), errors)
+            }
+
+            fn merge(
+                &self,
+                errors: Self::Response,
+                mut response: Self::Response,
+            ) -> Self::Response {
+                let resources = self.resources.iter();
+                let ids = resources.map(|it| (it.resource_type, &*it.resource_name));
+                let positions: HashMap<_, usize> = ids.zip(0..).collect();
+                response.responses.extend(errors.responses);
+                response.responses.sort_by_cached_key(|it| {
+                    positions
+                        .get(&(it.resource_type, &*it.resource_name))
+                        .copied()
+                });
+                response
+            }
+        }
+    };
+}
+
+config_request!(alter_configs::AlterConfigsRequest, validate_alter_configs);
+config_request!(
+    incremental_alter_configs::IncrementalAlterConfigsRequest,
+    validate_incremental_alter_configs
+);
+
+/// An error message quotes the client's value, and must still fit a protocol string.
+fn truncated(message: &str) -> &str {
+    const MAX_CHARS: usize = 4096;
+    let end = message.char_indices().nth(MAX_CHARS);
+    end.map_or(message, |(end, _)| &message[..end])
+}
