@@ -21,6 +21,7 @@ pub use builder::EmbeddedClusterBuilder;
 pub use error::EmbeddedError;
 
 use crate::broker::{Network, Workers};
+use crate::settings::effects::is_for_other_role;
 use crate::settings::{BrokerSettings, ControllerSettings};
 use crate::{BrokerNode, ControllerNode};
 use links::Links;
@@ -383,7 +384,8 @@ fn checked<T>(
     read: Result<(T, Vec<Warning>), ConfigError>,
 ) -> Result<T, EmbeddedError> {
     let (settings, warnings) = read.map_err(|source| EmbeddedError::Config { id, source })?;
-    for warning in warnings {
+    // The controller and the brokers all get the same properties.
+    for warning in warnings.iter().filter(|it| !is_for_other_role(it)) {
         // It came from no file.
         tracing::warn!(node = id.0, "{} {}", warning.key, warning.what);
     }

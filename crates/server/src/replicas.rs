@@ -5,8 +5,10 @@ mod describe_log_dirs;
 mod dir_assignments;
 mod fetch;
 mod fetchers;
+mod flush;
 mod hosted;
 mod hosting;
+mod ignored_configs;
 mod incoming;
 mod isr;
 mod list_offsets;
@@ -75,6 +77,7 @@ struct Shared {
     assignments: mpsc::UnboundedSender<(Place, Uuid)>,
     questions: mpsc::Sender<Question>,
     fetchers: Fetchers,
+    flushes: Arc<flush::FlushQueue>,
     sessions: Mutex<fetch::Sessions>,
     recalls: fetch::Recalls,
     runs: fetch::Runs,

@@ -8,6 +8,7 @@ mod authorization;
 mod broker;
 mod broker_keys;
 mod connections;
+pub(crate) mod effects;
 mod keys;
 mod listeners;
 mod metadata_log;
@@ -88,6 +89,7 @@ impl ControllerSettings {
         refuse_plugins(&mut reading);
         check_heartbeats(&mut reading);
         let http_listener = http_listener(&mut reading);
+        effects::check_file(&node, &keys::KEYS, &mut reading);
         let values = reading.finish()?;
         let config = controller_config(&node, &values, properties);
         let checked = Checked {
@@ -173,7 +175,7 @@ fn refuse_plugins(reading: &mut Reading<'_>) {
         ),
         (
             "config.providers",
-            "klamm reads no values from elsewhere; write them into the file",
+            "config providers are not resolved; load the file with klamm_client::properties::load",
         ),
     ];
     for (key, what) in LACKS {

@@ -11,6 +11,7 @@ use klamm_replica::{
 };
 use tokio::sync::{mpsc, oneshot};
 
+use super::flush::FlushQueue;
 use super::isr::Proposal;
 use super::log_dir::LogDir;
 use super::topic::TopicSettings;
@@ -26,6 +27,7 @@ pub(super) struct Hosted {
     /// Its topic's name and its number.
     pub(super) name: PartitionDir,
     pub(super) dir: Arc<LogDir>,
+    flushes: Arc<FlushQueue>,
     state: Mutex<State>,
 }
 
@@ -48,6 +50,8 @@ pub(super) struct State {
     pub(super) replica: Replica,
     pub(super) log: Log,
     pub(super) topic: Arc<TopicSettings>,
+    /// Whether the flush queue has a deadline for the unflushed records.
+    pub(super) is_flush_scheduled: bool,
     /// Requests to produce that wait until what they wrote is committed.
     acks: BTreeMap<WaiterId, oneshot::Sender<Result<(), ProduceError>>>,
     watchers: Watchers,
@@ -99,11 +103,13 @@ impl Hosted {
         log: Log,
         replica: Replica,
         topic: Arc<TopicSettings>,
+        flushes: Arc<FlushQueue>,
     ) -> Self {
         let state = State {
             replica,
             log,
             topic,
+            is_flush_scheduled: false,
             acks: BTreeMap::new(),
             watchers: Watchers::default(),
             deletions: Vec::new(),
@@ -113,6 +119,7 @@ impl Hosted {
             place,
             name,
             dir,
+            flushes,
             state: Mutex::new(state),
         }
     }
@@ -141,6 +148,7 @@ impl Hosted {
         match acted {
             Ok(acted) => {
                 state.answer_deletions(moment);
+                state.schedule_flush(self);
                 Ok(acted)
             }
             Err(error) => {
@@ -188,7 +196,27 @@ impl State {
         if self.topic != *topic {
             self.replica.set_settings(topic.replication);
             self.log.set_options(topic.log);
+            self.is_flush_scheduled &= self.topic.flush_interval == topic.flush_interval;
             self.topic = Arc::clone(topic);
+        }
+    }
+
+    /// Applies `flush.messages`. Runs before an append can be acknowledged.
+    fn flush_by_count(&mut self) -> Result<(), LogError> {
+        if self.log.end().0 - self.log.flushed().0 >= self.topic.flush_messages {
+            self.log.flush()?;
+        }
+        Ok(())
+    }
+
+    /// Applies `flush.ms`.
+    fn schedule_flush(&mut self, hosted: &Hosted) {
+        if let Some(interval) = self.topic.flush_interval
+            && !self.is_flush_scheduled
+            && self.log.flushed() < self.log.end()
+        {
+            hosted.flushes.schedule(hosted.place, interval);
+            self.is_flush_scheduled = true;
         }
     }
 
@@ -232,6 +260,7 @@ impl State {
                 if self.log.segments().next_back() != segment {
                     producers::save(&self.log, self.replica.producers())?;
                 }
+                self.flush_by_count()?;
                 let written = (prepared.base(), prepared.end());
                 for (follower, at) in self.watchers.followers() {
                     self.replica.asked_again(follower, at);
@@ -279,6 +308,7 @@ impl State {
         if let Err(error) = unless_disk(appended)? {
             return Ok(Err(error));
         }
+        self.flush_by_count()?;
         if let Err(error) = self.replica.replicated(replication) {
             // The records are in the log and in its state; what they say of producers is not.
             tracing::warn!(%error, "records of the leader that tell of producers cannot be read");

@@ -14,7 +14,7 @@ use super::hosted::{Hosted, Moment};
 use super::log_dir::{LogDir, RememberedLog};
 use super::opening::{Found, Opened, open_log, set_stray};
 use super::topic::TopicSettings;
-use super::{Replicas, Shared};
+use super::{Replicas, Shared, ignored_configs};
 use crate::broker::{Changes, Published, Touched};
 use crate::machine::random_id;
 
@@ -76,6 +76,9 @@ impl Shared {
             }
         };
         let newly_led = newly_led(self.broker, &before, &image, &places);
+        if configs {
+            ignored_configs::report(self.broker, before.configs(), image.configs(), touched);
+        }
         drop(before);
         // Those that go first: a topic may have come back under the same name.
         let is_here = |place: &Place| {
@@ -239,7 +242,10 @@ impl Shared {
         let replica = Replica::new(self.broker, state, producers, settings.replication);
         let settings = Arc::clone(settings);
         let directory = dir.id();
-        let hosted = Arc::new(Hosted::new(place, name, dir, log, replica, settings));
+        let flushes = Arc::clone(&self.flushes);
+        let hosted = Arc::new(Hosted::new(
+            place, name, dir, log, replica, settings, flushes,
+        ));
         let mut all = self.hosted.write().unwrap_or_else(PoisonError::into_inner);
         all.insert(place, Arc::clone(&hosted));
         drop(all);

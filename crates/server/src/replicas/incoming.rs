@@ -4,7 +4,7 @@ use bytes::Bytes;
 use klamm_protocol::ErrorCode;
 use klamm_protocol::records::{
     Batch, BatchBuilder, BatchHeader, BatchOptions, Batches, BuildError, Compression,
-    DecompressLimit, NO_PRODUCER_ID, NO_TIMESTAMP, RecordBatch, RecordsError, Stamp, TimestampType,
+    NO_PRODUCER_ID, NO_TIMESTAMP, RecordBatch, Records, RecordsError, Stamp, TimestampType,
 };
 use thiserror::Error;
 
@@ -25,6 +25,9 @@ pub(super) enum Invalid {
     /// A batch is too large.
     #[error("a batch of {len} bytes is longer than max.message.bytes, which is {max}")]
     TooLarge { len: usize, max: usize },
+    /// A record of a compressed batch is too large.
+    #[error("a record of {len} bytes exceeds max.decompressed.message.bytes, which is {max}")]
+    RecordTooLarge { len: usize, max: usize },
     /// The numbers in a batch's header do not go together.
     #[error("{0}")]
     Header(&'static str),
@@ -49,7 +52,10 @@ pub(super) enum Invalid {
 impl Invalid {
     pub(super) fn code(&self) -> ErrorCode {
         match self {
-            Self::NotOneBatch(_) | Self::Header(_) | Self::Build(_) => ErrorCode::INVALID_RECORD,
+            Self::NotOneBatch(_)
+            | Self::Header(_)
+            | Self::Build(_)
+            | Self::RecordTooLarge { .. } => ErrorCode::INVALID_RECORD,
             Self::Records(
                 RecordsError::UnknownCompression(_)
                 | RecordsError::NotBuiltIn(_)
@@ -81,11 +87,7 @@ pub(super) fn check(
     now_ms: i64,
 ) -> Result<RecordBatch, Invalid> {
     let batch = only_batch(records.unwrap_or_default())?;
-    let len = batch.bytes().len();
-    if len > topic.max_batch_bytes {
-        let max = topic.max_batch_bytes;
-        return Err(Invalid::TooLarge { len, max });
-    }
+    check_size(&batch, topic)?;
     batch.verify_crc()?;
     let header = *batch.header();
     check_header(&header)?;
@@ -105,12 +107,14 @@ pub(super) fn check(
             append_time: topic.append_time.then_some(now_ms),
             ..BatchOptions::like(&header)?
         };
-        let records = batch.records(DecompressLimit::DEFAULT)?;
-        let mut builder = BatchBuilder::with_capacity(options, len);
+        let records = batch.records(topic.decompress_limit)?;
+        let mut builder = BatchBuilder::with_capacity(options, batch.bytes().len());
         for record in &records {
             builder.append_record(&record?)?;
         }
-        return Ok(builder.finish()?);
+        let recompressed = builder.finish()?;
+        check_size(&recompressed, topic)?;
+        return Ok(recompressed);
     }
     if (header.timestamp_type(), header.max_timestamp) == stamp {
         return Ok(batch);
@@ -120,6 +124,33 @@ pub(super) fn check(
         max_timestamp,
         ..Stamp::default()
     }))
+}
+
+fn check_size(batch: &RecordBatch, topic: &TopicSettings) -> Result<(), Invalid> {
+    let (len, max) = (batch.bytes().len(), topic.max_batch_bytes);
+    if len > max {
+        return Err(Invalid::TooLarge { len, max });
+    }
+    Ok(())
+}
+
+/// Applies `max.decompressed.message.bytes`, which limits each record without its length prefix.
+fn check_record_sizes(records: &Records, max: usize) -> Result<(), Invalid> {
+    let mut reader = records.iter();
+    while let rest = &records.body()[reader.position()..]
+        && rest.len() > max
+    {
+        let prefix = 1 + rest.iter().take_while(|byte| **byte >= 0x80).count();
+        let start = reader.position() + prefix;
+        if reader.next().transpose()?.is_none() {
+            break;
+        }
+        let len = reader.position() - start;
+        if len > max {
+            return Err(Invalid::RecordTooLarge { len, max });
+        }
+    }
+    Ok(())
 }
 
 fn only_batch(records: Bytes) -> Result<RecordBatch, Invalid> {
@@ -170,7 +201,10 @@ fn check_records(batch: &RecordBatch, topic: &TopicSettings, now_ms: i64) -> Res
     let mut max_timestamp = NO_TIMESTAMP;
     let mut count = 0;
     let (mut without_key, mut out_of_time) = (Vec::new(), Vec::new());
-    let records = batch.records(DecompressLimit::DEFAULT)?;
+    let records = batch.records(topic.decompress_limit)?;
+    if header.compression()? != Compression::None {
+        check_record_sizes(&records, topic.max_record_bytes)?;
+    }
     for record in &records {
         let record = record?;
         if record.offset().0 != header.base_offset.0 + i64::from(count) {

@@ -181,6 +181,7 @@ impl Replicas {
             assignments,
             questions,
             fetchers,
+            flushes: Arc::default(),
             sessions: Mutex::new(sessions),
             recalls: fetch::Recalls::default(),
             runs: fetch::Runs::new(&descriptors),

@@ -1,5 +1,6 @@
 //! What is done from time to time: one task for all replicas.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, Weak};
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use klamm_replica::RoleKind;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use super::Shared;
+use super::flush::flush_due;
 use super::hosted::{Hosted, Moment, State};
 
 /// How often producers are looked for that have said nothing for long.
@@ -21,6 +23,7 @@ pub(super) async fn run(shared: Weak<Shared>) {
     };
     let settings = first.settings.clone();
     let mut closing = first.closing.subscribe();
+    let flushes = Arc::clone(&first.flushes);
     drop(first);
     let every = |period: Duration| {
         let period = period.max(Duration::from_millis(1));
@@ -41,6 +44,7 @@ pub(super) async fn run(shared: Weak<Shared>) {
             _ = high_watermarks.tick() => |it| checkpoint(it, OffsetCheckpoint::HighWatermark),
             _ = recovery_points.tick() => |it| checkpoint(it, OffsetCheckpoint::RecoveryPoint),
             _ = log_starts.tick() => |it| checkpoint(it, OffsetCheckpoint::LogStart),
+            () = flushes.due() => flush_due,
             _ = retention.tick() => retain,
             _ = producers.tick() => expire_producers,
         };
@@ -138,9 +142,14 @@ fn look_for_laggards(shared: &Shared) {
 
 /// Removes what is too old or too much. Followers do so by themselves, as in Apache Kafka.
 pub(super) fn retain(shared: &Shared) {
+    let mut suspended: BTreeMap<&str, usize> = BTreeMap::new();
     let moment = shared.moment();
     for hosted in shared.all_hosted() {
         let has_moved = shared.with(&hosted, &moment, |state| {
+            if let Some(key) = state.topic.retention_suspended_by {
+                *suspended.entry(key).or_default() += 1;
+                return Ok(false);
+            }
             let before = state.log.start();
             let up_to = state.replica.log().high_watermark();
             if state.topic.deletes && state.replica.role() != RoleKind::Offline {
@@ -158,6 +167,14 @@ pub(super) fn retain(shared: &Shared) {
         if has_moved == Ok(true) {
             shared.fetchers.touch(hosted.place);
         }
+    }
+    for (key, partitions) in suspended {
+        tracing::warn!(
+            key,
+            partitions,
+            "retention is suspended because a config has no valid value; correct or delete the \
+             invalid dynamic config"
+        );
     }
 }
 

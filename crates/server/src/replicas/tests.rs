@@ -2,6 +2,7 @@
 
 mod clients;
 mod cluster;
+mod configs;
 mod controller;
 mod directories;
 mod elections;

@@ -2,24 +2,44 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use klamm_log::{LogOptions, Retention};
-use klamm_metadata::config_keys::{ConfigValue, topic_config};
+use klamm_metadata::config_keys::{ConfigValue, Explicit, NodeConfig, config_key, topic_config};
 use klamm_metadata::{ConfigResource, Image};
 use klamm_protocol::BrokerId;
-use klamm_protocol::records::{Codec, Compression};
+use klamm_protocol::records::{Codec, Compression, DecompressLimit};
 
-/// What the configuration says of a topic's partitions.
+/// The keys that decide which records retention deletes.
+const RETENTION_KEYS: [&str; 3] = ["cleanup.policy", "retention.ms", "retention.bytes"];
+
+/// Batches are decompressed in memory, so their size needs a bound. This is the largest batch that
+/// fits the default `socket.request.max.bytes` uncompressed.
+const DECOMPRESSED_BATCH_BYTES: usize = 100 << 20;
+
+/// The longest encoding of a record's length prefix.
+const MAX_LENGTH_PREFIX: usize = 5;
+
+/// The effective configuration of a topic on this broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct TopicSettings {
     pub(super) replication: klamm_replica::Settings,
     pub(super) log: LogOptions,
     /// How long records are kept.
     pub(super) retention: Retention,
-    /// Whether `cleanup.policy` has `delete`: old records go.
+    /// A retention key that is set only to invalid values. Retention then deletes nothing.
+    pub(super) retention_suspended_by: Option<&'static str>,
+    /// `flush.messages`: the number of unflushed records that forces an fsync.
+    pub(super) flush_messages: i64,
+    /// `flush.ms`: how long a record may stay unflushed; `None` is unlimited.
+    pub(super) flush_interval: Option<Duration>,
+    /// Whether `cleanup.policy` includes `delete`.
     pub(super) deletes: bool,
     /// Whether it has `compact`: records need keys.
     pub(super) compacts: bool,
     /// `max.message.bytes`: the largest batch.
     pub(super) max_batch_bytes: usize,
+    /// `max.decompressed.message.bytes`: the largest record in a compressed batch.
+    pub(super) max_record_bytes: usize,
+    /// The largest batch after decompression. An explicit `max_record_bytes` can raise it.
+    pub(super) decompress_limit: DecompressLimit,
     /// Whether records get the time of the append (`message.timestamp.type`).
     pub(super) append_time: bool,
     /// `message.timestamp.before.max.ms` and `message.timestamp.after.max.ms`.
@@ -35,29 +55,33 @@ pub(super) struct Timestamps {
     pub(super) after_max_ms: i64,
 }
 
-/// What topics take from their node where they have no value of their own.
+/// The static broker settings that topics inherit.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NodeConfigs<'a> {
     pub(super) broker: BrokerId,
-    /// What the node's file sets.
+    /// The entries of the node's file.
     pub(super) file: &'a BTreeMap<String, String>,
     /// `replica.lag.time.max.ms`.
     pub(super) lag_time_max: Duration,
 }
 
 impl TopicSettings {
-    /// What holds for a topic.
+    /// Resolves a topic's configuration, skipping invalid values.
     pub(super) fn new(image: &Image, topic: &str, node: NodeConfigs<'_>) -> Self {
         let configs = image.configs();
         let resource = ConfigResource::topic(topic);
-        let of_node = |key: &str| {
-            let dynamic = configs.node_value(node.broker, key);
-            dynamic.or_else(|| node.file.get(key).map(String::as_str))
+        let node_config = NodeConfig::new(configs, node.broker, node.file);
+        let explicit = |name: &str| {
+            let key = config_key(resource.kind, name).expect("a topic key");
+            node_config.resolve(key, configs.value(&resource, name))
         };
-        let value = |key: &str| topic_config(key, configs.value(&resource, key), &of_node);
+        let value = |key: &str| match explicit(key) {
+            Explicit::Value(value) => Some(value),
+            _ => topic_config(key, None, &|_| None),
+        };
         let number = |key: &str| match value(key) {
             Some(ConfigValue::Number(number)) => number,
-            _ => 0,
+            _ => unreachable!("{key} is a numeric key with a default"),
         };
         let text = |key: &str| match value(key) {
             Some(ConfigValue::Text(text)) => text,
@@ -69,6 +93,13 @@ impl TopicSettings {
         };
         let has = |policy: &str| policies.iter().any(|one| one == policy);
         let bounded = |key: &str| u32::try_from(number(key)).unwrap_or(u32::MAX);
+        let max_record_bytes = bounded("max.decompressed.message.bytes") as usize;
+        let decompress_limit = match explicit("max.decompressed.message.bytes") {
+            Explicit::Value(_) => {
+                DECOMPRESSED_BATCH_BYTES.max(max_record_bytes + MAX_LENGTH_PREFIX)
+            }
+            _ => DECOMPRESSED_BATCH_BYTES,
+        };
         Self {
             replication: klamm_replica::Settings {
                 min_insync_replicas: bounded("min.insync.replicas") as usize,
@@ -87,9 +118,19 @@ impl TopicSettings {
                 ms: Some(number("retention.ms")).filter(|ms| *ms >= 0),
                 bytes: u64::try_from(number("retention.bytes")).ok(),
             },
+            retention_suspended_by: RETENTION_KEYS
+                .into_iter()
+                .find(|key| explicit(key) == Explicit::Invalid),
+            flush_messages: number("flush.messages"),
+            flush_interval: match number("flush.ms") {
+                i64::MAX => None,
+                millis => Some(Duration::from_millis(millis.unsigned_abs())),
+            },
             deletes: has("delete"),
             compacts: has("compact"),
             max_batch_bytes: bounded("max.message.bytes") as usize,
+            max_record_bytes,
+            decompress_limit: DecompressLimit(decompress_limit),
             append_time: text("message.timestamp.type") == "LogAppendTime",
             timestamps: Timestamps {
                 before_max_ms: number("message.timestamp.before.max.ms"),
@@ -105,7 +146,8 @@ fn codec(name: &str, number: impl Fn(&str) -> i64) -> Option<Codec> {
         "uncompressed" => (Compression::None, None),
         "gzip" => (Compression::Gzip, Some("compression.gzip.level")),
         "snappy" => (Compression::Snappy, None),
-        "lz4" => (Compression::Lz4, Some("compression.lz4.level")),
+        // The LZ4 encoder has no levels.
+        "lz4" => (Compression::Lz4, None),
         "zstd" => (Compression::Zstd, Some("compression.zstd.level")),
         _ => return None,
     };
@@ -118,72 +160,4 @@ fn codec(name: &str, number: impl Fn(&str) -> i64) -> Option<Codec> {
 }
 
 #[cfg(test)]
-mod tests {
-    use klamm_metadata::Record;
-    use klamm_protocol::data::metadata::ConfigRecord;
-
-    use super::*;
-
-    fn settings(configs: &[(i8, &str, &str, &str)], file: &[(&str, &str)]) -> TopicSettings {
-        let mut image = Image::new();
-        for (resource_type, resource_name, name, value) in configs {
-            let record = Record::Config(ConfigRecord {
-                resource_type: *resource_type,
-                resource_name: (*resource_name).into(),
-                name: (*name).into(),
-                value: Some((*value).into()),
-                ..ConfigRecord::default()
-            });
-            image.apply(&record).unwrap();
-        }
-        let file = file.iter();
-        let file = file.map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
-        let node = NodeConfigs {
-            broker: BrokerId(1),
-            file: &file.collect(),
-            lag_time_max: Duration::from_secs(30),
-        };
-        TopicSettings::new(&image, "orders", node)
-    }
-
-    #[test]
-    fn defaults_are_kafkas() {
-        let found = settings(&[], &[]);
-        assert_eq!(found.log, LogOptions::TOPIC);
-        assert_eq!(found.retention.ms, Some(7 * 24 * 60 * 60 * 1000));
-        assert_eq!(found.retention.bytes, None);
-        assert_eq!(found.replication.min_insync_replicas, 1);
-        assert_eq!(found.max_batch_bytes, 1_048_588);
-        assert!(found.deletes && !found.compacts && !found.append_time);
-        assert_eq!(found.codec, None);
-    }
-
-    #[test]
-    fn a_topics_own_value_comes_before_the_nodes_and_that_before_the_file() {
-        const TOPIC: i8 = 2;
-        const NODE: i8 = 4;
-        let file = [
-            ("min.insync.replicas", "4"),
-            ("log.retention.hours", "1"),
-            ("log.segment.bytes", "2000000"),
-        ];
-        let found = settings(
-            &[
-                (TOPIC, "orders", "min.insync.replicas", "2"),
-                (TOPIC, "other", "segment.bytes", "3000000"),
-                (NODE, "", "min.insync.replicas", "3"),
-                (NODE, "1", "log.retention.bytes", "5"),
-                (TOPIC, "orders", "compression.type", "lz4"),
-                (TOPIC, "orders", "cleanup.policy", "compact"),
-                (TOPIC, "orders", "message.timestamp.type", "LogAppendTime"),
-            ],
-            &file,
-        );
-        assert_eq!(found.replication.min_insync_replicas, 2);
-        assert_eq!(found.retention.bytes, Some(5));
-        assert_eq!(found.retention.ms, Some(60 * 60 * 1000));
-        assert_eq!(found.log.segment_bytes, 2_000_000);
-        assert!(found.compacts && !found.deletes && found.append_time);
-        assert_eq!(found.codec, Some(Codec::with_level(Compression::Lz4, 9)));
-    }
-}
+mod tests;

@@ -6,7 +6,7 @@ use klamm_controller::ControllerConfig;
 use super::broker_keys::BROKER_KEYS;
 use super::{
     ConnectionSettings, Listener, MetadataLogSettings, NodeSettings, ReplicaSettings, Role,
-    check_heartbeats, controller_config, flag, millis, refuse_plugins,
+    check_heartbeats, controller_config, effects, flag, millis, refuse_plugins,
 };
 
 /// What `server.properties` says to a broker, defaults included.
@@ -52,6 +52,7 @@ impl BrokerSettings {
         refuse_authorizer(&mut reading);
         refuse_plugins(&mut reading);
         check_heartbeats(&mut reading);
+        effects::check_file(&node, &BROKER_KEYS, &mut reading);
         let values = reading.finish()?;
         let checked = Checked {
             node,

@@ -1,5 +1,6 @@
 use klamm_config::{Key, KeyTable, Kind};
 
+use super::effects::TOPIC_DEFAULTS;
 use super::keys::{KEYS, int, key, long, millis, without_default};
 use super::other_keys::{SILENT, UNUSED};
 
@@ -8,7 +9,8 @@ use super::other_keys::{SILENT, UNUSED};
 pub(super) static BROKER_KEYS: KeyTable = KeyTable {
     keys: &ALL,
     unused: &WITHOUT_EFFECT,
-    silent: THREADS,
+    // `effects::check_file` validates these.
+    silent: TOPIC_DEFAULTS,
 };
 
 static ALL: [Key; KEYS.keys.len() + OF_BROKERS.len()] = joined(KEYS.keys, OF_BROKERS);
@@ -29,21 +31,6 @@ const fn joined<T: Copy, const N: usize>(first: &[T], second: &[T]) -> [T; N] {
     }
     all
 }
-
-/// Keys that only say how many threads, timers and buffers Apache Kafka's brokers have.
-const THREADS: &[&str] = &[
-    "background.threads",
-    "delete.records.purgatory.purge.interval.requests",
-    "fetch.purgatory.purge.interval.requests",
-    "num.io.threads",
-    "num.network.threads",
-    "num.replica.alter.log.dirs.threads",
-    "producer.purgatory.purge.interval.requests",
-    "queued.max.requests",
-    "replica.socket.receive.buffer.bytes",
-    "socket.receive.buffer.bytes",
-    "socket.send.buffer.bytes",
-];
 
 const OF_BROKERS: &[Key] = &[
     without_default("broker.rack", Kind::String, "Where the machine stands."),
@@ -197,49 +184,5 @@ const OF_BROKERS: &[Key] = &[
         long(1),
         "30000",
         "The wait to tell of a failed directory.",
-    ),
-    // What topics inherit.
-    without_default("log.segment.bytes", int(1 << 20), "The longest segment."),
-    without_default("log.roll.ms", long(1), "When a segment ends."),
-    without_default("log.roll.hours", int(1), "The same in hours."),
-    without_default("log.retention.ms", long(-1), "How long records are kept."),
-    without_default("log.retention.minutes", int(-1), "The same in minutes."),
-    without_default("log.retention.hours", int(-1), "The same in hours."),
-    without_default(
-        "log.retention.bytes",
-        long(-1),
-        "How many bytes of a partition are kept.",
-    ),
-    without_default("log.index.size.max.bytes", int(4), "The longest index."),
-    without_default(
-        "log.index.interval.bytes",
-        int(0),
-        "How many bytes get an index entry.",
-    ),
-    without_default("message.max.bytes", int(0), "The largest batch."),
-    without_default(
-        "log.message.timestamp.type",
-        Kind::Enum(&["CreateTime", "LogAppendTime"]),
-        "Whose clock timestamps are of.",
-    ),
-    without_default(
-        "log.message.timestamp.before.max.ms",
-        long(0),
-        "How far they may be behind the broker's clock.",
-    ),
-    without_default(
-        "log.message.timestamp.after.max.ms",
-        long(0),
-        "How far they may be ahead of it.",
-    ),
-    without_default(
-        "log.cleanup.policy",
-        Kind::List,
-        "What becomes of old records.",
-    ),
-    without_default(
-        "compression.type",
-        Kind::String,
-        "How batches are compressed.",
     ),
 ];

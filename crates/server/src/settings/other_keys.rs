@@ -21,8 +21,8 @@ pub(super) const UNUSED: &[&str] = &[
     "unstable.api.versions.enable",
 ];
 
-/// Keys of Apache Kafka 4.4.0 that say nothing about a controller, or only how many threads and how
-/// much memory Apache's own takes.
+/// The broker, thread and buffer keys of Apache Kafka 4.4.0. Formatting a directory skips them;
+/// `effects::check_file` reports them when a controller starts.
 pub(super) const SILENT: &[&str] = &[
     "add.partitions.to.txn.retry.backoff.max.ms",
     "add.partitions.to.txn.retry.backoff.ms",
@@ -46,6 +46,7 @@ pub(super) const SILENT: &[&str] = &[
     "fetch.max.bytes",
     "fetch.purgatory.purge.interval.requests",
     "follower.fetch.last.tiered.offset.enable",
+    "follower.replication.throttled.rate",
     "group.consumer.assignment.interval.ms",
     "group.consumer.assignor.offload.enable",
     "group.consumer.assignors",
@@ -119,6 +120,7 @@ pub(super) const SILENT: &[&str] = &[
     "initial.broker.registration.timeout.ms",
     "inter.broker.listener.name",
     "internal.metadata.delete.delay.millis",
+    "leader.replication.throttled.rate",
     "log.cleaner.backoff.ms",
     "log.cleaner.dedupe.buffer.size",
     "log.cleaner.delete.retention.ms",
@@ -212,6 +214,7 @@ pub(super) const SILENT: &[&str] = &[
     "remote.log.storage.manager.class.path",
     "remote.log.storage.manager.impl.prefix",
     "remote.log.storage.system.enable",
+    "replica.alter.log.dirs.io.max.bytes.per.second",
     "replica.fetch.backoff.ms",
     "replica.fetch.max.bytes",
     "replica.fetch.min.bytes",

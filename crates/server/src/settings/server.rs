@@ -6,7 +6,7 @@ use super::broker::{self, inter_broker_listener, refuse_authorizer};
 use super::broker_keys::BROKER_KEYS;
 use super::{
     BrokerSettings, Checked, ConnectionSettings, ControllerSettings, NodeSettings, Role,
-    check_heartbeats, http_listener, keys, refuse_plugins,
+    check_heartbeats, effects, http_listener, keys, refuse_plugins,
 };
 
 /// What `server.properties` says to a node of whatever roles, defaults included.
@@ -60,6 +60,7 @@ impl ServerSettings {
         refuse_plugins(&mut reading);
         check_heartbeats(&mut reading);
         let http_listener = http_listener(&mut reading);
+        effects::check_file(&node, &BROKER_KEYS, &mut reading);
         let values = reading.finish()?;
         let checked = broker::Checked {
             node: node.clone(),

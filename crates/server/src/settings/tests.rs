@@ -232,7 +232,7 @@ fn directories_are_there_once() {
 }
 
 #[test]
-fn keys_of_brokers_are_passed_over_and_others_are_warned_of() {
+fn unused_and_unknown_keys_are_reported() {
     says_of(
         "num.io.threads=8\nlog.retention.hours=168\nssl.key.password=hunter2\n\
          num.partition=3\nlog.retention.hour=1\nklamm.broker.conection.loss.grace.ms=1\n\
@@ -244,6 +244,8 @@ fn keys_of_brokers_are_passed_over_and_others_are_warned_of() {
             warning: server.properties:12: klamm.broker.conection.loss.grace.ms is not a known key: ignored (did you mean klamm.broker.connection.loss.grace.ms?)
             warning: server.properties:13: foo is not a known key: ignored
             warning: server.properties:14: metric.reporters has no effect here: ignored
+            warning: server.properties:7: num.io.threads has no effect on a controller, except to validate and describe configs
+            warning: server.properties:8: log.retention.hours has no effect on a controller, except to validate and describe configs
         "#]],
     );
 }

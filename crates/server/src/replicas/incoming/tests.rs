@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use klamm_metadata::Image;
-use klamm_protocol::records::{Codec, NewRecord};
+use klamm_protocol::records::{Codec, DecompressLimit, NewRecord};
 use klamm_protocol::{BrokerId, Offset};
 
 use super::super::topic::NodeConfigs;
@@ -188,4 +188,39 @@ fn topics_say_which_time_and_compression_batches_have() {
     );
     let records = taken.records(DecompressLimit::DEFAULT).unwrap();
     assert_eq!(records.iter().count(), 3);
+}
+
+fn gzipped(records: usize) -> Bytes {
+    let options = BatchOptions {
+        codec: Codec::new(Compression::Gzip),
+        ..BatchOptions::default()
+    };
+    batch(options, &vec![NOW; records]).into_bytes()
+}
+
+#[test]
+fn batch_size_is_checked_after_recompression() {
+    let mut topic = topic();
+    topic.max_batch_bytes = plain(&[NOW; 50]).len();
+    assert!(check(Some(gzipped(51)), &topic, 13, NOW).is_ok());
+    topic.codec = Some(Codec::new(Compression::None));
+    assert!(check(Some(gzipped(50)), &topic, 13, NOW).is_ok());
+    assert_eq!(
+        refused(Some(gzipped(51)), &topic, 13).0,
+        ErrorCode::MESSAGE_TOO_LARGE
+    );
+}
+
+#[test]
+fn decompressed_size_limits_each_record_of_a_compressed_batch() {
+    let mut topic = topic();
+    // Five bytes of value and six one-byte fields.
+    topic.max_record_bytes = 11;
+    assert!(check(Some(gzipped(50)), &topic, 13, NOW).is_ok());
+    topic.max_record_bytes = 10;
+    assert_eq!(
+        refused(Some(gzipped(1)), &topic, 13).0,
+        ErrorCode::INVALID_RECORD
+    );
+    assert!(check(Some(plain(&[NOW])), &topic, 13, NOW).is_ok());
 }

@@ -78,11 +78,12 @@ fn what_a_broker_cannot_do_is_refused() {
 }
 
 #[test]
-fn threads_are_passed_over_and_the_rest_is_warned_of() {
+fn unused_and_unknown_keys_are_reported() {
     let text = format!("{BROKER}num.io.threads=8\nlog.cleaner.threads=2\nlog.retention.hour=1\n");
     let (_, warnings) = read(&text).expect("usable");
     let texts: Vec<String> = warnings.iter().map(ToString::to_string).collect();
     expect![[r#"
+        server.properties:7: num.io.threads has no effect here: ignored
         server.properties:8: log.cleaner.threads has no effect here: ignored
         server.properties:9: log.retention.hour is not a known key: ignored (did you mean log.retention.hours?)"#]].assert_eq(&texts.join("\n"));
 }

@@ -49,7 +49,7 @@ fn roles_say_what_a_file_is_for() {
 #[test]
 fn both_roles_have_one_file() {
     let more = "metadata.log.dir=/m\nbroker.rack=r1\nklamm.http.listener=localhost:9101\n\
-                num.io.threads=8\nlog.retention.hours=1\n";
+                log.retention.hours=1\n";
     let (settings, warnings) = read(&format!("{COMBINED}{more}")).expect("usable");
     assert_eq!(warnings, []);
     assert_eq!(settings.node().id, BrokerId(1));

@@ -1,0 +1,33 @@
+//! Warnings about stored configs that this broker does not apply.
+
+use klamm_metadata::{ConfigResource, ConfigResourceKind, Configs};
+use klamm_protocol::BrokerId;
+
+use crate::broker::Touched;
+use crate::settings::effects::ignored_reason;
+
+/// Warns about each ignored value that is new in `after`: once at startup and once per change.
+pub(super) fn report(broker: BrokerId, before: &Configs, after: &Configs, touched: &Touched) {
+    let topics: Vec<&str> = match touched {
+        Touched::All => after.names(ConfigResourceKind::TOPIC).collect(),
+        Touched::Some(changes) => changes.topic_configs.iter().map(|name| &**name).collect(),
+    };
+    let nodes = [ConfigResource::all_nodes(), ConfigResource::node(broker)];
+    for resource in nodes
+        .into_iter()
+        .chain(topics.into_iter().map(ConfigResource::topic))
+    {
+        let scope = match (resource.kind, &*resource.name) {
+            (ConfigResourceKind::TOPIC, name) => format!("topic {name}"),
+            (_, "") => "cluster default".to_owned(),
+            (_, id) => format!("broker {id}"),
+        };
+        for (key, value) in after.values(&resource) {
+            if before.value(&resource, key) != Some(value)
+                && let Some(reason) = ignored_reason(&resource, key, value)
+            {
+                tracing::warn!(scope, key, reason, "dynamic config has no effect");
+            }
+        }
+    }
+}

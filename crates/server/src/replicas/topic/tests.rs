@@ -1,0 +1,173 @@
+use klamm_metadata::config_keys::{TOPIC_KEYS, broker_keys};
+use klamm_metadata::{ConfigResourceKind, Record};
+use klamm_protocol::data::metadata::ConfigRecord;
+
+use super::*;
+use crate::settings::effects::ignored_reason;
+use crate::settings::effects::tests::other_value;
+
+const TOPIC: i8 = 2;
+const NODE: i8 = 4;
+
+fn settings(configs: &[(i8, &str, &str, &str)], file: &[(&str, &str)]) -> TopicSettings {
+    let mut image = Image::new();
+    for (resource_type, resource_name, name, value) in configs {
+        let record = Record::Config(ConfigRecord {
+            resource_type: *resource_type,
+            resource_name: (*resource_name).into(),
+            name: (*name).into(),
+            value: Some((*value).into()),
+            ..ConfigRecord::default()
+        });
+        image.apply(&record).unwrap();
+    }
+    let file = file.iter();
+    let file = file.map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+    let node = NodeConfigs {
+        broker: BrokerId(1),
+        file: &file.collect(),
+        lag_time_max: Duration::from_secs(30),
+    };
+    TopicSettings::new(&image, "orders", node)
+}
+
+#[test]
+fn defaults_are_kafkas() {
+    let found = settings(&[], &[]);
+    assert_eq!(found.log, LogOptions::TOPIC);
+    assert_eq!(found.retention.ms, Some(7 * 24 * 60 * 60 * 1000));
+    assert_eq!(found.retention.bytes, None);
+    assert_eq!(found.replication.min_insync_replicas, 1);
+    assert_eq!(found.max_batch_bytes, 1_048_588);
+    assert!(found.deletes && !found.compacts && !found.append_time);
+    assert_eq!(found.codec, None);
+}
+
+#[test]
+fn topic_overrides_dynamic_overrides_file() {
+    let file = [
+        ("min.insync.replicas", "4"),
+        ("log.retention.hours", "1"),
+        ("log.segment.bytes", "2000000"),
+    ];
+    let found = settings(
+        &[
+            (TOPIC, "orders", "min.insync.replicas", "2"),
+            (TOPIC, "other", "segment.bytes", "3000000"),
+            (NODE, "", "min.insync.replicas", "3"),
+            (NODE, "1", "log.retention.bytes", "5"),
+            (TOPIC, "orders", "compression.type", "lz4"),
+            (TOPIC, "orders", "cleanup.policy", "compact"),
+            (TOPIC, "orders", "message.timestamp.type", "LogAppendTime"),
+        ],
+        &file,
+    );
+    assert_eq!(found.replication.min_insync_replicas, 2);
+    assert_eq!(found.retention.bytes, Some(5));
+    assert_eq!(found.retention.ms, Some(60 * 60 * 1000));
+    assert_eq!(found.log.segment_bytes, 2_000_000);
+    assert!(found.compacts && !found.deletes && found.append_time);
+    assert_eq!(found.codec, Some(Codec::new(Compression::Lz4)));
+}
+
+#[test]
+fn negative_retention_is_unlimited_in_every_unit() {
+    for key in [
+        "log.retention.ms",
+        "log.retention.minutes",
+        "log.retention.hours",
+    ] {
+        for value in ["-1", "-2", " -2147483648 "] {
+            let found = settings(&[], &[(key, value)]);
+            assert_eq!(found.retention.ms, None, "{key}={value}");
+            assert_eq!(found.retention_suspended_by, None, "{key}={value}");
+        }
+    }
+}
+
+#[test]
+fn invalid_value_yields_to_the_next_explicit_one_or_suspends_retention() {
+    let forever = ("log.retention.ms", "-1");
+    for (key, value, next) in [
+        ("log.retention.hours", "72h", forever),
+        ("log.retention.hours", "1", forever),
+        ("log.retention.minutes", "", forever),
+        ("log.retention.ms", "30d", forever),
+        ("log.retention.ms", "0", ("log.retention.ms", "5")),
+        ("log.retention.bytes", "1G", ("log.retention.bytes", "5")),
+        (
+            "log.cleanup.policy",
+            "Compact",
+            ("log.cleanup.policy", "compact"),
+        ),
+    ] {
+        let expected = settings(&[], &[next]);
+        for node in ["", "1"] {
+            let stored = [(NODE, node, key, value)];
+            assert!(
+                settings(&stored, &[]).retention_suspended_by.is_some(),
+                "{stored:?}"
+            );
+            assert_eq!(settings(&stored, &[next]), expected, "{stored:?}");
+            let resource = ConfigResource::new(ConfigResourceKind::BROKER, node);
+            assert!(
+                ignored_reason(&resource, key, value).is_some(),
+                "{stored:?}"
+            );
+        }
+        let stored = [(NODE, "1", key, value), (NODE, "", next.0, next.1)];
+        assert_eq!(settings(&stored, &[]), expected, "{stored:?}");
+    }
+}
+
+/// A file with the codec that a compression level needs in order to take effect.
+fn file_for(key: &str) -> Vec<(&str, &str)> {
+    let codec = key
+        .strip_prefix("compression.")
+        .and_then(|rest| rest.strip_suffix(".level"));
+    Vec::from_iter(codec.map(|codec| ("compression.type", codec)))
+}
+
+#[test]
+fn every_dynamic_key_is_either_honoured_or_reported() {
+    let topic = TOPIC_KEYS
+        .iter()
+        .map(|key| (TOPIC, "orders", key.name, key.kind, key.default));
+    let node = |name| broker_keys().map(move |key| (NODE, name, key.name, key.kind, key.default));
+    for (resource_type, name, key, kind, default) in topic.chain(node("")).chain(node("1")) {
+        let (value, file) = (other_value(key, kind, default), file_for(key));
+        let by_broker =
+            settings(&[(resource_type, name, key, value)], &file) != settings(&[], &file);
+        let by_controller = key == "unclean.leader.election.enable" && name != "1";
+        let resource = ConfigResource::new(ConfigResourceKind(resource_type), name);
+        let reason = ignored_reason(&resource, key, value);
+        if matches!(key, "log.retention.hours" | "log.retention.minutes") {
+            // These are not dynamic: their only effect is to suspend retention.
+            assert!(reason.is_some(), "{key}");
+        } else {
+            assert_eq!(
+                by_broker || by_controller,
+                reason.is_none(),
+                "{key}: {reason:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn honoured_topic_keys_inherit_from_every_static_synonym() {
+    for key in TOPIC_KEYS {
+        let (value, file) = (
+            other_value(key.name, key.kind, key.default),
+            file_for(key.name),
+        );
+        for synonym in key.synonyms {
+            let inherited = settings(&[], &[&file[..], &[(synonym.name, value)]].concat());
+            let own = settings(
+                &[(TOPIC, "orders", key.name, &synonym.convert(value))],
+                &file,
+            );
+            assert_eq!(inherited, own, "{}", synonym.name);
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! Which of Kafka's keys take effect in klamm. Every other key is reported when it is set.
+
+use klamm_config::{KeyTable, Property, Reading, Warning};
+use klamm_metadata::config_keys::{ConfigError, Scope, TOPIC_KEYS, broker_key, config_key};
+use klamm_metadata::{ConfigResource, ConfigResourceKind};
+
+use super::other_keys::SILENT;
+use super::{NodeSettings, Role};
+
+/// The broker keys that topics inherit and that brokers apply. A broker applies a topic key exactly
+/// if its synonyms are listed here.
+pub(super) const TOPIC_DEFAULTS: &[&str] = &[
+    "compression.gzip.level",
+    "compression.type",
+    "compression.zstd.level",
+    "log.cleanup.policy",
+    "log.flush.interval.messages",
+    "log.flush.interval.ms",
+    "log.flush.scheduler.interval.ms",
+    "log.index.interval.bytes",
+    "log.index.size.max.bytes",
+    "log.message.timestamp.after.max.ms",
+    "log.message.timestamp.before.max.ms",
+    "log.message.timestamp.type",
+    "log.retention.bytes",
+    "log.retention.hours",
+    "log.retention.minutes",
+    "log.retention.ms",
+    "log.roll.hours",
+    "log.roll.ms",
+    "log.segment.bytes",
+    "max.decompressed.message.bytes",
+    "message.max.bytes",
+    "min.insync.replicas",
+];
+
+/// Keys that every node parses and only controllers apply.
+const CONTROLLER_KEYS: &[&str] = &[
+    "auto.leader.rebalance.enable",
+    "default.replication.factor",
+    "delegation.token.expiry.check.interval.ms",
+    "delegation.token.expiry.time.ms",
+    "delegation.token.max.lifetime.ms",
+    "delegation.token.secret.key",
+    "delete.topic.enable",
+    "internal.metadata.max.batch.size.in.bytes",
+    "klamm.broker.connection.loss.grace.ms",
+    "klamm.http.listener",
+    "leader.imbalance.check.interval.seconds",
+    "metadata.max.idle.interval.ms",
+    "num.partitions",
+    UNCLEAN_ELECTION,
+    "unclean.leader.election.interval.ms",
+];
+
+const AUTHORIZER_KEYS: &[&str] = &["allow.everyone.if.no.acl.found", "super.users"];
+const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
+
+const NOT_ON_BROKER: &str = "has no effect on a broker: set it on the controllers";
+const NOT_ON_CONTROLLER: &str =
+    "has no effect on a controller, except to validate and describe configs";
+const NO_COMPACTION: &str = "includes compact, but klamm's brokers do not compact logs";
+
+/// Validates the topic defaults in a node's file, and warns about entries that `table` accepts but
+/// that have no effect on this node.
+pub(super) fn check_file(node: &NodeSettings, table: &KeyTable, reading: &mut Reading<'_>) {
+    let is_broker = node.roles.contains(&Role::Broker);
+    let authorizer = reading.values().string("authorizer.class.name");
+    let has_authorizer = authorizer.is_some_and(|class| !class.is_empty());
+    for entry in reading.properties().effective() {
+        let key = entry.key.as_str();
+        if table.key(key).is_none() {
+            check_topic_default(entry, reading);
+        }
+        if !is_broker && SILENT.contains(&key) {
+            reading.warn(entry, NOT_ON_CONTROLLER);
+        } else if !node.is_controller() && CONTROLLER_KEYS.contains(&key) {
+            reading.warn(entry, NOT_ON_BROKER);
+        } else if !has_authorizer && AUTHORIZER_KEYS.contains(&key) {
+            reading.warn(entry, "has no effect without authorizer.class.name");
+        } else if enables_compaction(key, &entry.value) {
+            reading.warn(entry, NO_COMPACTION);
+        }
+    }
+}
+
+fn check_topic_default(entry: &Property, reading: &mut Reading<'_>) {
+    let finer_units = TOPIC_KEYS.iter().find_map(|key| {
+        let position = key.synonyms.iter().position(|it| it.name == entry.key)?;
+        Some(&key.synonyms[..position])
+    });
+    let (Some(finer_units), Some(key)) = (finer_units, broker_key(&entry.key)) else {
+        return;
+    };
+    let parsed = match finer_units.iter().find(|it| reading.has(it.name)) {
+        // Kafka accepts log.retention.hours=0 next to log.retention.minutes=5.
+        Some(finer) => {
+            reading.warn(
+                entry,
+                &format!("has no effect: {} overrides it", finer.name),
+            );
+            key.kind.parse(&entry.value)
+        }
+        None => key.parse(&entry.value).map_err(|error| match error {
+            ConfigError::Value { what, .. } => what,
+            error => error.to_string(),
+        }),
+    };
+    if let Err(reason) = parsed {
+        reading.wrong(key.name, reason);
+    }
+}
+
+/// Whether a warning says only that its key belongs to the other process role.
+pub(crate) fn is_for_other_role(warning: &Warning) -> bool {
+    [NOT_ON_BROKER, NOT_ON_CONTROLLER].contains(&warning.what.as_str())
+}
+
+/// Why a broker does not apply a stored topic or broker config; `None` if it does. The text never
+/// contains a secret.
+pub(crate) fn ignored_reason(resource: &ConfigResource, key: &str, value: &str) -> Option<String> {
+    let (validated, node_key) = if resource.kind == ConfigResourceKind::TOPIC {
+        let Some(key) = config_key(resource.kind, key) else {
+            return Some(ConfigError::UnknownTopicKey(key.to_owned()).to_string());
+        };
+        (
+            key.parse(value).map(drop),
+            key.synonyms.first().map(|it| it.name),
+        )
+    } else if resource.name.is_empty() {
+        (Scope::Cluster.validate(key, value), Some(key))
+    } else {
+        (Scope::Node.validate(key, value), Some(key))
+    };
+    if let Err(error) = validated {
+        return Some(error.to_string());
+    }
+    let is_per_node = resource.kind == ConfigResourceKind::BROKER && !resource.name.is_empty();
+    let reason = match node_key {
+        Some(UNCLEAN_ELECTION) if is_per_node => {
+            "applies only while this node is the active controller"
+        }
+        Some(UNCLEAN_ELECTION) => return None,
+        Some(name) if enables_compaction(name, value) => NO_COMPACTION,
+        Some(name) if TOPIC_DEFAULTS.contains(&name) => return None,
+        _ if super::broker_keys::BROKER_KEYS.key(key).is_some() => {
+            "is read only at startup: set it in the node's file and restart"
+        }
+        _ => "is not supported by klamm's brokers",
+    };
+    Some(format!("{key} {reason}"))
+}
+
+fn enables_compaction(node_key: &str, value: &str) -> bool {
+    node_key == "log.cleanup.policy" && value.contains("compact")
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

@@ -1,0 +1,128 @@
+use klamm_config::Properties;
+use klamm_metadata::config_keys::{ConfigType, broker_keys};
+
+use super::*;
+use crate::settings::ServerSettings;
+
+const BROKER: &str = "process.roles=broker\nlisteners=PLAINTEXT://h:1";
+const CONTROLLER: &str = "process.roles=controller\nlisteners=CONTROLLER://h:2";
+const COMBINED: &str =
+    "process.roles=broker,controller\nlisteners=PLAINTEXT://h:1,CONTROLLER://h:2";
+
+/// A value other than the default, valid for every topic key and its synonyms.
+pub(crate) fn other_value(name: &str, kind: ConfigType, default: Option<&str>) -> &'static str {
+    match kind {
+        ConfigType::Boolean if default == Some("true") => "false",
+        ConfigType::Boolean => "true",
+        ConfigType::Double => "0.25",
+        ConfigType::Int | ConfigType::Long if name.ends_with("bytes") => "123456789",
+        ConfigType::Short | ConfigType::Int | ConfigType::Long => "7",
+        _ if name.ends_with("cleanup.policy") => "",
+        _ if name.ends_with("timestamp.type") => "LogAppendTime",
+        _ if name == "compression.type" => "snappy",
+        _ => "1:1",
+    }
+}
+
+/// The parsed settings as text, without their copies of the file, and the warnings.
+fn read(role: &str, lines: &str) -> Result<(String, Vec<Warning>), klamm_config::ConfigError> {
+    let text = format!(
+        "node.id=1\ncontroller.listener.names=CONTROLLER\n\
+         controller.quorum.bootstrap.servers=h:2\n{role}\n{lines}\n"
+    );
+    let (settings, warnings) = ServerSettings::read(&Properties::parse("file", &text)?)?;
+    let (mut controller, mut broker) = match settings {
+        ServerSettings::Controller(controller) => (Some(controller), None),
+        ServerSettings::Broker(broker) => (None, Some(broker)),
+        ServerSettings::Combined { controller, broker } => (Some(controller), Some(broker)),
+    };
+    if let Some(controller) = &mut controller {
+        controller.controller.properties.clear();
+    }
+    if let Some(broker) = &mut broker {
+        // Brokers use this only to validate and describe configs.
+        broker.configs = klamm_controller::ControllerConfig::new(broker.node.id);
+        broker.replicas.properties.clear();
+    }
+    let secret = controller.as_ref().map(|it| &it.tokens.config.secret_key);
+    Ok((format!("{controller:?} {broker:?} {secret:?}"), warnings))
+}
+
+#[test]
+fn every_static_key_is_honoured_refused_or_reported() {
+    let mut ignored = Vec::new();
+    for role in [BROKER, CONTROLLER, COMBINED] {
+        let (defaults, _) = read(role, "").unwrap();
+        for key in broker_keys() {
+            // The tests of `TopicSettings` show the effect of these.
+            if role != CONTROLLER && TOPIC_DEFAULTS.contains(&key.name) {
+                continue;
+            }
+            let value = match key.name {
+                // A controller compares it with the session timeout.
+                "broker.heartbeat.interval.ms" => "8000",
+                // Listeners read it from the copy of the file; a limit below one request is refused.
+                "queued.max.request.bytes" => "7",
+                name => other_value(name, key.kind, key.default),
+            };
+            let Ok((settings, warnings)) = read(role, &format!("{}={value}", key.name)) else {
+                continue;
+            };
+            let is_reported = |it: &Warning| it.key == key.name && !it.what.contains("known key");
+            if settings == defaults && !warnings.iter().any(is_reported) {
+                ignored.push((role, key.name));
+            }
+        }
+    }
+    assert_eq!(ignored, []);
+}
+
+#[test]
+fn invalid_topic_defaults_stop_every_role() {
+    let synonyms = TOPIC_KEYS.iter().flat_map(|key| key.synonyms);
+    let mistyped = synonyms.map(|it| format!("{}=72h", it.name));
+    let out_of_range = [
+        "log.cleanup.policy=Compact",
+        "log.cleanup.policy=compact,",
+        "log.message.timestamp.type=logappendtime",
+        "log.retention.ms=0",
+        "log.retention.hours=0",
+        "log.retention.hours=2147483648",
+        "log.roll.hours=-1",
+        "log.flush.interval.ms=-1",
+        "log.flush.interval.messages=0",
+    ];
+    for line in mistyped.chain(out_of_range.map(str::to_owned)) {
+        for role in [BROKER, CONTROLLER, COMBINED] {
+            let error = read(role, &line).unwrap_err().to_string();
+            assert!(error.starts_with(&format!("file:6: {line}: ")), "{error}");
+            assert_eq!(error.lines().count(), 1, "{error}");
+        }
+    }
+}
+
+#[test]
+fn negative_retention_is_accepted() {
+    for unit in ["ms", "minutes", "hours", "bytes"] {
+        let (_, warnings) = read(BROKER, &format!("log.retention.{unit}=-5")).unwrap();
+        assert_eq!(warnings, []);
+    }
+}
+
+#[test]
+fn overridden_units_and_compaction_are_reported() {
+    let lines = "log.retention.hours=0\nlog.retention.minutes=5\nlog.cleanup.policy=compact";
+    let (_, warnings) = read(BROKER, lines).unwrap();
+    let keys: Vec<_> = warnings.iter().map(|it| &it.key).collect();
+    assert_eq!(keys, ["log.retention.hours", "log.cleanup.policy"]);
+    assert!(ignored_reason(&ConfigResource::topic("t"), "cleanup.policy", "compact").is_some());
+}
+
+#[test]
+fn reasons_contain_no_secrets() {
+    let secrets = broker_keys().filter(|key| key.kind.is_secret());
+    for key in secrets.map(|key| key.name).chain(["plugin.password"]) {
+        let reason = ignored_reason(&ConfigResource::all_nodes(), key, "hunter2").unwrap();
+        assert!(!reason.contains("hunter2"), "{reason}");
+    }
+}
