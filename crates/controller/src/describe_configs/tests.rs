@@ -181,3 +181,20 @@ fn resources_that_cannot_be_are_refused() {
         assert_eq!(result.configs, []);
     }
 }
+
+#[test]
+fn invalid_stored_values_are_skipped_and_negative_retention_is_unlimited() {
+    let mut fixture = Fixture::new(1);
+    fixture.topic("t", &[&[1]]);
+    fixture.config.properties = [("log.retention.hours".into(), "-1".into())].into();
+    fixture.config(NODE, "", "log.retention.ms", "0");
+    fixture.config(NODE, "", "unclean.leader.election.enable", "true");
+    fixture.config(NODE, "100", "unclean.leader.election.enable", "yes");
+    fixture.config(NODE, "", "min.insync.replicas", "0");
+    let result = describe(&fixture, TOPIC, "t");
+    assert_eq!(of(&result, "retention.ms").unwrap().0, Some("-1"));
+    let view = fixture.view();
+    let topic = view.image().topics().by_name("t").unwrap();
+    assert_eq!(view.min_isr(topic), 1);
+    assert!(view.allows_unclean_elections(topic));
+}

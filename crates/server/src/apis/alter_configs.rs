@@ -8,6 +8,7 @@ use klamm_protocol::messages::alter_configs::{
 use super::exchange::Api;
 use super::serve::{Call, Decide};
 use crate::controller::{Active, CommitError, Pending};
+use crate::settings::effects::report_on_controller;
 
 impl Api for AlterConfigsRequest {
     const FORWARDABLE: bool = true;
@@ -41,6 +42,7 @@ impl Decide for AlterConfigsRequest {
             },
         };
         let decision = alter.decide(&active.view()?);
+        report_on_controller(active.node.settings.node.id, &decision.records);
         active.commit(decision)
     }
 }

@@ -9,6 +9,7 @@ use klamm_protocol::messages::incremental_alter_configs::{
 use super::exchange::Api;
 use super::serve::{Call, Decide};
 use crate::controller::{Active, CommitError, Pending};
+use crate::settings::effects::report_on_controller;
 
 impl Api for IncrementalAlterConfigsRequest {
     const FORWARDABLE: bool = true;
@@ -48,6 +49,7 @@ impl Decide for IncrementalAlterConfigsRequest {
             may_act: active.allows_on_cluster(&call.client, Operation::ClusterAction),
         };
         let decision = alter.decide(&active.view()?);
+        report_on_controller(active.node.settings.node.id, &decision.records);
         active.commit(decision)
     }
 }

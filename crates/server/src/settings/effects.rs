@@ -2,8 +2,11 @@
 
 use klamm_config::{KeyTable, Property, Reading, Warning};
 use klamm_metadata::config_keys::{ConfigError, Scope, TOPIC_KEYS, broker_key, config_key};
-use klamm_metadata::{ConfigResource, ConfigResourceKind};
+use klamm_metadata::{ConfigResource, ConfigResourceKind, Record};
+use klamm_protocol::BrokerId;
 
+use super::broker_keys::BROKER_KEYS;
+use super::keys::KEYS;
 use super::other_keys::SILENT;
 use super::{NodeSettings, Role};
 
@@ -59,6 +62,7 @@ const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 const NOT_ON_BROKER: &str = "has no effect on a broker: set it on the controllers";
 const NOT_ON_CONTROLLER: &str =
     "has no effect on a controller, except to validate and describe configs";
+const STATIC_ONLY: &str = "is read only at startup: set it in the node's file and restart";
 const NO_COMPACTION: &str = "includes compact, but klamm's brokers do not compact logs";
 
 /// Validates the topic defaults in a node's file, and warns about entries that `table` accepts but
@@ -143,12 +147,43 @@ pub(crate) fn ignored_reason(resource: &ConfigResource, key: &str, value: &str) 
         Some(UNCLEAN_ELECTION) => return None,
         Some(name) if enables_compaction(name, value) => NO_COMPACTION,
         Some(name) if TOPIC_DEFAULTS.contains(&name) => return None,
-        _ if super::broker_keys::BROKER_KEYS.key(key).is_some() => {
-            "is read only at startup: set it in the node's file and restart"
-        }
+        _ if BROKER_KEYS.key(key).is_some() => STATIC_ONLY,
         _ => "is not supported by klamm's brokers",
     };
     Some(format!("{key} {reason}"))
+}
+
+/// Warns about the node configs in `records` that controller `id` stores but does not apply.
+pub(crate) fn report_on_controller(id: BrokerId, records: &[Record]) {
+    for record in records {
+        if let Record::Config(config) = record
+            && config.resource_type == ConfigResourceKind::BROKER.0
+            && let Some(value) = &config.value
+            && let Some(reason) = controller_reason(id, &config.resource_name, &config.name, value)
+        {
+            let key = &*config.name;
+            tracing::warn!(
+                key,
+                reason,
+                "dynamic config has no effect on the controller"
+            );
+        }
+    }
+}
+
+fn controller_reason(id: BrokerId, node: &str, key: &str, value: &str) -> Option<String> {
+    let scope = match node {
+        "" => Scope::Cluster,
+        _ if node == id.to_string() => Scope::Node,
+        _ => return None,
+    };
+    match scope.validate(key, value) {
+        Err(error) => Some(error.to_string()),
+        Ok(()) if matches!(key, UNCLEAN_ELECTION | "min.insync.replicas") => None,
+        Ok(()) if KEYS.key(key).is_some() => Some(format!("{key} {STATIC_ONLY}")),
+        // Other cluster defaults are meant for the brokers.
+        Ok(()) => (scope == Scope::Node).then(|| format!("{key} {NOT_ON_CONTROLLER}")),
+    }
 }
 
 fn enables_compaction(node_key: &str, value: &str) -> bool {

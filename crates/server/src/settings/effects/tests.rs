@@ -2,7 +2,7 @@ use klamm_config::Properties;
 use klamm_metadata::config_keys::{ConfigType, broker_keys};
 
 use super::*;
-use crate::settings::ServerSettings;
+use crate::settings::{ServerSettings, max_request_memory};
 
 const BROKER: &str = "process.roles=broker\nlisteners=PLAINTEXT://h:1";
 const CONTROLLER: &str = "process.roles=controller\nlisteners=CONTROLLER://h:2";
@@ -36,16 +36,22 @@ fn read(role: &str, lines: &str) -> Result<(String, Vec<Warning>), klamm_config:
         ServerSettings::Broker(broker) => (None, Some(broker)),
         ServerSettings::Combined { controller, broker } => (Some(controller), Some(broker)),
     };
+    let mut memory = 0;
     if let Some(controller) = &mut controller {
+        memory = max_request_memory(&controller.controller.properties);
         controller.controller.properties.clear();
     }
     if let Some(broker) = &mut broker {
-        // Brokers use this only to validate and describe configs.
+        memory = max_request_memory(&broker.configs.properties);
+        // Brokers use the rest only to validate and describe configs.
         broker.configs = klamm_controller::ControllerConfig::new(broker.node.id);
         broker.replicas.properties.clear();
     }
     let secret = controller.as_ref().map(|it| &it.tokens.config.secret_key);
-    Ok((format!("{controller:?} {broker:?} {secret:?}"), warnings))
+    Ok((
+        format!("{controller:?} {broker:?} {secret:?} {memory}"),
+        warnings,
+    ))
 }
 
 #[test]
@@ -61,8 +67,6 @@ fn every_static_key_is_honoured_refused_or_reported() {
             let value = match key.name {
                 // A controller compares it with the session timeout.
                 "broker.heartbeat.interval.ms" => "8000",
-                // Listeners read it from the copy of the file; a limit below one request is refused.
-                "queued.max.request.bytes" => "7",
                 name => other_value(name, key.kind, key.default),
             };
             let Ok((settings, warnings)) = read(role, &format!("{}={value}", key.name)) else {
@@ -125,4 +129,18 @@ fn reasons_contain_no_secrets() {
         let reason = ignored_reason(&ConfigResource::all_nodes(), key, "hunter2").unwrap();
         assert!(!reason.contains("hunter2"), "{reason}");
     }
+}
+
+#[test]
+fn controller_reports_every_dynamic_key_except_the_election_settings() {
+    let reason = |node, key, value| controller_reason(BrokerId(1), node, key, value);
+    let applied = broker_keys().filter(|key| {
+        reason("1", key.name, other_value(key.name, key.kind, key.default)).is_none()
+    });
+    let applied: Vec<_> = applied.map(|key| key.name).collect();
+    assert_eq!(applied, ["min.insync.replicas", UNCLEAN_ELECTION]);
+    assert!(reason("", "min.insync.replicas", "two").is_some());
+    assert!(reason("", "max.connections", "5").is_some());
+    assert_eq!(reason("", "log.retention.ms", "5"), None);
+    assert_eq!(reason("2", "max.connections", "5"), None);
 }
