@@ -1,32 +1,54 @@
-//! What the machine is asked for: its name, and chance.
+//! The host name and random ids.
 
 use std::io;
+use std::net::IpAddr;
+use std::sync::LazyLock;
 
 use klamm_metadata::directory;
 use klamm_protocol::Uuid;
 
-/// The machine's own name, by which others reach it where a listener has no address.
+/// The canonical host name, which is advertised for a listener without a host. The first call blocks
+/// on the system's resolver.
 pub(crate) fn host_name() -> String {
-    let names = rustix::system::uname();
-    names.nodename().to_string_lossy().into_owned()
+    static NAME: LazyLock<String> = LazyLock::new(|| {
+        let system = rustix::system::uname();
+        let name = system.nodename().to_string_lossy();
+        let canonical = canonical_name(
+            &name,
+            |host| {
+                dns_lookup::lookup_host(host)
+                    .into_iter()
+                    .flatten()
+                    .collect()
+            },
+            |address| dns_lookup::lookup_addr(&address).ok(),
+        );
+        canonical.unwrap_or_else(|| name.into_owned())
+    });
+    NAME.clone()
 }
 
-/// Bytes that nobody can guess.
+/// Finds the name that Java's `getCanonicalHostName` returns: that of the host's first address,
+/// preferring IPv4, if it resolves back to the address. `localhost` is useless to peers and is ignored.
+fn canonical_name(
+    host: &str,
+    resolve: impl Fn(&str) -> Vec<IpAddr>,
+    reverse: impl Fn(IpAddr) -> Option<String>,
+) -> Option<String> {
+    let address = resolve(host).into_iter().min_by_key(IpAddr::is_ipv6)?;
+    let name = reverse(address)?;
+    let is_localhost = name.split('.').next() == Some("localhost");
+    (!is_localhost && resolve(&name).contains(&address)).then_some(name)
+}
+
+/// Cryptographically secure random bytes.
 pub(crate) fn random_bytes<const N: usize>() -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
-    let mut filled = 0;
-    while filled < N {
-        let flags = rustix::rand::GetRandomFlags::empty();
-        match rustix::rand::getrandom(&mut bytes[filled..], flags) {
-            Ok(more) => filled += more,
-            Err(rustix::io::Errno::INTR) => {}
-            Err(error) => return Err(error.into()),
-        }
-    }
+    getrandom::fill(&mut bytes).map_err(io::Error::other)?;
     Ok(bytes)
 }
 
-/// An id for a cluster or a directory, of which nothing else may have the same in years.
+/// Generates a cluster or directory id from the system's secure random source.
 pub fn random_uuid() -> io::Result<Uuid> {
     loop {
         if let Some(id) = uuid(random_bytes()?) {
@@ -35,16 +57,16 @@ pub fn random_uuid() -> io::Result<Uuid> {
     }
 }
 
-/// An id for what one controller makes.
+/// Generates an id from a fast, non-cryptographic source, such as a topic or incarnation id.
 pub(crate) fn random_id() -> Uuid {
     std::iter::repeat_with(|| uuid(fastrand::u128(..).to_be_bytes()))
         .flatten()
         .next()
-        .expect("nearly all bytes make one")
+        .expect("the iterator is infinite")
 }
 
-/// Version 4 of UUIDs, so none of Kafka's reserved ids; nothing where tools would take it for an
-/// option.
+/// Builds a version 4 UUID, which is never one of Kafka's reserved ids. Returns `None` if it starts
+/// with a dash, which command-line tools would parse as an option.
 fn uuid(mut bytes: [u8; 16]) -> Option<Uuid> {
     bytes[6] = bytes[6] & 0x0f | 0x40;
     bytes[8] = bytes[8] & 0x3f | 0x80;
@@ -58,9 +80,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_differ_and_are_no_options() {
+    fn ids_are_unique_and_do_not_start_with_a_dash() {
         let ids: std::collections::BTreeSet<String> = (0..1_000)
-            .flat_map(|_| [random_uuid().expect("the system has chance"), random_id()])
+            .flat_map(|_| [random_uuid().unwrap(), random_id()])
             .map(|id| id.to_string())
             .collect();
         assert_eq!(ids.len(), 2_000);
@@ -68,7 +90,23 @@ mod tests {
     }
 
     #[test]
-    fn the_machine_has_a_name() {
-        assert!(!host_name().is_empty());
+    fn canonical_name_is_the_confirmed_reverse_lookup() {
+        let v4 = IpAddr::from([127, 0, 1, 1]);
+        let resolve = |host: &str| match host {
+            "unknown" => Vec::new(),
+            _ => vec![std::net::Ipv6Addr::LOCALHOST.into(), v4],
+        };
+        for (host, reversed, expected) in [
+            ("kafka", Some("kafka.example"), Some("kafka.example")),
+            ("kafka", Some("unknown"), None),
+            ("kafka", Some("localhost"), None),
+            ("kafka", Some("localhost.localdomain"), None),
+            ("kafka", None, None),
+            ("unknown", Some("kafka.example"), None),
+        ] {
+            let reverse = |address| reversed.filter(|_| address == v4).map(str::to_owned);
+            let name = canonical_name(host, resolve, reverse);
+            assert_eq!(name.as_deref(), expected, "{host}, {reversed:?}");
+        }
     }
 }

@@ -47,19 +47,19 @@ impl Runs {
     }
 
     /// How many bytes the system has sent from files.
-    #[cfg(test)]
+    #[cfg(all(test, target_os = "linux"))]
     pub(in crate::replicas) fn sent(&self) -> u64 {
         self.sent.load(Ordering::Relaxed)
     }
 
     /// How many there are at the moment.
-    #[cfg(test)]
+    #[cfg(all(test, target_os = "linux"))]
     pub(in crate::replicas) fn places_taken(&self) -> usize {
         self.max - self.places.available_permits()
     }
 
     /// Takes all places but so many.
-    #[cfg(test)]
+    #[cfg(all(test, target_os = "linux"))]
     pub(in crate::replicas) fn leave_places(&self, places: usize) -> OwnedSemaphorePermit {
         let taken = (self.max - places) as u32;
         let taken = Arc::clone(&self.places).try_acquire_many_owned(taken);
