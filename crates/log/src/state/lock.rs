@@ -1,32 +1,63 @@
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use rustix::fs::{FlockOperation, fcntl_lock};
+use rustix::io::Errno;
 use thiserror::Error;
 
-/// The lock on a directory of logs, held as long as this value lives, and by one process at a time:
-/// Apache Kafka's brokers take it as well.
+/// An exclusive lock on a log directory, released on drop. It excludes other processes, including
+/// Apache Kafka, and other nodes in this process.
 #[derive(Debug)]
 pub struct DirLock {
-    _file: fs::File,
+    file: FileId,
+}
+
+/// Identifies a file regardless of the path that leads to it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct FileId {
+    device: u64,
+    inode: u64,
+}
+
+impl FileId {
+    fn of(metadata: &fs::Metadata) -> Self {
+        Self {
+            device: metadata.dev(),
+            inode: metadata.ino(),
+        }
+    }
+}
+
+/// The lock files that this process holds.
+///
+/// Java uses `fcntl` locks, which belong to the process: a second attempt succeeds, and closing any
+/// descriptor of the file releases the lock. A held file must therefore never be opened again.
+/// Adding `flock` is no alternative, because the two kinds conflict on BSD systems and NFS.
+fn held_files() -> MutexGuard<'static, BTreeMap<FileId, fs::File>> {
+    static HELD: Mutex<BTreeMap<FileId, fs::File>> = Mutex::new(BTreeMap::new());
+    HELD.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Why a directory could not be locked.
 #[derive(Debug, Error)]
 pub enum LockError {
-    /// Somebody else holds it.
+    /// Another process or node holds the lock.
     #[error(
         "{} is in use: another process, or another node in this one, holds {}; stop it first, or \
          give this node a directory of its own (log.dirs)",
         .0.display(), DirLock::FILE_NAME
     )]
     Held(PathBuf),
-    /// The file cannot be made or locked.
+    /// The file cannot be created or locked.
     #[error("cannot lock {}: {source}", dir.display())]
     Io {
         /// The directory.
         dir: PathBuf,
-        /// What the operating system says.
+        /// The underlying error.
         source: io::Error,
     },
 }
@@ -41,26 +72,33 @@ impl DirLock {
             dir: dir.to_owned(),
             source,
         };
+        let path = dir.join(Self::FILE_NAME);
+        let mut held = held_files();
+        if fs::metadata(&path).is_ok_and(|file| held.contains_key(&FileId::of(&file))) {
+            return Err(LockError::Held(dir.to_owned()));
+        }
         let file = fs::File::options()
             .read(true)
             .write(true)
             .create(true)
             .truncate(false)
-            .open(dir.join(Self::FILE_NAME))
+            .open(path)
             .map_err(error)?;
-        // The first kind tells nodes in one process apart; the second is the one that Java takes.
-        match file.try_lock() {
+        match fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => {}
-            Err(fs::TryLockError::WouldBlock) => return Err(LockError::Held(dir.to_owned())),
-            Err(fs::TryLockError::Error(e)) => return Err(error(e)),
+            Err(Errno::AGAIN | Errno::ACCESS) => return Err(LockError::Held(dir.to_owned())),
+            Err(e) => return Err(error(e.into())),
         }
-        let exclusive = rustix::fs::FlockOperation::NonBlockingLockExclusive;
-        match rustix::fs::fcntl_lock(&file, exclusive) {
-            Ok(()) => Ok(Self { _file: file }),
-            Err(rustix::io::Errno::AGAIN | rustix::io::Errno::ACCESS) => {
-                Err(LockError::Held(dir.to_owned()))
-            }
-            Err(e) => Err(error(e.into())),
-        }
+        let id = FileId::of(&file.metadata().map_err(error)?);
+        held.insert(id, file);
+        Ok(Self { file: id })
+    }
+}
+
+impl Drop for DirLock {
+    fn drop(&mut self) {
+        let mut held = held_files();
+        // Closing the file after releasing the mutex could unlock it for the next owner.
+        drop(held.remove(&self.file));
     }
 }

@@ -199,13 +199,32 @@ fn a_file_is_replaced_as_a_whole() {
 }
 
 #[test]
-fn a_directory_is_locked_once() {
+fn lock_excludes_this_process_by_any_path_and_other_processes() {
+    const DIR_VARIABLE: &str = "KLAMM_TEST_LOCKED_DIR";
+    let assert_held = |dir: &std::path::Path| {
+        let error = DirLock::acquire(dir).unwrap_err();
+        assert!(matches!(error, LockError::Held(_)), "{error}");
+    };
+    if let Some(dir) = std::env::var_os(DIR_VARIABLE) {
+        return assert_held(dir.as_ref());
+    }
     let dir = tempfile::tempdir().unwrap();
+    let alias = dir.path().join("alias");
+    std::os::unix::fs::symlink(dir.path(), &alias).unwrap();
+    // Runs this test again, in a child process.
+    let is_held_for_child = || {
+        let mut child = std::process::Command::new(std::env::current_exe().unwrap());
+        child.arg("lock_excludes_").env(DIR_VARIABLE, dir.path());
+        child.output().unwrap().status.success()
+    };
+
     let lock = DirLock::acquire(dir.path()).unwrap();
-    let second = DirLock::acquire(dir.path()).unwrap_err();
-    assert!(matches!(second, LockError::Held(_)), "{second}");
+    assert_held(dir.path());
+    assert_held(&alias);
+    assert!(is_held_for_child(), "a failed attempt released the lock");
     drop(lock);
-    DirLock::acquire(dir.path()).unwrap();
+    assert!(!is_held_for_child());
+    DirLock::acquire(&alias).unwrap();
 }
 
 fn snapshot_id(end: i64) -> SnapshotId {
