@@ -149,7 +149,7 @@ pub enum Damage {
     #[error("the batch's length field says {0}")]
     Length(i32),
     /// Its format is unknown, or one before magic 2, which brokers have not written since 2017.
-    #[error("the batch has magic {0}, not 2")]
+    #[error("the batch has magic {0}, not 2 (klamm supports only message format v2)")]
     Magic(i8),
     /// Its checksum does not fit its bytes.
     #[error("the batch's CRC says {said:#010x}, its bytes give {computed:#010x}")]

@@ -79,6 +79,8 @@ pub struct Log {
     start: Offset,
     end: Offset,
     flushed: Offset,
+    /// No batch at or after this offset is transactional. Earlier batches may be.
+    non_transactional_from: Offset,
     failed: bool,
     /// Held while the indexes of a closed segment are made again.
     repairs: Mutex<()>,
@@ -178,6 +180,8 @@ impl Log {
                 path: segment.path(&self.files),
                 position: first.position,
                 len: len as usize,
+                base_offset: first.header.base_offset,
+                may_be_transactional: first.header.base_offset < self.non_transactional_from,
                 part: self.cuts.part(Place {
                     base: segment.base,
                     position: first.position + len,

@@ -1,7 +1,7 @@
 use std::io;
 use std::sync::Arc;
 
-use klamm_protocol::records::BatchHeader;
+use klamm_protocol::records::{BatchHeader, Batches};
 use klamm_protocol::{LeaderEpoch, Offset};
 
 use crate::error::Damage;
@@ -13,6 +13,10 @@ const LENGTH_COUNTS_FROM: u64 = 12;
 const CRC_COVERS_FROM: u64 = 21;
 /// Where the magic byte is.
 const MAGIC_AT: usize = 16;
+/// The smallest length field of a message in format v0 or v1.
+const MIN_LEGACY_LENGTH: i64 = 14;
+/// The largest such message that is read to verify it: the default of `socket.request.max.bytes`.
+const MAX_LEGACY_BYTES: usize = 100 * 1024 * 1024;
 
 /// A batch in a segment's file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,7 +127,11 @@ impl Scanner {
         // A bad length or magic tells more than that the rest is missing.
         if let Some(length) = bytes.get(8..12) {
             let length = i32::from_be_bytes(length.try_into().expect("these are 4 bytes"));
-            if i64::from(length) < BatchHeader::LEN as i64 - LENGTH_COUNTS_FROM as i64 {
+            let min = match bytes.get(MAGIC_AT) {
+                Some(0 | 1) => MIN_LEGACY_LENGTH,
+                _ => BatchHeader::LEN as i64 - LENGTH_COUNTS_FROM as i64,
+            };
+            if i64::from(length) < min {
                 return Ok(Step::Bad(Damage::Length(length)));
             }
         }
@@ -169,6 +177,16 @@ impl Scanner {
             return Ok(Step::Bad(Damage::Crc { said, computed }));
         }
         Ok(Step::Batch(found))
+    }
+
+    /// Whether a complete message in format v0 or v1, with a valid CRC, starts at the position.
+    pub(crate) fn is_at_legacy_message(&mut self) -> io::Result<bool> {
+        let prefix = self.bytes(self.position, LENGTH_COUNTS_FROM as usize)?;
+        let length = prefix.last_chunk().copied().map_or(0, u32::from_be_bytes);
+        let len = (length as usize).min(MAX_LEGACY_BYTES) + LENGTH_COUNTS_FROM as usize;
+        let bytes = self.bytes(self.position, len)?.to_vec();
+        let first = Batches::new(bytes.into()).next();
+        Ok(matches!(first, Some(Ok(batch)) if batch.magic() < 2 && batch.verify_crc().is_ok()))
     }
 
     /// At most `len` bytes from a position, fewer at the end.

@@ -10,7 +10,7 @@ use crate::names::Kind;
 use crate::scan::{Found, Scanner, Step};
 
 /// Bytes read at a time while a batch is looked for, about the distance of index entries.
-const LOOKUP_WINDOW: usize = 4096;
+pub(crate) const LOOKUP_WINDOW: usize = 4096;
 /// Bytes read at a time while a segment is read from end to end.
 pub(crate) const SCAN_WINDOW: usize = 256 * 1024;
 

@@ -153,6 +153,9 @@ pub enum FetchedError {
         before: LeaderEpoch,
     },
     /// A batch of a format that no supported release writes.
-    #[error("a batch of format {0}")]
+    #[error(
+        "the leader's log contains message format v{0}, and klamm replicates only v2; keep this \
+         partition on Apache Kafka brokers until the old messages are deleted"
+    )]
     Format(i8),
 }

@@ -1,5 +1,7 @@
 use bytes::Bytes;
-use klamm_protocol::records::{Batch, Batches, NO_TIMESTAMP, RecordBatch, Stamp, TimestampType};
+use klamm_protocol::records::{
+    Batch, BatchHeader, Batches, NO_TIMESTAMP, RecordBatch, Stamp, TimestampType,
+};
 use klamm_protocol::{LeaderEpoch, Offset};
 
 use super::{Log, slices};
@@ -22,7 +24,7 @@ pub struct Appended {
 
 /// A batch to append: its header as it will be, and its bytes.
 struct Incoming {
-    header: klamm_protocol::records::BatchHeader,
+    header: BatchHeader,
     parts: [Bytes; 2],
     len: u64,
 }
@@ -71,7 +73,7 @@ impl Log {
                 max_timestamp: append_time.map(|time| (TimestampType::LogAppendTime, time)),
             };
             let stamped = batch.stamped_header(&stamp);
-            let header = klamm_protocol::records::BatchHeader::from_bytes(&stamped);
+            let header = BatchHeader::from_bytes(&stamped);
             next = Offset(header.last_offset().0.saturating_add(1));
             incoming.push(Incoming {
                 header,
@@ -97,9 +99,9 @@ impl Log {
         let mut next = self.end;
         let mut epoch = self.last_epoch().unwrap_or(LeaderEpoch(-1));
         for batch in &incoming {
-            // A new segment would begin at the next offset, which puts every batch in its reach.
+            // If necessary, the batch gets a segment of its own that starts at its base offset.
             let rules = Rules {
-                base: next,
+                base: batch.header.base_offset,
                 contiguous: self.options.contiguous,
             };
             rules
@@ -125,7 +127,12 @@ impl Log {
         while !rest.is_empty() {
             let fit = self.fitting(rest, now_ms);
             if fit == 0 {
-                self.roll()?;
+                // Compaction can leave a gap that is wider than an index entry can express.
+                let header = &rest[0].header;
+                self.roll_at(match is_indexable(self.end, header) {
+                    true => self.end,
+                    false => header.base_offset,
+                })?;
                 self.active.created_ms = Some(now_ms);
                 continue;
             }
@@ -158,9 +165,8 @@ impl Log {
             first_timestamp.get_or_insert(batch.header.max_timestamp);
             len += batch.len;
             let is_late = self.options.segment_ms.is_some_and(|max| waited > max);
-            let reach = batch.header.last_offset().0 - segment.base.0;
-            is_first
-                || len <= self.options.segment_bytes() && !is_late && reach <= i64::from(i32::MAX)
+            is_indexable(segment.base, &batch.header)
+                && (is_first || len <= self.options.segment_bytes() && !is_late)
         };
         batches.iter().take_while(fits).count()
     }
@@ -192,6 +198,9 @@ impl Log {
         }
         for batch in batches {
             self.active.add(&batch.header, batch.len);
+            if batch.header.attributes.is_transactional() {
+                self.non_transactional_from = Offset(batch.header.last_offset().0 + 1);
+            }
         }
         let last = &batches[batches.len() - 1].header;
         self.end = Offset(last.last_offset().0 + 1);
@@ -225,30 +234,41 @@ impl Log {
         LogError::io("write", segment.path(&self.files))(error)
     }
 
-    /// Begins another segment. The one before is durable then, as is everything in the log.
+    /// Rolls a new segment, unless the active one is empty. Rolling flushes the log.
     pub fn roll(&mut self) -> Result<(), LogError> {
         self.check()?;
         if self.active.end() == 0 {
             return Ok(());
         }
+        self.roll_at(self.end)
+    }
+
+    /// Closes the active segment and continues at `base`, which is at or after the log end offset.
+    fn roll_at(&mut self, base: Offset) -> Result<(), LogError> {
         let is_flushed = self.flushed >= self.end;
-        let rolled = roll(&mut self.active, &self.files, self.end, is_flushed);
+        let rolled = roll(&mut self.active, &self.files, base, is_flushed);
         let closed = self.active.segment;
         self.active = self.or_failed(rolled)?;
         self.closed.push(closed);
-        self.flushed = self.end;
+        self.end = base;
+        self.flushed = base;
         Ok(())
     }
+}
+
+/// Whether a segment at `base` can hold the batch: indexes store 32-bit relative offsets.
+fn is_indexable(base: Offset, header: &BatchHeader) -> bool {
+    header.last_offset().0 - base.0 <= i64::from(i32::MAX)
 }
 
 fn roll(
     active: &mut Active,
     files: &LogFiles,
-    end: Offset,
+    base: Offset,
     is_flushed: bool,
 ) -> Result<Active, LogError> {
     active.finish(files, is_flushed)?;
-    Active::create(files, end, active.interval())
+    Active::create(files, base, active.interval())
 }
 
 /// Takes the batches apart, and checks their CRCs.

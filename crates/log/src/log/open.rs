@@ -81,7 +81,8 @@ impl Log {
     /// `log-start-offset-checkpoint`; records before the first segment are gone in any case.
     ///
     /// After a crash it cuts off a torn end, which [`Recovery::cut`] tells. Damage before the end is
-    /// [`LogError::Corrupt`], and nothing is changed.
+    /// [`LogError::Corrupt`], and nothing is changed. A message in format v0 or v1 is
+    /// [`LogError::Unreadable`].
     ///
     /// A batch's CRC does not cover its base offset and its leader epoch. They are compared with the
     /// batches around, with `leader-epoch-checkpoint`, and with where the log is known to have ended.
@@ -172,6 +173,7 @@ impl Log {
             start,
             end,
             flushed: end,
+            non_transactional_from: end,
             failed: false,
             repairs: Mutex::new(()),
             cuts: Cuts::default(),

@@ -6,7 +6,9 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use klamm_protocol::Offset;
 
-use crate::error::LogError;
+use crate::error::{After, Damage, LogError};
+use crate::scan::{Scanner, Step};
+use crate::segment::LOOKUP_WINDOW;
 use crate::storage::File;
 
 /// A range of a segment's file.
@@ -16,6 +18,10 @@ pub struct Slice {
     pub(super) path: PathBuf,
     pub(super) position: u64,
     pub(super) len: usize,
+    /// The base offset of the first batch.
+    pub(super) base_offset: Offset,
+    /// False if the log knows, without reading them, that none of the batches is transactional.
+    pub(super) may_be_transactional: bool,
     /// The log up to its end.
     pub(super) part: Part,
 }
@@ -99,6 +105,8 @@ impl Slice {
             path: dir.to_owned(),
             position: 0,
             len: 0,
+            base_offset: Offset(0),
+            may_be_transactional: false,
             part,
         }
     }
@@ -111,6 +119,44 @@ impl Slice {
     /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.len == 0
+    }
+
+    /// Whether any complete batch in the slice belongs to a transaction.
+    ///
+    /// This needs no I/O for batches appended since the log was opened and since its last
+    /// transactional batch. Otherwise it reads the batch headers, and like [`Slice::read`] fails
+    /// if the slice has been truncated.
+    pub fn has_transactional_batch(&self) -> Result<bool, LogError> {
+        let (Some(file), true) = (&self.file, self.may_be_transactional) else {
+            return Ok(false);
+        };
+        let read_error = |error| LogError::io("read", self.path.clone())(error);
+        let end = self.position + self.len as u64;
+        let mut scanner = Scanner::new(Arc::clone(file), self.position, end, LOOKUP_WINDOW);
+        let mut offset = self.base_offset;
+        loop {
+            match scanner.step().map_err(read_error)? {
+                _ if self.part.is_cut() => {
+                    return Err(read_error(io::ErrorKind::UnexpectedEof.into()));
+                }
+                Step::Batch(found) if found.header.attributes.is_transactional() => {
+                    return Ok(true);
+                }
+                Step::Batch(found) => {
+                    offset = Offset(found.header.last_offset().0.saturating_add(1))
+                }
+                Step::End | Step::Bad(Damage::Incomplete { .. }) => return Ok(false),
+                Step::Bad(damage) => {
+                    return Err(LogError::Corrupt {
+                        file: self.path.clone(),
+                        position: scanner.position(),
+                        offset,
+                        damage,
+                        after: After::Flushed(offset),
+                    });
+                }
+            }
+        }
     }
 
     /// Whether [`Slice::send`] can be tried.

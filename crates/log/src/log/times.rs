@@ -45,8 +45,12 @@ impl Log {
         let segments: Vec<Segment> = self.all_segments().collect();
         for (place, segment) in segments.iter().enumerate() {
             let end = segments.get(place + 1).map_or(self.end, |next| next.base);
-            if end > up_to || segment.len == 0 {
+            if end > up_to {
                 break;
+            }
+            // Compaction can leave empty segments. They are deleted with the next one that expires.
+            if segment.len == 0 {
+                continue;
             }
             let is_too_much = excess.is_some_and(|excess| excess >= segment.len);
             let is_too_old = match retention.ms {
@@ -156,7 +160,8 @@ impl Log {
             filled.map_err(read())?;
             let batch = RecordBatch::parse(bytes.into())?;
             batch.verify_crc()?;
-            for record in &batch.records(DecompressLimit::DEFAULT)? {
+            // The leader enforced the topic's size limit when it accepted the batch.
+            for record in &batch.records(DecompressLimit(i32::MAX as usize))? {
                 let record = record?;
                 if record.timestamp() >= timestamp && record.offset() >= self.start {
                     return Ok(Some(Timestamped {

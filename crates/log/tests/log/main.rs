@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "it is a test")]
 
+mod apache;
 mod crash;
 mod faults;
 mod indexes;

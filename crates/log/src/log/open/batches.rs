@@ -36,9 +36,22 @@ impl Opening {
         let from = active.end();
         let mut scanner = segment.scanner(&self.files, from, SCAN_WINDOW)?;
         let damage = loop {
-            let step = scanner.step_verified();
-            match step.map_err(LogError::io("read", segment.path(&self.files)))? {
+            let read_error = || LogError::io("read", segment.path(&self.files));
+            match scanner.step_verified().map_err(read_error())? {
                 Step::End => break None,
+                // An intact message must not be truncated as a torn write.
+                Step::Bad(Damage::Magic(magic @ (0 | 1)))
+                    if scanner.is_at_legacy_message().map_err(read_error())? =>
+                {
+                    return Err(LogError::Unreadable {
+                        file: segment.path(&self.files),
+                        problem: format!(
+                            "the message at byte {} has format v{magic}, and klamm supports only v2; \
+                             run Apache Kafka on this directory until the old messages are deleted",
+                            scanner.position()
+                        ),
+                    });
+                }
                 Step::Bad(damage) => break Some(damage),
                 Step::Batch(found) => {
                     let last = found.header.last_offset();
