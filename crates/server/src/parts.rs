@@ -13,7 +13,7 @@ use tokio::task::{JoinError, JoinHandle};
 
 use crate::features::KRAFT_VERSIONS;
 use crate::listener::Bound;
-use crate::machine::host_name;
+use crate::machine::{host_name, random_uuid};
 use crate::node::StartError;
 use crate::quorum::{METADATA_DIR, Opened, Store};
 use crate::settings::{self, Listener, NodeSettings};
@@ -34,6 +34,16 @@ pub(crate) struct Home {
 impl Home {
     /// Takes a directory for a node.
     pub(crate) fn open(path: &Path, node_id: BrokerId) -> Result<Self, StartError> {
+        Self::open_in_cluster(path, node_id, None)
+    }
+
+    /// Also checks the cluster id, if one is given. A directory formatted before Kafka 3.7 gets its
+    /// `directory.id` here, once it is known to belong to this node.
+    fn open_in_cluster(
+        path: &Path,
+        node_id: BrokerId,
+        cluster_id: Option<&str>,
+    ) -> Result<Self, StartError> {
         let path = path.to_owned();
         let dir = match OsDir::open(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -43,7 +53,7 @@ impl Home {
             Ok(dir) => dir,
         };
         let lock = DirLock::acquire(&path)?;
-        let Some(meta) = MetaProperties::read(&*dir)? else {
+        let Some(mut meta) = MetaProperties::read(&*dir)? else {
             return Err(StartError::NotFormatted(path));
         };
         if meta.node_id != node_id {
@@ -53,8 +63,25 @@ impl Home {
                 node_id,
             });
         }
-        let Some(directory) = meta.directory_id else {
-            return Err(StartError::NoDirectoryId(path));
+        if let Some(expected) = cluster_id.filter(|id| *id != meta.cluster_id) {
+            return Err(StartError::OtherCluster {
+                path,
+                found: meta.cluster_id,
+                expected: expected.to_owned(),
+            });
+        }
+        let directory = match meta.directory_id {
+            Some(id) => id,
+            None => {
+                let id = random_uuid().map_err(|source| StartError::Dir {
+                    path: path.clone(),
+                    source,
+                })?;
+                meta.directory_id = Some(id);
+                meta.write(&*dir)?;
+                tracing::info!(dir = %path.display(), directory = %id, "added directory.id to meta.properties");
+                id
+            }
         };
         Ok(Self {
             path,
@@ -83,7 +110,7 @@ impl Homes {
         let metadata = Home::open(own, node.id)?;
         let (mut others, mut unusable) = (Vec::new(), Vec::new());
         for path in node.log_dirs.iter().filter(|dir| *dir != own) {
-            let home = match Home::open(path, node.id) {
+            let home = match Home::open_in_cluster(path, node.id, Some(&metadata.meta.cluster_id)) {
                 Err(error) if error.is_of_the_disk() => {
                     tracing::error!(dir = %path.display(), %error,
                         "log directory is offline; mend it and start the broker again");
@@ -92,13 +119,6 @@ impl Homes {
                 }
                 home => home?,
             };
-            if metadata.meta.cluster_id != home.meta.cluster_id {
-                return Err(StartError::OtherCluster {
-                    path: path.clone(),
-                    found: home.meta.cluster_id,
-                    expected: metadata.meta.cluster_id,
-                });
-            }
             others.push(home);
         }
         Ok(Self {

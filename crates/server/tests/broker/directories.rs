@@ -4,9 +4,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use klamm_client::{NewTopic, PartitionDescription, Placement, TopicSelection};
+use klamm_config::Properties;
+use klamm_log::{MetaProperties, OsDir};
 use klamm_net::{Connection, ConnectionOptions, TcpConnector};
 use klamm_protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
 use klamm_protocol::{BrokerId, ErrorCode, Uuid};
+use klamm_server::format;
+use klamm_server::settings::BrokerSettings;
 use tokio::time::Instant;
 
 use crate::cluster::{COMBINED, Cluster, PATIENCE, WITHOUT};
@@ -197,4 +201,37 @@ async fn a_combined_node_without_a_directory_ends() {
     let mut cluster = Cluster::combined(2).await;
     lose(&cluster, COMBINED).await;
     is_told(&cluster.ends(COMBINED).await, &cluster.path(COMBINED));
+}
+
+/// Directories formatted before Kafka 3.7 have no `directory.id`.
+#[tokio::test(flavor = "multi_thread")]
+async fn missing_directory_id_is_added_once_at_startup() {
+    let mut cluster = Cluster::with_features(&WITHOUT).await;
+    cluster.prepare(1);
+    let dir = OsDir::open(&cluster.path(1)).unwrap();
+    let read = || MetaProperties::read(&*dir).unwrap().unwrap();
+    let old = MetaProperties {
+        directory_id: None,
+        ..read()
+    };
+    old.write(&*dir).unwrap();
+
+    // `klamm info` reports no problem and changes nothing.
+    let file = Properties::parse("server.properties", &cluster.broker_file(1)).unwrap();
+    let node = BrokerSettings::read(&file).unwrap().0.node;
+    assert_eq!(format::problems(&node, &format::inspect(&node)), [""; 0]);
+    assert_eq!(read(), old);
+
+    cluster.start(1).await;
+    let directory_id = read().directory_id;
+    assert!(directory_id.is_some());
+    cluster.stop(1).await;
+    cluster.start(1).await;
+    assert_eq!(
+        read(),
+        MetaProperties {
+            directory_id,
+            ..old
+        }
+    );
 }
