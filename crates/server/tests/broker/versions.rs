@@ -134,6 +134,47 @@ async fn every_version_of_metadata() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn metadata_looks_up_a_topic_id_whatever_the_name() {
+    let cluster = Cluster::of(1).await;
+    cluster.create(1, "orders", &[1]).await;
+    cluster.create(1, "other", &[1]).await;
+    let connection = connect(&cluster, 1).await;
+    let orders = ask(&connection, 12, &named("orders")).await.topics[0].topic_id;
+    for version in 10..=MetadataRequest::STABLE.max {
+        let no_name = (version < 12).then_some("");
+        for name in [None, Some(""), Some("other")] {
+            for (topic_id, error, expected) in [
+                (orders, ErrorCode::NONE, Some("orders")),
+                (
+                    Uuid::from_bytes([9; 16]),
+                    ErrorCode::UNKNOWN_TOPIC_ID,
+                    no_name,
+                ),
+            ] {
+                let request = MetadataRequest {
+                    topics: Some(vec![MetadataRequestTopic {
+                        name: name.map(Into::into),
+                        topic_id,
+                        ..MetadataRequestTopic::default()
+                    }]),
+                    ..MetadataRequest::default()
+                };
+                let topic = &ask(&connection, version, &request).await.topics[0];
+                assert_eq!(
+                    (
+                        topic.topic_id,
+                        ErrorCode(topic.error_code),
+                        topic.name.as_deref()
+                    ),
+                    (topic_id, error, expected),
+                    "version {version}, name {name:?}"
+                );
+            }
+        }
+    }
+}
+
 /// Every version of Fetch that the broker announces brings the records, and tells of what is not there.
 #[tokio::test(flavor = "multi_thread")]
 async fn every_version_of_fetch() {

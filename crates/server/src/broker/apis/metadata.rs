@@ -10,12 +10,14 @@ use super::cluster_view::{ClusterView, topic_operations};
 use crate::apis::cluster_operations;
 use crate::broker::call::{Call, Reply, Serve};
 
-/// From this version on, no list of topics means all of them; before, an empty one does.
-const NONE_IS_NONE: i16 = 1;
-/// From this version on, replicas that are not there are named all the same.
+/// From this version on, a null topic list requests all topics; before, an empty list does.
+const NULLABLE_TOPICS: i16 = 1;
+/// From this version on, unavailable replicas are listed too.
 const NAMES_DEAD_REPLICAS: i16 = 1;
-/// From this version on, clients know that a leader may lack a listener.
+/// From this version on, clients understand LISTENER_NOT_FOUND.
 const KNOWS_LISTENERS: i16 = 6;
+/// From this version on, a topic in the response may have a null name.
+const NULLABLE_NAMES: i16 = 12;
 
 impl Serve for MetadataRequest {
     async fn serve(self, call: Call) -> Reply<MetadataResponse> {
@@ -24,15 +26,18 @@ impl Serve for MetadataRequest {
             image: &published.image,
             listener: &call.origin.listener,
         };
-        let told = Told {
+        let describer = Describer {
             view,
             version: call.version,
             with_operations: self.include_topic_authorized_operations,
         };
         let topics = match self.topics.as_deref() {
-            Some([]) if call.version < NONE_IS_NONE => told.all(),
-            None => told.all(),
-            Some(asked) => asked.iter().map(|asked| told.asked(asked)).collect(),
+            Some([]) if call.version < NULLABLE_TOPICS => describer.all(),
+            None => describer.all(),
+            Some(topics) => topics
+                .iter()
+                .map(|topic| describer.look_up(topic))
+                .collect(),
         };
         let brokers = view
             .alive()
@@ -55,25 +60,32 @@ impl Serve for MetadataRequest {
     }
 }
 
-/// What a client of a version is told of topics.
+/// Describes topics for one request.
 #[derive(Clone, Copy, Debug)]
-struct Told<'a> {
+struct Describer<'a> {
     view: ClusterView<'a>,
     version: i16,
     with_operations: bool,
 }
 
-impl Told<'_> {
+impl Describer<'_> {
     fn all(self) -> Vec<MetadataResponseTopic> {
         let topics = self.view.image.topics().iter_by_name();
         topics.map(|topic| self.topic(topic)).collect()
     }
 
-    fn asked(self, asked: &MetadataRequestTopic) -> MetadataResponseTopic {
+    fn look_up(self, requested: &MetadataRequestTopic) -> MetadataResponseTopic {
         let topics = self.view.image.topics();
-        let (found, error) = match asked.name.as_deref() {
-            // The id counts where there is no name.
-            None => (topics.by_id(asked.topic_id), ErrorCode::UNKNOWN_TOPIC_ID),
+        // A topic id takes precedence: the Java client sends an empty name with it.
+        let name = requested
+            .name
+            .as_deref()
+            .filter(|_| requested.topic_id.is_zero());
+        let (found, error) = match name {
+            None => (
+                topics.by_id(requested.topic_id),
+                ErrorCode::UNKNOWN_TOPIC_ID,
+            ),
             Some(name) if is_topic_name(name) => {
                 let error = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
                 (topics.by_name(name), error)
@@ -84,9 +96,11 @@ impl Told<'_> {
             Some(topic) => self.topic(topic),
             None => MetadataResponseTopic {
                 error_code: error.0,
-                name: asked.name.clone(),
-                topic_id: asked.topic_id,
-                is_internal: asked.name.as_deref().is_some_and(is_internal_topic),
+                name: name
+                    .or((self.version < NULLABLE_NAMES).then_some(""))
+                    .map(Into::into),
+                topic_id: requested.topic_id,
+                is_internal: name.is_some_and(is_internal_topic),
                 ..MetadataResponseTopic::default()
             },
         }
