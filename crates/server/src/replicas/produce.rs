@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use klamm_metadata::{Image, Place};
+use klamm_metadata::{Image, Place, is_internal_topic};
 use klamm_protocol::messages::produce::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
     ProduceRequest, ProduceResponse, TopicProduceData, TopicProduceResponse,
@@ -147,6 +147,12 @@ impl Shared {
         let moment = self.moment();
         let mut outcomes = Vec::new();
         for (place, topic) in topics.into_iter().enumerate() {
+            let known = match version >= WITH_TOPIC_IDS {
+                true => moment.image.topics().by_id(topic.topic_id),
+                false => moment.image.topics().by_name(&topic.name),
+            };
+            // Only coordinators may write to internal topics.
+            let is_internal = known.is_some_and(|topic| is_internal_topic(topic.name()));
             for partition in topic.partition_data {
                 let mut outcome = Outcome {
                     topic: place,
@@ -165,6 +171,7 @@ impl Shared {
                     continue;
                 };
                 let hosted = match version >= WITH_TOPIC_IDS {
+                    _ if is_internal => Err(ErrorCode::INVALID_TOPIC_EXCEPTION),
                     true => self.find(&moment.image, topic.topic_id, partition.index),
                     false => self.find_by_name(&moment.image, &topic.name, partition.index),
                 };

@@ -79,8 +79,12 @@ impl Cluster {
 
     /// Makes the topic: each partition's replicas, whose first leads.
     pub(super) fn create(&self, partitions: &[&[i32]]) {
+        self.create_named(TOPIC, partitions);
+    }
+
+    pub(super) fn create_named(&self, name: &str, partitions: &[&[i32]]) {
         let mut records = vec![Record::from(TopicRecord {
-            name: TOPIC.into(),
+            name: name.into(),
             topic_id: TOPIC_ID,
             ..TopicRecord::default()
         })];
@@ -286,6 +290,8 @@ impl Cluster {
             (known.ok()? >= wanted).then_some(())
         };
         eventually("the metadata is known", until).await;
+        // The rest of that metadata update, such as recalling followers, happens under this lock.
+        drop(self.replicas(id).0.publishing_is_over.lock());
     }
 }
 

@@ -1,7 +1,7 @@
-//! Other brokers begin to lead: their followers' fetches, which may be waiting, come to name what
-//! there is to follow now, whoever hears of it first.
+//! After an election, followers fetch from the new leader at once, even while an earlier Fetch is
+//! waiting, and whichever broker learns of the election first.
 //!
-//! A Fetch waits for ten minutes here, and nothing else is as patient.
+//! A Fetch waits for ten minutes here, so a test times out if it has to wait for one.
 
 use std::future::Future;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use klamm_protocol::data::metadata::PartitionChangeRecord;
 use klamm_protocol::messages::fetch::{FetchRequest, FetchResponse};
 
 use super::clients::{FETCH, batch, fetch_request, produce};
-use super::cluster::{Cluster, PATIENCE, TOPIC_ID, eventually};
+use super::cluster::{Cluster, PATIENCE, TOPIC_ID, eventually, place};
 
 const LONG: &str = "replica.fetch.wait.max.ms=600000\nreplica.lag.time.max.ms=1000000\n";
 
@@ -42,6 +42,23 @@ async fn two_brokers(is_apache: bool) -> Cluster {
     cluster
 }
 
+async fn await_fetch_in_current_epoch(cluster: &Cluster, index: i32) {
+    let image = cluster.controller.image();
+    let partition = image.topics().partition(place(index)).unwrap();
+    let fetched = || {
+        let epochs = cluster.leaders.fetched_epochs.lock().unwrap();
+        epochs.get(&(index, partition.leader_epoch().0)).copied()
+    };
+    eventually("a fetch in the new leader epoch", fetched).await;
+}
+
+async fn await_next_fetch(cluster: &Cluster, leader: i32) {
+    let fetches = || cluster.leaders.fetches.lock().unwrap();
+    let seen = fetches().len();
+    let next = || fetches()[seen..].iter().position(|(id, _)| *id == leader);
+    eventually("another fetch", next).await;
+}
+
 /// Elects a leader of a partition, and has a record committed by it.
 async fn elect(cluster: &Cluster, index: i32, leader: i32, first: First) {
     let follower = 3 - leader;
@@ -56,8 +73,12 @@ async fn elect(cluster: &Cluster, index: i32, leader: i32, first: First) {
     cluster.controller.elect(index, leader, &[1, 2]);
     cluster.hosts(first, index).await;
     if let Some(last) = last {
-        // Whoever was first has done what it does.
-        tokio::time::sleep(Duration::from_millis(30)).await;
+        if last == leader {
+            await_fetch_in_current_epoch(cluster, index).await;
+        } else if !cluster.leaders.is_apache {
+            // The recalled follower fetches again, still without the partition.
+            await_next_fetch(cluster, leader).await;
+        }
         cluster.controller.release(last);
     }
     cluster.hosts(leader, index).await;
@@ -73,20 +94,23 @@ async fn a_new_leader_has_its_followers_at_once() {
         elect(&cluster, 1, 1, first).await;
         elect(&cluster, 1, 2, first).await;
     }
-    // Nobody goes on asking.
-    let fetches = || cluster.leaders.fetches.lock().unwrap().len();
-    let mut before = fetches();
-    soon("fetches wait", async {
-        loop {
-            tokio::time::sleep(Duration::from_millis(300)).await;
-            let now = fetches();
-            if std::mem::replace(&mut before, now) == now {
-                return;
-            }
-        }
-    })
-    .await;
-    assert!(before < 300, "{before} fetches of six elections");
+}
+
+#[tokio::test(start_paused = true)]
+async fn fetch_rate_decays_after_an_election() {
+    let cluster = Cluster::start(1, LONG).await;
+    cluster.create(&[&[1, 2], &[2, 1]]);
+    cluster.hosts(1, 0).await;
+    let session = session(&cluster).await;
+    cluster.controller.elect(1, 1, &[2, 1]);
+    cluster.hosts(1, 1).await;
+    let elected = tokio::time::Instant::now();
+    for epoch in 1..=10 {
+        let response = follow(&cluster, within(nothing_new(), &session, epoch)).await;
+        assert_eq!((response.error_code, response.responses.len()), (0, 0));
+    }
+    // The waits start at 5 ms and double.
+    assert!(elected.elapsed() >= Duration::from_millis(5 << 9));
 }
 
 #[tokio::test]
@@ -149,7 +173,7 @@ fn nothing_new() -> FetchRequest {
     request
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_follower_that_waits_is_called_back() {
     let cluster = Cluster::start(1, LONG).await;
     cluster.create(&[&[1, 2], &[2, 1], &[1]]);
@@ -196,7 +220,7 @@ async fn a_follower_that_waits_is_called_back() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_follower_that_knows_more_waits_for_its_leader() {
     let cluster = Cluster::start(1, LONG).await;
     cluster.create(&[&[1, 2], &[2, 1]]);
@@ -232,13 +256,11 @@ async fn a_follower_that_knows_more_waits_for_its_leader() {
     assert_eq!(error(&answer), [(0, 0)]);
     let mut next = following(0, 0);
     next.topics[0].partitions[0].fetch_offset = 1;
-    let elects = async {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-        cluster.controller.elect(1, 1, &[2, 1]);
-    };
+    let elects = async { cluster.controller.elect(1, 1, &[2, 1]) };
     epoch += 1;
     let waits = follow(&cluster, within(next, &session, epoch));
-    let (answer, ()) = tokio::join!(waits, elects);
+    // The fetch is polled first, so it is waiting when the election happens.
+    let (answer, ()) = tokio::join!(biased; waits, elects);
     let mut told = error(&answer);
     while !told.iter().any(|(index, _)| *index == 1) {
         assert!(told.iter().all(|(_, code)| *code == 0), "{told:?}");

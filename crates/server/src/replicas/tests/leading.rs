@@ -1,7 +1,6 @@
 //! A leader alone: what it takes, refuses and gives.
 
 use std::future::Future;
-use std::time::Duration;
 
 use klamm_protocol::ErrorCode;
 use klamm_protocol::messages::fetch::FetchPartition;
@@ -11,7 +10,7 @@ use klamm_protocol::records::Batches;
 use super::clients::{
     FETCH, PRODUCE, batch, batch_from, fetch, fetch_request, produce, produce_request, values,
 };
-use super::cluster::{Cluster, TOPIC_ID, eventually};
+use super::cluster::{Cluster, PATIENCE, TOPIC_ID, eventually};
 use crate::replicas::Produced;
 
 async fn alone() -> Cluster {
@@ -91,6 +90,33 @@ async fn what_is_wrong_is_refused() {
     let answer = broker.fetch(unknown, FETCH, "PLAINTEXT").await.read();
     let error = answer.responses[0].partitions[0].error_code;
     assert_eq!(code(error), ErrorCode::UNKNOWN_TOPIC_ID);
+}
+
+#[tokio::test]
+async fn produce_to_internal_topics_is_refused_by_name_and_by_id() {
+    for (name, expected) in [
+        ("__consumer_offsets", ErrorCode::INVALID_TOPIC_EXCEPTION),
+        ("__transaction_state", ErrorCode::INVALID_TOPIC_EXCEPTION),
+        ("__share_group_state", ErrorCode::INVALID_TOPIC_EXCEPTION),
+        ("__ordinary", ErrorCode::NONE),
+    ] {
+        let cluster = Cluster::start(1, "").await;
+        cluster.create_named(name, &[&[1]]);
+        cluster.hosts(1, 0).await;
+        let broker = cluster.replicas(1);
+        for (version, sent_name) in [(12, name), (13, "")] {
+            let mut request = produce_request(0, 1, batch(&["a"]));
+            request.topic_data[0].name = sent_name.into();
+            let Produced::Answer(response) = broker.produce(request, version, "PLAINTEXT").await
+            else {
+                panic!("no response");
+            };
+            let error = response.responses[0].partition_responses[0].error_code;
+            assert_eq!(code(error), expected, "{name}, version {version}");
+        }
+        let stored = values(&fetch(broker, 0, 0).await);
+        assert_eq!(stored.is_empty(), expected != ErrorCode::NONE, "{name}");
+    }
 }
 
 #[tokio::test]
@@ -192,21 +218,19 @@ async fn a_fetch_waits_for_records() {
     let cluster = alone().await;
     let broker = cluster.replicas(1).clone();
     let mut request = fetch_request(0, 0);
-    request.max_wait_ms = 60_000;
+    request.max_wait_ms = i32::MAX;
     // With a second partition, to which nothing happens.
     request.topics[0].partitions.push(FetchPartition {
         partition: 1,
         partition_max_bytes: 1000,
         ..FetchPartition::default()
     });
-    let waiting = {
-        let broker = broker.clone();
-        tokio::spawn(async move { broker.fetch(request, FETCH, "PLAINTEXT").await.read() })
-    };
-    // It has looked once, or will find the record at its first look.
-    tokio::time::sleep(Duration::from_millis(20)).await;
+    let mut waiting = std::pin::pin!(broker.fetch(request, FETCH, "PLAINTEXT"));
+    let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+    assert!(waiting.as_mut().poll(&mut context).is_pending());
     produce(&broker, 0, 1, batch(&["a"])).await;
-    let answer = waiting.await.unwrap();
+    let answer = tokio::time::timeout(PATIENCE, waiting).await;
+    let answer = answer.expect("the record completes the fetch").read();
     assert_eq!(values(&answer.responses[0].partitions[0]), ["a"]);
     assert_eq!(answer.responses[0].topic_id, TOPIC_ID);
 }

@@ -1,6 +1,6 @@
 //! What brokers answer to each other.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
@@ -9,7 +9,7 @@ use klamm_protocol::messages::fetch::FetchRequest;
 use klamm_protocol::messages::list_offsets::ListOffsetsRequest;
 use klamm_protocol::{ApiKey, Request, frame};
 
-use super::cluster::LISTENER;
+use super::cluster::{LISTENER, eventually, place};
 use crate::apis::{Unserved, decode, encode};
 use crate::listener::{Answer, Origin, Service};
 use crate::replicas::Replicas;
@@ -27,9 +27,11 @@ pub(super) struct Serving {
 #[derive(Clone)]
 pub(super) struct Leaders {
     /// Whether they are as Apache Kafka's.
-    is_apache: bool,
+    pub(super) is_apache: bool,
     /// How many partitions each Fetch named, of each broker that was asked.
     pub(super) fetches: Arc<Mutex<Vec<(i32, usize)>>>,
+    /// Each partition index and leader epoch that a Fetch has named.
+    pub(super) fetched_epochs: Arc<Mutex<HashSet<(i32, i32)>>>,
     /// How many connections break when it is asked for where a log begins and ends.
     pub(super) breaks: Arc<Mutex<usize>>,
     /// How often sessions were asked in the name of their followers.
@@ -41,6 +43,7 @@ impl Leaders {
         Self {
             is_apache,
             fetches: Arc::default(),
+            fetched_epochs: Arc::default(),
             breaks: Arc::default(),
             asked: Arc::default(),
         }
@@ -56,6 +59,30 @@ impl Leaders {
 }
 
 impl Serving {
+    /// Records the leader epochs in a request. A repeated request is delayed until the broker knows
+    /// the epoch, so that a slow machine does not exhaust the follower's fast retries.
+    async fn record_epochs(&self, request: &FetchRequest) {
+        for partition in request.topics.iter().flat_map(|topic| &topic.partitions) {
+            let (index, epoch) = (partition.partition, partition.current_leader_epoch);
+            let is_new = self
+                .leaders
+                .fetched_epochs
+                .lock()
+                .unwrap()
+                .insert((index, epoch));
+            if self.leaders.is_apache && !is_new {
+                let shared = &self.replicas.0;
+                let is_known = || {
+                    let hosted = shared.hosted(place(index))?;
+                    let known =
+                        hosted.with(&shared.moment(), |state| Ok(state.replica.leader_epoch()));
+                    (known.ok()?.0 >= epoch).then_some(())
+                };
+                eventually("the leader knows the epoch", is_known).await;
+            }
+        }
+    }
+
     /// Answers a Fetch. A leader of Apache Kafka calls nobody back: where one of klamm does, the same is
     /// asked again, and the follower does not hear of it.
     async fn fetch(&self, mut request: FetchRequest, version: i16) -> Fetched {
@@ -63,6 +90,7 @@ impl Serving {
         let leaders = &self.leaders;
         let fetches = (self.id, named.sum());
         leaders.fetches.lock().unwrap().push(fetches);
+        self.record_epochs(&request).await;
         if !leaders.is_apache {
             return self.replicas.fetch(request, version, LISTENER).await;
         }
