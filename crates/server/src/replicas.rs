@@ -19,6 +19,7 @@ mod producer_ids;
 mod producers;
 mod questions;
 mod records;
+mod removal;
 mod rounds;
 mod topic;
 mod watchers;

@@ -21,7 +21,7 @@ pub(crate) use answer::Fetched;
 use look::Limits;
 pub(super) use recalls::{Recalls, newly_led};
 pub(super) use run::Runs;
-#[cfg(test)]
+#[cfg(all(test, target_os = "linux"))]
 pub(super) use run::{FileRun, MIN_RUN_BYTES};
 pub(super) use sessions::Sessions;
 
@@ -79,7 +79,7 @@ impl Replicas {
                 let mut looked = shared.look(&mut session, reader, limits, is_first);
                 let is_enough = is_last || session.is_empty() || looked.is_enough(limits);
                 is_enough.then(|| {
-                    shared.read_records(&mut looked);
+                    shared.read_records(&mut looked, reader);
                     let is_incremental = begun.is_incremental;
                     if is_incremental && !is_over {
                         looked.keep_waiting();

@@ -1,5 +1,5 @@
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
 use std::time::Duration;
 
 use klamm_log::{Log, LogError, PartitionDir};
@@ -16,7 +16,7 @@ use super::isr::Proposal;
 use super::log_dir::LogDir;
 use super::topic::TopicSettings;
 use super::watchers::{Watch, Watchers};
-use super::{producers, rounds};
+use super::{producers, removal, rounds};
 
 /// A replica that this broker has: its log and its state, held by one thread at a time.
 ///
@@ -28,6 +28,8 @@ pub(super) struct Hosted {
     pub(super) name: PartitionDir,
     pub(super) dir: Arc<LogDir>,
     flushes: Arc<FlushQueue>,
+    /// Limits the warning about refused `read_committed` fetches to one per partition.
+    pub(super) read_committed_warning: Once,
     state: Mutex<State>,
 }
 
@@ -120,6 +122,7 @@ impl Hosted {
             name,
             dir,
             flushes,
+            read_committed_warning: Once::new(),
             state: Mutex::new(state),
         }
     }
@@ -361,19 +364,27 @@ impl State {
                 Output::BeginEpoch { epoch, start } => self.begin_epoch(epoch, start)?,
                 Output::Truncate(end) => {
                     hosted.dir.lower_recovery_point(&hosted.name, end)?;
-                    let end = self.log.truncate_to(end)?;
+                    let reason = match self.log.last_epoch() {
+                        Some(_) => "diverged from the leader",
+                        None => "uncommitted records have no leader epoch",
+                    };
+                    let end = removal::truncate(&mut self.log, &hosted.name, end, reason)?;
                     self.replica.truncated(end);
                 }
                 Output::Restart(at) => {
                     hosted.dir.lower_recovery_point(&hosted.name, Offset(0))?;
-                    self.log.reset_to(at)?;
+                    removal::truncate_fully(&mut self.log, &hosted.name, at)?;
                 }
                 Output::RebuildProducers => {
                     let producers = producers::load(&self.log)?;
                     self.replica.set_producers(producers);
                 }
                 Output::DeleteBefore(offset) => {
-                    self.log.delete_before(offset)?;
+                    let reason = match self.replica.role() {
+                        RoleKind::Leader => "DeleteRecords request",
+                        _ => "the leader's log start offset advanced",
+                    };
+                    removal::delete_before(&mut self.log, &hosted.name, offset, reason)?;
                     self.watchers.wake();
                 }
                 Output::AlterPartition(proposal) => {

@@ -21,7 +21,8 @@ use tokio::sync::{mpsc, watch};
 use super::fetchers::Fetchers;
 use super::log_dir::{LogDir, Remembered, RememberedLog};
 use super::{
-    Question, Replicas, Shared, dir_assignments, fetch, isr, producer_ids, producers, rounds,
+    Question, Replicas, Shared, dir_assignments, fetch, isr, producer_ids, producers, removal,
+    rounds,
 };
 use crate::clock::Clock;
 use crate::descriptors::Descriptors;
@@ -94,7 +95,8 @@ impl Opened {
         if let Some(end) = self.unsure_from.take() {
             let end = end.max(self.log.start());
             dir.lower_recovery_point(name, end)?;
-            self.log.truncate_to(end)?;
+            let reason = "the offset of the last unflushed batch cannot be verified";
+            removal::truncate(&mut self.log, name, end, reason)?;
             self.producers = producers::load(&self.log)?;
         }
         Ok(())
@@ -277,7 +279,10 @@ pub(super) fn open_log(
     let options = LogOptions::TOPIC;
     let (log, recovery) = Log::open(root, files, options, recover, known.log_start)?;
     if let Some(cut) = recovery.cut {
-        tracing::warn!(%cut, partition = %name.name(), "recovered");
+        tracing::warn!(
+            partition = %name.name(), to = %cut.offset, reason = "incomplete write before a crash", %cut,
+            "truncated log"
+        );
     }
     let producers = producers::load(&log)?;
     Ok(Opened {

@@ -9,9 +9,9 @@ use klamm_protocol::Offset;
 use klamm_replica::RoleKind;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
-use super::Shared;
 use super::flush::flush_due;
 use super::hosted::{Hosted, Moment, State};
+use super::{Shared, removal};
 
 /// How often producers are looked for that have said nothing for long.
 const PRODUCERS_EVERY: Duration = Duration::from_secs(600);
@@ -154,7 +154,13 @@ pub(super) fn retain(shared: &Shared) {
             let up_to = state.replica.log().high_watermark();
             if state.topic.deletes && state.replica.role() != RoleKind::Offline {
                 let retention = state.topic.retention;
-                state.log.retain(&retention, moment.now_ms, up_to)?;
+                removal::apply_retention(
+                    &mut state.log,
+                    &hosted.name,
+                    retention,
+                    moment.now_ms,
+                    up_to,
+                )?;
                 state.replica.log_start_moved(state.log.start());
             }
             let has_moved = state.log.start() != before;

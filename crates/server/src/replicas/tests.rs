@@ -10,7 +10,9 @@ mod following;
 mod leading;
 mod minimum;
 mod offsets;
+mod removal;
 mod restarts;
 #[cfg(target_os = "linux")]
 mod sending;
 mod serving;
+mod transactions;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use klamm_log::{LogError, Slice};
 use klamm_protocol::{ErrorCode, LeaderEpoch, Offset};
-use klamm_replica::{FetchPosition, FetchReply, Readable, Reader};
+use klamm_replica::{FetchPosition, FetchReply, Isolation, Readable, Reader};
 
 use super::super::Shared;
 use super::super::hosted::{Hosted, Moment};
@@ -202,12 +202,29 @@ impl Shared {
 
     /// Reads the records that were found, which nobody has to hold a replica for. Long runs stay where
     /// they are until the answer goes out.
-    pub(super) fn read_records(self: &Arc<Self>, looked: &mut Looked) {
+    pub(super) fn read_records(self: &Arc<Self>, looked: &mut Looked, reader: Reader) {
         let mut runs = 0;
         for found in &mut looked.partitions {
             let Some((hosted, slice)) = found.slice.take() else {
                 continue;
             };
+            if let Reader::Consumer {
+                isolation: Isolation::ReadCommitted,
+                ..
+            } = reader
+            {
+                match slice.has_transactional_batch() {
+                    Ok(false) => {}
+                    Ok(true) => {
+                        found.reply = Err(refuse_read_committed(&hosted));
+                        continue;
+                    }
+                    Err(error) => {
+                        self.read_failed(found, &hosted, error);
+                        continue;
+                    }
+                }
+            }
             let run = match runs < self.runs.max_of_answer() {
                 true => FileRun::new(slice, self, &hosted),
                 false => Err(slice),
@@ -222,15 +239,33 @@ impl Shared {
             };
             match slice.bytes() {
                 Ok(records) => found.records = records,
-                // It was cut off meanwhile: who reads asks again.
-                Err(error) if is_cut(&error) => {}
-                Err(error) => {
-                    self.fail_dir(&hosted.dir, &error);
-                    found.reply = Err(ErrorCode::KAFKA_STORAGE_ERROR);
-                }
+                Err(error) => self.read_failed(found, &hosted, error),
             }
         }
     }
+
+    fn read_failed(&self, found: &mut Found, hosted: &Hosted, error: LogError) {
+        // After a concurrent truncation the response has no records, and the reader fetches again.
+        if !is_cut(&error) {
+            found.reply = unreadable(error).unwrap_or_else(|error| {
+                self.fail_dir(&hosted.dir, &error);
+                Err(ErrorCode::KAFKA_STORAGE_ERROR)
+            });
+        }
+    }
+}
+
+/// The broker keeps no index of aborted transactions, so a `read_committed` consumer would take
+/// aborted records for committed ones.
+fn refuse_read_committed(hosted: &Hosted) -> ErrorCode {
+    hosted.read_committed_warning.call_once(|| {
+        tracing::warn!(
+            partition = %hosted.name.name(),
+            "refusing read_committed fetches of transactional records: klamm does not support \
+             transactions; reassign the partition to Apache Kafka brokers"
+        );
+    });
+    ErrorCode::UNSUPPORTED_VERSION
 }
 
 /// Whether a follower is told this by a broker that has yet to hear what the follower knows already.

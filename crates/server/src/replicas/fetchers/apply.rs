@@ -185,18 +185,18 @@ impl Fetcher {
             })) => {
                 tracing::error!(
                     partition = %name, %leader,
-                    "records that were committed are gone: the leader, which was elected \
-                     uncleanly, does not have them"
+                    "truncated below the high watermark: an unclean leader election lost \
+                     committed records"
                 );
                 Taken::Good
             }
             Ok(Ok(_)) => Taken::Good,
             Ok(Err(Trouble::Records(error))) => {
-                tracing::error!(partition = %name, %leader, %error, "the leader's answer is refused");
+                tracing::error!(partition = %name, %leader, %error, "rejected the leader's fetch response");
                 Taken::Later
             }
             Ok(Err(Trouble::Log(error))) => {
-                tracing::error!(partition = %name, %leader, %error, "the leader's records are refused");
+                tracing::error!(partition = %name, %leader, %error, "failed to append fetched records");
                 Taken::Later
             }
         }
@@ -216,7 +216,7 @@ impl Fetcher {
                 let name = asked.hosted.name.name();
                 tracing::warn!(
                     partition = %name, offset = %asked.fetch.offset, %start, %end,
-                    "the leader does not have the offset that comes next here"
+                    "fetch offset is out of range on the leader"
                 );
                 self.succeeded(place);
             }

@@ -31,7 +31,7 @@ pub(super) fn batch_from(producer: i64, epoch: i16, sequence: i32, values: &[&st
     batch_of(options, values)
 }
 
-fn batch_of(options: BatchOptions, values: &[&str]) -> Bytes {
+pub(super) fn batch_of(options: BatchOptions, values: &[&str]) -> Bytes {
     let mut builder = BatchBuilder::new(options);
     for value in values {
         let record = NewRecord {

@@ -71,7 +71,7 @@ fn all_dirs() -> DescribeLogDirsRequest {
     }
 }
 
-fn at(timestamp: i64) -> bytes::Bytes {
+pub(super) fn at(timestamp: i64) -> bytes::Bytes {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     let record = NewRecord {
         timestamp,
