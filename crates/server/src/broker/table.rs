@@ -57,11 +57,14 @@ pub(super) struct Row {
 }
 
 impl Row {
-    /// The versions that clients are told of, where the controller, which may be of another release,
-    /// offers these; `None` while that is not known.
+    /// The versions that ApiVersions announces. A forwarded API is limited to the versions that the
+    /// controller offers, once those are known.
     pub(super) fn announced(&self, by_controller: Option<VersionRange>) -> VersionRange {
         match by_controller {
             Some(offered) if self.is_forwarded => self.versions.intersect(offered),
+            // Older librdkafka releases disable compression unless Produce v0 is announced. Like
+            // Apache Kafka, the broker announces v0 to v2 but rejects such requests.
+            _ if self.key == ApiKey::PRODUCE => VersionRange::new(0, self.versions.max),
             _ => self.versions,
         }
     }
@@ -189,7 +192,7 @@ mod tests {
 
     #[test]
     fn what_the_controller_answers_is_cut_to_what_it_offers() {
-        for row in TABLE {
+        for row in TABLE.iter().filter(|row| row.key != ApiKey::PRODUCE) {
             assert_eq!(row.announced(None), row.versions, "{}", row.key);
             let first = VersionRange::new(row.versions.min, row.versions.min);
             for offered in [VersionRange::NONE, first] {
@@ -207,9 +210,21 @@ mod tests {
     }
 
     #[test]
-    fn the_page_names_what_is_served() {
+    fn produce_is_announced_from_v0_and_served_from_v3() {
+        let produce = row(ApiKey::PRODUCE).unwrap();
+        assert_eq!(produce.versions.min, 3);
+        for by_controller in [None, Some(VersionRange::NONE)] {
+            assert_eq!(
+                produce.announced(by_controller),
+                VersionRange::new(0, produce.versions.max)
+            );
+        }
+    }
+
+    #[test]
+    fn docs_list_exactly_the_served_apis() {
         let page = include_str!("../../../../docs/broker.md");
-        let (_, table) = page.split_once("## What it serves").expect("a section");
+        let (_, table) = page.split_once("## Supported APIs").expect("a section");
         let (table, _) = table.split_once("\n## ").expect("another section");
         let rows = table.lines().filter(|line| line.starts_with("| "));
         let words = rows.flat_map(|row| row.split(|c: char| !c.is_ascii_alphanumeric()));

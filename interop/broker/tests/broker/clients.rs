@@ -30,6 +30,8 @@ pub(crate) struct Client {
     run: Run,
     /// All that it has by itself.
     pub(crate) codecs: &'static [&'static str],
+    /// Codecs that it silently disables: librdkafka uses lz4 only if FindCoordinator is announced.
+    pub(crate) sends_uncompressed: &'static [&'static str],
     pub(crate) can: &'static [Can],
 }
 
@@ -51,6 +53,7 @@ pub(crate) const CLIENTS: &[Client] = &[
         version: || pinned(POM, "    <kafka.version>"),
         run: Run::Java,
         codecs: EVERY_CODEC,
+        sends_uncompressed: &[],
         can: EVERYTHING,
     },
     Client {
@@ -58,6 +61,7 @@ pub(crate) const CLIENTS: &[Client] = &[
         version: || pinned(REQUIREMENTS, "confluent-kafka=="),
         run: Run::Python("librdkafka.py"),
         codecs: EVERY_CODEC,
+        sends_uncompressed: &["lz4"],
         can: EVERYTHING,
     },
     Client {
@@ -65,6 +69,7 @@ pub(crate) const CLIENTS: &[Client] = &[
         version: || pinned(REQUIREMENTS, "kafka-python=="),
         run: Run::Python("kafka_python.py"),
         codecs: EVERY_CODEC,
+        sends_uncompressed: &[],
         can: EVERYTHING,
     },
     Client {
@@ -72,6 +77,7 @@ pub(crate) const CLIENTS: &[Client] = &[
         version: || pinned(REQUIREMENTS, "aiokafka=="),
         run: Run::Python("asyncio_client.py"),
         codecs: EVERY_CODEC,
+        sends_uncompressed: &[],
         can: &[Can::Topics, Can::Assign, Can::Offsets],
     },
     Client {
@@ -79,6 +85,7 @@ pub(crate) const CLIENTS: &[Client] = &[
         version: || pinned(GO_MOD, "\tgithub.com/twmb/franz-go v"),
         run: Run::Go("franz"),
         codecs: EVERY_CODEC,
+        sends_uncompressed: &[],
         can: EVERYTHING,
     },
     Client {
@@ -86,6 +93,7 @@ pub(crate) const CLIENTS: &[Client] = &[
         version: || pinned(GO_MOD, "\tgithub.com/IBM/sarama v"),
         run: Run::Go("sarama"),
         codecs: EVERY_CODEC,
+        sends_uncompressed: &[],
         can: EVERYTHING,
     },
     Client {
@@ -93,13 +101,15 @@ pub(crate) const CLIENTS: &[Client] = &[
         version: || pinned(PACKAGE, "    \"kafkajs\": \""),
         run: Run::Node("kafkajs.js"),
         codecs: &["none", "gzip"],
+        sends_uncompressed: &[],
         can: &[Can::Topics, Can::Offsets],
     },
     Client {
         name: "kcat (librdkafka)",
-        version: || "of Debian 12, 1.7.1".into(),
+        version: || "1.7.1 (Debian 12)".into(),
         run: Run::Script("kcat"),
         codecs: EVERY_CODEC,
+        sends_uncompressed: &["lz4"],
         can: &[Can::Assign, Can::Offsets],
     },
 ];

@@ -2,10 +2,12 @@
 
 #![allow(clippy::print_stdout, reason = "it says how long each client took")]
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use klamm_cluster::wait_until;
 use klamm_java_peer::{PeerError, Value, json};
+use klamm_protocol::records::{Batches, DecompressLimit};
 use klamm_suite::is_full;
 
 use crate::Context;
@@ -38,6 +40,12 @@ fn one(context: &mut Context, client: &Client) {
         let (first, number) = (sent.to_string(), count.to_string());
         let args = [topic.as_str(), codec, &first, &number, idempotence];
         client.run(context, "produce", &args);
+        let mut stored = stored_codecs(context, &topic, sent);
+        // Clients may send a small batch uncompressed.
+        stored.remove("none");
+        let is_compressed = *codec != "none" && !client.sends_uncompressed.contains(codec);
+        let expected = BTreeSet::from_iter(is_compressed.then_some(*codec));
+        assert_eq!(stored, expected, "{} with {codec}", client.name);
         sent += count;
     }
     let read = read_by_klamm(&context.up.bootstrap, &topic, sent);
@@ -63,6 +71,25 @@ fn one(context: &mut Context, client: &Client) {
         let gone = |rows: &[Value]| rows.iter().all(|row| row["topic"] != *topic);
         wait_for(context, &json!({}), "to be gone", gone);
     }
+}
+
+/// The codecs of the stored batches whose records are numbered `first` or higher.
+fn stored_codecs(context: &Context, topic: &str, first: usize) -> BTreeSet<&'static str> {
+    let mut codecs = BTreeSet::new();
+    for partition in 0..PARTITIONS {
+        // Every broker has every partition, and the records were acknowledged by all replicas.
+        let dir = context.up.partition_dir(1, &format!("{topic}-{partition}"));
+        let segment = std::fs::read(dir.join("00000000000000000000.log")).unwrap();
+        for batch in Batches::new(segment.into()).map(Result::unwrap) {
+            let records = batch.records(DecompressLimit::DEFAULT).unwrap();
+            let record = records.iter().next().unwrap().unwrap();
+            let key = str::from_utf8(record.key().unwrap()).unwrap();
+            if key.parse::<usize>().unwrap() >= first {
+                codecs.insert(batch.compression().unwrap().name());
+            }
+        }
+    }
+    codecs
 }
 
 /// By the client, or by Apache Kafka's tool where the client makes no topics.

@@ -44,5 +44,7 @@ fn table() -> String {
 }
 
 fn produce(client: &Client) -> String {
-    client.codecs.join(", ")
+    let mut codecs = client.codecs.to_vec();
+    codecs.retain(|codec| !client.sends_uncompressed.contains(codec));
+    codecs.join(", ")
 }

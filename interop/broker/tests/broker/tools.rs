@@ -242,7 +242,7 @@ pub(crate) fn cluster(context: &mut Context) {
     assert_eq!(replication.matches("Observer").count(), 3, "{replication}");
     let versions = context.tool("BrokerApiVersionsCommand", &[]);
     assert_eq!(
-        versions.matches("Produce(0): 3 to ").count(),
+        versions.matches("Produce(0): 0 to ").count(),
         3,
         "{versions}"
     );
