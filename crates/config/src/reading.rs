@@ -91,11 +91,27 @@ impl<'a> Reading<'a> {
     }
 
     /// Returns the values, or all recorded errors.
-    pub fn finish(self) -> Result<Values, ConfigError> {
+    pub fn finish(mut self) -> Result<Values, ConfigError> {
         if self.problems.is_empty() {
             Ok(self.values)
         } else {
+            for problem in &mut self.problems {
+                problem
+                    .what
+                    .extend(problem.value.as_deref().and_then(syntax_hint));
+            }
             Err(ConfigError::Problems(self.problems))
         }
+    }
+}
+
+/// Explains an invalid value that was written as in a shell script or an INI file.
+fn syntax_hint(value: &str) -> Option<&'static str> {
+    if value.starts_with(['"', '\'']) {
+        Some(" (quotes are part of the value: remove them)")
+    } else if value.contains(" #") {
+        Some(" (a comment must be on its own line)")
+    } else {
+        None
     }
 }

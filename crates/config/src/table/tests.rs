@@ -131,3 +131,12 @@ fn cross_key_and_value_errors_are_reported_together() {
         f:5: othre is not a known key: ignored"#]]
     .assert_eq(&warnings.join("\n"));
 }
+
+#[test]
+fn quotes_and_trailing_comments_get_a_hint() {
+    for (text, hint) in [("retries='3'", "quotes"), ("retries=3 # few", "comment")] {
+        let properties = Properties::parse("f", text).unwrap();
+        let error = crate::client_keys().read(&properties).unwrap_err();
+        assert!(error.to_string().contains(hint), "{error}");
+    }
+}
