@@ -3,16 +3,16 @@ use std::cell::Cell;
 const CLEAR_LINE_REST: &str = "\x1b[K";
 const CLEAR_BELOW: &str = "\x1b[J";
 
-/// Lines at the bottom of a terminal. The cursor stays below them, at the left, so that what the
-/// terminal shows of Ctrl-C is gone with the next drawing.
+/// A redrawable region at the bottom of a terminal. The cursor stays below it, so that the next
+/// redraw erases an echoed `^C`.
 #[derive(Debug, Default)]
 pub(crate) struct Area {
-    /// How many lines there are.
+    /// The current height in lines.
     drawn: Cell<usize>,
 }
 
 impl Area {
-    /// What draws other lines in place of those that are there.
+    /// Returns the sequence that replaces the region with `lines`.
     pub(crate) fn anew(&self, lines: &[String]) -> String {
         let mut text = self.top();
         for line in lines {
@@ -23,7 +23,7 @@ impl Area {
         text
     }
 
-    /// What draws lines below one that stays.
+    /// Returns the sequence that prints a permanent line and redraws the region below it.
     pub(crate) fn above(&self, stays: &str, lines: &[String]) -> String {
         let mut text = self.top();
         text.extend([stays, CLEAR_LINE_REST, "\r\n"]);
@@ -31,7 +31,7 @@ impl Area {
         text + &self.anew(lines)
     }
 
-    /// What moves to the beginning.
+    /// Returns the sequence that moves the cursor to the top of the region.
     fn top(&self) -> String {
         match self.drawn.get() {
             0 => "\r".to_owned(),

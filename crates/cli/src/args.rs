@@ -14,10 +14,10 @@ use crate::server::ServerArgs;
 use crate::storage::{FormatArgs, InfoArgs, RandomUuidArgs};
 use crate::up::UpArgs;
 
-/// Widest line of a help text.
+/// Maximum width of help text.
 const HELP_WIDTH: usize = 100;
 
-/// See and move partition leadership of Kafka clusters.
+/// Inspect and move partition leadership in Kafka clusters.
 #[derive(Debug, Parser)]
 #[command(
     name = "klamm",
@@ -30,7 +30,7 @@ Examples:
   klamm elect --bootstrap-server kafka-1:9092 --election-type preferred \\
       --all-topic-partitions
 
-Exit status: 0 done, 1 something failed, 2 misuse, 130 interrupted."
+Exit status: 0 success, 1 failure, 2 invalid usage, 130 interrupted."
 )]
 pub(crate) struct Cli {
     #[command(subcommand)]
@@ -88,8 +88,7 @@ pub(crate) struct ManArgs {
 pub(crate) struct ConnectionArgs {
     /// Brokers to connect to first.
     ///
-    /// One that answers is enough: it names the others. Wins over bootstrap.servers of
-    /// --command-config.
+    /// One reachable broker is enough. Overrides bootstrap.servers in --command-config.
     #[arg(long, value_name = "HOST:PORT,...")]
     pub(crate) bootstrap_server: Option<String>,
 
@@ -104,7 +103,7 @@ pub(crate) struct ConnectionArgs {
     )]
     pub(crate) bootstrap_controller: Option<String>,
 
-    /// Properties file of the client, as Apache Kafka's tools read it.
+    /// Client properties file, in the format of Apache Kafka's tools.
     #[arg(long, value_name = "FILE")]
     pub(crate) command_config: Option<PathBuf>,
 
@@ -116,21 +115,21 @@ pub(crate) struct ConnectionArgs {
     )]
     pub(crate) admin_config: Option<PathBuf>,
 
-    /// How long to wait for the cluster: 500ms, 30s, 2m.
+    /// Timeout of each call to the cluster: 500ms, 30s, 2m.
     ///
-    /// Wins over default.api.timeout.ms of --command-config; 30s without either.
+    /// Overrides default.api.timeout.ms in --command-config. The default is 30s.
     #[arg(long, value_name = "DURATION", value_parser = duration::parse_positive)]
     pub(crate) timeout: Option<Duration>,
 }
 
-/// The form of results.
+/// The output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// Aligned columns, for people.
+    /// Aligned columns.
     #[default]
     Table,
     /// One JSON object.
     Json,
-    /// One line of key=value each, for grep and awk.
+    /// Lines of key=value fields, for grep and awk.
     Plain,
 }

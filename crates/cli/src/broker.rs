@@ -1,4 +1,4 @@
-//! `klamm broker`: a broker until a signal ends it.
+//! `klamm broker`: runs a broker until a signal stops it.
 
 use clap::Args;
 use klamm_server::settings::BrokerSettings;
@@ -12,15 +12,15 @@ use crate::output::Output;
 
 /// Run a Kafka broker.
 ///
-/// The directories in log.dirs have to be formatted, by klamm format or by Apache Kafka's
-/// kafka-storage. Log lines go to standard error. Ctrl-C and SIGTERM stop it once others lead what
-/// it led; a second one ends it at once.
+/// The directories in log.dirs must be formatted with klamm format or kafka-storage.sh. Logs go to
+/// standard error. SIGINT, SIGTERM and SIGHUP start a controlled shutdown; a second SIGINT or
+/// SIGTERM exits immediately.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
 Examples:
   klamm broker --config server.properties
 
-Exit status: 1 it could not start or go on, 2 misuse, 0 stopped by a signal.")]
+Exit status: 0 stopped by a signal, 1 fatal error, 2 invalid usage.")]
 pub(crate) struct BrokerArgs {
     #[command(flatten)]
     node: NodeArgs,
@@ -55,7 +55,7 @@ async fn serve(settings: BrokerSettings) -> Result<Exit, Problem> {
         Ok(stopped) => stopped.map_err(|error| fatal_problem(&error))?,
         Err(_) => tracing::warn!(
             node = id.0,
-            "ended at once: its logs are checked at the next start"
+            "forced shutdown: logs will be recovered at the next start"
         ),
     }
     Ok(Exit::Done)

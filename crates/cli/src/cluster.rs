@@ -2,15 +2,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_client::{BrokerId, PartitionDescription, TopicPartition};
 
-/// What one Metadata answer says of a cluster, or of the topics asked for.
+/// A snapshot of the brokers and the requested topics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Cluster {
-    /// The brokers that run.
+    /// The live brokers.
     pub(crate) brokers: BTreeMap<BrokerId, Broker>,
     pub(crate) partitions: BTreeMap<TopicPartition, PartitionDescription>,
+    /// Topics requested by name that the user may not describe.
+    pub(crate) unauthorized: BTreeSet<String>,
 }
 
-/// Where a running broker listens.
+/// The address and rack of a live broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Broker {
     pub(crate) address: String,
@@ -27,7 +29,7 @@ impl Cluster {
         self.is_up(replica) && !partition.offline.contains(&replica)
     }
 
-    /// Every broker there is: those that run, and those that only replica lists still name.
+    /// The IDs of the live brokers and of all brokers with an assigned replica.
     pub(crate) fn broker_ids(&self) -> BTreeSet<BrokerId> {
         let replicas = self
             .partitions
@@ -46,7 +48,7 @@ impl Cluster {
     }
 }
 
-/// What tests describe clusters with.
+/// Test fixtures.
 #[cfg(test)]
 pub(crate) mod testing {
     use klamm_client::{LeaderEpoch, PartitionIndex};
@@ -89,6 +91,7 @@ pub(crate) mod testing {
         Cluster {
             brokers: brokers.collect(),
             partitions: partitions.collect(),
+            unauthorized: BTreeSet::new(),
         }
     }
 }

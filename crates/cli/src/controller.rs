@@ -1,4 +1,4 @@
-//! `klamm controller`: a KRaft controller until a signal ends it.
+//! `klamm controller`: runs a KRaft controller until a signal stops it.
 
 use clap::Args;
 use klamm_server::settings::ControllerSettings;
@@ -12,15 +12,15 @@ use crate::output::Output;
 
 /// Run a KRaft controller for Apache Kafka brokers.
 ///
-/// The directory in metadata.log.dir or log.dirs has to be formatted, by klamm format or by Apache
-/// Kafka's kafka-storage. Log lines go to standard error. Ctrl-C and SIGTERM stop it; everything
-/// that was answered is on the disk at any time.
+/// The directory in metadata.log.dir or log.dirs must be formatted with klamm format or
+/// kafka-storage.sh. Logs go to standard error. SIGINT, SIGTERM and SIGHUP stop the controller.
+/// Every acknowledged change is already on disk.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
 Examples:
   klamm controller --config server.properties
 
-Exit status: 1 it could not start or go on, 2 misuse, 0 stopped by a signal.")]
+Exit status: 0 stopped by a signal, 1 fatal error, 2 invalid usage.")]
 pub(crate) struct ControllerArgs {
     #[command(flatten)]
     node: NodeArgs,

@@ -4,19 +4,19 @@ use std::time::Duration;
 /// Units, smallest first.
 const UNITS: [(&str, u64); 4] = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000)];
 
-/// What Kafka's protocol can carry as a timeout: milliseconds in an int32.
+/// The largest timeout in Kafka's protocol: an int32 of milliseconds.
 const MAX_MILLIS: u64 = i32::MAX as u64;
 
 /// Reads `500ms`, `30s`, `5m` or `1h`.
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
     let digits = text.len() - text.trim_start_matches(|c: char| c.is_ascii_digit()).len();
     let (number, unit) = text.split_at(digits);
-    let form = "write a number and a unit: 500ms, 30s, 5m or 1h";
+    let form = "expected a number and a unit: 500ms, 30s, 5m or 1h";
     if number.is_empty() {
         return Err(form.to_owned());
     }
     let Some((_, factor)) = UNITS.iter().find(|(name, _)| *name == unit) else {
-        let say = format!("say the unit: {number}ms or {number}s");
+        let say = format!("the unit is missing: use {number}ms or {number}s");
         return Err(if unit.is_empty() {
             say
         } else {
@@ -33,18 +33,18 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// As [`parse`], and longer than nothing.
+/// Like [`parse`], but rejects zero.
 pub(crate) fn parse_positive(text: &str) -> Result<Duration, String> {
     match parse(text)? {
-        Duration::ZERO => Err("must be longer than 0".to_owned()),
+        Duration::ZERO => Err("must be greater than 0".to_owned()),
         duration => Ok(duration),
     }
 }
 
-/// The shortest interval: asking a cluster more often is load, and tells nobody more.
+/// The minimum polling interval, which limits the load on the cluster.
 const SHORTEST_INTERVAL: Duration = Duration::from_millis(100);
 
-/// As [`parse_positive`], and not too short; a bare number is seconds.
+/// Parses a polling interval. A bare number means seconds.
 pub(crate) fn parse_interval(text: &str) -> Result<Duration, String> {
     let is_bare = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let interval = parse_positive(&if is_bare {
@@ -98,9 +98,12 @@ mod tests {
 
     #[test]
     fn refusals() {
-        assert_eq!(parse("30"), Err("say the unit: 30ms or 30s".to_owned()));
+        assert_eq!(
+            parse("30"),
+            Err("the unit is missing: use 30ms or 30s".to_owned())
+        );
         for text in ["", "s", "-1s", "1.5s", "1d", "1 s", "30S"] {
-            let write = "write a number and a unit: 500ms, 30s, 5m or 1h";
+            let write = "expected a number and a unit: 500ms, 30s, 5m or 1h";
             assert_eq!(parse(text), Err(write.to_owned()), "{text:?}");
         }
         let long = Err("too long: at most 24 days, such as 596h".to_owned());
@@ -108,9 +111,12 @@ mod tests {
         assert_eq!(parse("99999999999999999999h"), long);
         assert_eq!(
             parse_positive("0s"),
-            Err("must be longer than 0".to_owned())
+            Err("must be greater than 0".to_owned())
         );
-        assert_eq!(parse_interval("0"), Err("must be longer than 0".to_owned()));
+        assert_eq!(
+            parse_interval("0"),
+            Err("must be greater than 0".to_owned())
+        );
         assert_eq!(
             parse_interval("99ms"),
             Err("must be at least 100ms".to_owned())

@@ -1,5 +1,5 @@
-//! `klamm elect`: a command line becomes a [`request`], metadata a [`plan`], answers a [`report`],
-//! which [`render`] gives a form. [`run()`] does the talking in between.
+//! `klamm elect`: validates arguments into a [`request`], builds a [`plan`] from metadata, and
+//! collects responses in a [`report`] for [`render`]. [`run()`] and [`election`] do the I/O.
 
 mod advice;
 mod args;

@@ -4,7 +4,7 @@ use crate::exit::Exit;
 use crate::interrupt::Interrupted;
 use crate::table::printable;
 
-/// Why a command cannot go on, as a person sees it: what happened and where, why, and what to do.
+/// A user-facing error: what failed, the cause, and the next step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Problem {
     exit: Exit,
@@ -14,7 +14,7 @@ pub(crate) struct Problem {
 }
 
 impl Problem {
-    /// A command line, or a file that it names, that makes no sense. Nothing was sent anywhere.
+    /// Invalid arguments or input files. No request was sent.
     pub(crate) fn misuse(what: impl Into<String>) -> Self {
         Self {
             exit: Exit::Misuse,
@@ -24,7 +24,7 @@ impl Problem {
         }
     }
 
-    /// Something went wrong on the way, or in the cluster.
+    /// A runtime, network or cluster failure.
     pub(crate) fn failure(what: impl Into<String>) -> Self {
         Self {
             exit: Exit::Failed,
@@ -32,7 +32,7 @@ impl Problem {
         }
     }
 
-    /// A person pressed Ctrl-C, or the command was told to end.
+    /// The command was stopped by a signal.
     pub(crate) fn interrupted(by: Interrupted, what: impl Into<String>) -> Self {
         Self {
             exit: Exit::Interrupted(by.0),
@@ -50,7 +50,7 @@ impl Problem {
         self
     }
 
-    /// How the command ends.
+    /// The exit status for this error.
     pub(crate) fn exit(&self) -> Exit {
         self.exit
     }

@@ -1,25 +1,27 @@
 use std::process::ExitCode;
 
-/// How a command ends. Scripts rely on these.
+/// The exit status. Scripts rely on these values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
-    /// Everything asked for is so.
+    /// Success.
     Done,
     /// Something failed: a partition, a connection, a prompt that was declined.
     Failed,
-    /// The command line, or a file it names, makes no sense.
+    /// Invalid arguments or input files.
     Misuse,
-    /// A signal: 128 and its number, as shells say it.
+    /// Stopped by a signal. The status is 128 plus the signal number.
     Interrupted(Signal),
 }
 
-/// What tells a command to end early, and lets it say what it has done.
+/// A signal that stops a command gracefully.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Signal {
     /// Ctrl-C, SIGINT.
     Interrupt,
     /// SIGTERM, as service managers and container runtimes send it.
     Terminate,
+    /// SIGHUP, sent when the terminal closes.
+    Hangup,
 }
 
 impl From<Exit> for ExitCode {
@@ -28,6 +30,7 @@ impl From<Exit> for ExitCode {
             Exit::Done => 0,
             Exit::Failed => 1,
             Exit::Misuse => 2,
+            Exit::Interrupted(Signal::Hangup) => 129,
             Exit::Interrupted(Signal::Interrupt) => 130,
             Exit::Interrupted(Signal::Terminate) => 143,
         })

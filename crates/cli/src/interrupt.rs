@@ -4,16 +4,16 @@ use std::pin::Pin;
 
 use crate::exit::Signal;
 
-/// Ctrl-C and SIGTERM, listened to from the first [`Interrupt::race`] on.
+/// Handles SIGINT, SIGTERM and SIGHUP, starting with the first [`Interrupt::race`].
 ///
-/// SIGHUP keeps its meaning: under `nohup` it is ignored, and a handler would undo that.
+/// SIGHUP stays ignored under `nohup`.
 pub(crate) struct Interrupt {
     /// One future for the whole command, so that no signal between two waits is lost.
     signal: Pin<Box<dyn Future<Output = Signal>>>,
-    came: Option<Signal>,
+    received: Option<Signal>,
 }
 
-/// The command was told to end.
+/// The command received a signal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Interrupted(pub(crate) Signal);
 
@@ -23,26 +23,27 @@ impl Interrupt {
             tokio::select! {
                 () = ctrl_c() => Signal::Interrupt,
                 () = terminate() => Signal::Terminate,
+                () = hangup() => Signal::Hangup,
             }
         };
         Self {
             signal: Box::pin(signal),
-            came: None,
+            received: None,
         }
     }
 
-    /// Waits for something, unless a signal comes first. Once it came, there is no more waiting.
+    /// Awaits `work` unless a signal arrives first. After a signal, every call fails immediately.
     pub(crate) async fn race<T>(
         &mut self,
         work: impl Future<Output = T>,
     ) -> Result<T, Interrupted> {
-        if let Some(signal) = self.came {
+        if let Some(signal) = self.received {
             return Err(Interrupted(signal));
         }
         tokio::select! {
             biased;
             signal = &mut self.signal => {
-                self.came = Some(signal);
+                self.received = Some(signal);
                 Err(Interrupted(signal))
             }
             done = work => Ok(done),
@@ -50,7 +51,7 @@ impl Interrupt {
     }
 }
 
-// Without a handler a signal ends the process, as for any program.
+// If a handler cannot be installed, the signal keeps its default action.
 
 async fn ctrl_c() {
     if tokio::signal::ctrl_c().await.is_err() {
@@ -72,10 +73,48 @@ async fn terminate() {
     std::future::pending().await
 }
 
+#[cfg(unix)]
+async fn hangup() {
+    use std::sync::atomic::{AtomicBool, Ordering};
+    use tokio::signal::unix::{SignalKind, signal};
+
+    // A closing terminal can send SIGHUP twice. The second must not abort a graceful shutdown.
+    static RECEIVED: AtomicBool = AtomicBool::new(false);
+    if !RECEIVED.load(Ordering::Relaxed)
+        && !hangup_is_ignored()
+        && let Ok(mut signals) = signal(SignalKind::hangup())
+    {
+        signals.recv().await;
+        RECEIVED.store(true, Ordering::Relaxed);
+    } else {
+        std::future::pending().await
+    }
+}
+
+/// Whether the process may run under `nohup`. Querying `sigaction` needs unsafe code, so this reads
+/// procfs. Without procfs, only a terminal on standard error rules `nohup` out.
+#[cfg(unix)]
+fn hangup_is_ignored() -> bool {
+    use std::io::IsTerminal;
+
+    const SIGHUP_BIT: u128 = 1;
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    match mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok()) {
+        Some(mask) => mask & SIGHUP_BIT != 0,
+        None => !std::io::stderr().is_terminal(),
+    }
+}
+
+#[cfg(not(unix))]
+async fn hangup() {
+    std::future::pending().await
+}
+
 impl fmt::Debug for Interrupt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Interrupt")
-            .field("came", &self.came)
+            .field("received", &self.received)
             .finish()
     }
 }

@@ -1,5 +1,5 @@
-//! `klamm leaders`: metadata becomes a [`snapshot`] of who leads what, which [`report`] gives a
-//! form; [`run()`] does the talking.
+//! `klamm leaders`: [`run()`] fetches metadata, [`snapshot`] filters and counts it, and [`report`]
+//! renders it.
 
 mod args;
 mod frame;

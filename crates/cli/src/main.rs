@@ -1,17 +1,18 @@
-//! The klamm command: it sees and moves partition leadership of Kafka clusters, explains their
-//! protocol, and makes and runs nodes.
+//! The klamm command: inspects and moves Kafka partition leadership, decodes the protocol, and
+//! formats and runs nodes.
 
 mod area;
 mod args;
+mod argv;
 mod broker;
 mod cluster;
 mod connect;
 mod controller;
-mod cut;
 mod drill;
 mod duration;
 mod elect;
 mod errors;
+mod escape;
 mod exit;
 mod explain;
 mod input;
@@ -32,7 +33,7 @@ mod up;
 use std::future::Future;
 use std::process::ExitCode;
 
-use clap::Parser;
+use clap::{CommandFactory, Parser};
 
 use args::{Cli, Command};
 use errors::Problem;
@@ -40,11 +41,11 @@ use exit::Exit;
 use output::Output;
 
 fn main() -> ExitCode {
-    let cli = match Cli::try_parse() {
+    let argv = argv::normalize(&Cli::command(), std::env::args_os());
+    let cli = match Cli::try_parse_from(argv) {
         Ok(cli) => cli,
         Err(error) => {
-            // Help goes to standard output, errors to standard error; a closed one is nobody's
-            // problem.
+            // Help goes to standard output and errors to standard error. Either may be closed.
             let _ = error.print();
             return if error.exit_code() == 0 {
                 Exit::Done
@@ -81,19 +82,18 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs what talks to a cluster or listens to signals, on this thread alone: a command that runs for
-/// milliseconds has no use for more.
+/// Runs a client command on a single-threaded runtime, which starts fastest.
 fn block_on<T>(work: impl Future<Output = Result<T, Problem>>) -> Result<T, Problem> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
     let runtime = runtime.map_err(|error| {
-        Problem::failure("the system gives klamm no event loop")
+        Problem::failure("failed to start the async runtime")
             .because(error.to_string())
-            .next("see whether the limit of open files is reached (ulimit -n)")
+            .next("check the open file limit (ulimit -n)")
     })?;
     let result = runtime.block_on(work);
-    // A resolver that hangs must not hold up the end.
+    // A hung DNS lookup must not delay the exit.
     runtime.shutdown_background();
     result
 }

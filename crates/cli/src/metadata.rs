@@ -1,18 +1,18 @@
 use klamm_client::{
     Admin, ClientError, ClusterMetadata, DescribeClusterOptions, DescribeTopicPartitionsOptions,
-    DescribeTopicsOptions, TopicPartition, TopicSelection,
+    DescribeTopicsOptions, ErrorCode, TopicPartition, TopicSelection,
 };
 
 use crate::cluster::{Broker, Cluster};
 
-/// Whether the eligible leader replicas are wanted, which takes another API.
+/// Whether to fetch eligible leader replicas, which needs DescribeTopicPartitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Elr {
     Wanted,
     NotWanted,
 }
 
-/// Asks a cluster who leads what. Topics that it does not show are left out.
+/// Fetches broker and partition metadata. Topics with errors have no partitions in the result.
 pub(crate) async fn cluster(
     admin: &Admin,
     topics: &TopicSelection,
@@ -35,6 +35,9 @@ pub(crate) async fn cluster(
             },
         )
     });
+    let unauthorized = described.topics.iter()
+.filter(|(_, topic)| matches!(topic, Err(error) if error.code == ErrorCode::TOPIC_AUTHORIZATION_FAILED))
+.map(|(name, _)| name.to_string()).collect();
     let partitions = described.topics.into_values().flatten().flat_map(|topic| {
         let name = topic.name;
         topic.partitions.into_iter().map(move |partition| {
@@ -47,10 +50,11 @@ pub(crate) async fn cluster(
     Ok(Cluster {
         brokers: brokers.collect(),
         partitions: partitions.collect(),
+        unauthorized,
     })
 }
 
-/// From brokers before Kafka 3.7, which do not tell, the partitions come without their ELR.
+/// Falls back to Metadata, without the ELR, for brokers older than Kafka 3.7.
 async fn with_elr(admin: &Admin, topics: &TopicSelection) -> Result<ClusterMetadata, ClientError> {
     let described = tokio::try_join!(
         admin.describe_cluster(DescribeClusterOptions::default()),

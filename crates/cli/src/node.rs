@@ -1,4 +1,4 @@
-//! What the commands that run a node have in common.
+//! Arguments and start-up shared by the commands that run a node.
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -10,19 +10,27 @@ use tracing_subscriber::filter::LevelFilter;
 use crate::errors::Problem;
 use crate::properties;
 
-/// A node and its log lines.
+/// A node's configuration and log level.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct NodeArgs {
-    /// The node's properties file, as Apache Kafka reads it, with the role in process.roles.
-    #[arg(long, value_name = "FILE")]
-    config: PathBuf,
+    /// The node's properties file, in Apache Kafka's format.
+    #[arg(value_name = "FILE", required_unless_present = "config")]
+    file: Option<PathBuf>,
 
-    /// The least that log lines are about.
+    /// The properties file, as an alternative to the positional argument.
+    #[arg(long, short, value_name = "FILE", conflicts_with = "file")]
+    config: Option<PathBuf>,
+
+    /// Set a property, overriding the file. May be repeated.
+    #[arg(long = "override", value_name = "KEY=VALUE", value_parser = properties::parse_entry)]
+    overrides: Vec<(String, String)>,
+
+    /// Minimum log level.
     #[arg(long, value_name = "LEVEL", default_value = "info")]
     log_level: LogLevel,
 }
 
-/// What log lines are about.
+/// A log level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum LogLevel {
     Error,
@@ -42,16 +50,22 @@ impl From<LogLevel> for LevelFilter {
     }
 }
 
-/// Reads the file of `what`, and begins to write log lines: its warnings are the first.
+/// Loads a node's settings, starts logging, and logs the configuration warnings.
 pub(crate) fn settings<T>(
     args: &NodeArgs,
-    what: &str,
+    role: &str,
     read: impl FnOnce(&Properties) -> Result<(T, Vec<Warning>), ConfigError>,
 ) -> Result<T, Problem> {
-    let properties = properties::read(&args.config, "--config")?;
+    let (path, source) = match (&args.config, &args.file) {
+        (Some(path), _) => (path, "--config"),
+        (None, Some(path)) => (path, "the command"),
+        (None, None) => unreachable!("clap requires one of the two"),
+    };
+    let properties = properties::read_with_overrides(path, source, &args.overrides)?;
     let (settings, warnings) = read(&properties).map_err(|error| {
-        let file = args.config.display();
-        Problem::misuse(format!("{file} is no configuration of {what}")).because(error.to_string())
+        let file = path.display();
+        Problem::misuse(format!("{file} is not a valid configuration for {role}"))
+            .because(error.to_string())
     })?;
     crate::logging::init(args.log_level.into())?;
     for warning in warnings {
@@ -60,19 +74,19 @@ pub(crate) fn settings<T>(
     Ok(settings)
 }
 
-/// Runs what serves until it ends.
+/// Runs a node to completion on a multi-threaded runtime.
 pub(crate) fn run<T>(serve: impl Future<Output = Result<T, Problem>>) -> Result<T, Problem> {
     klamm_server::raise_limit();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
         .map_err(|error| {
-            Problem::failure("the system gives klamm no threads")
+            Problem::failure("failed to start the async runtime")
                 .because(error.to_string())
-                .next("see whether a limit of processes or open files is reached (ulimit -a)")
+                .next("check the process and open file limits (ulimit -a)")
         })?;
     let outcome = runtime.block_on(serve);
-    // Connections that are left have nothing to wait for.
+    // Do not wait for the remaining connections.
     runtime.shutdown_background();
     outcome
 }

@@ -6,14 +6,13 @@ use terminal_size::{Height, Width};
 use crate::errors::Problem;
 use crate::table::{Look, Style, printable, reflowed};
 
-/// How many bytes are collected before they are written.
+/// Size of the standard output buffer.
 const BUFFER_BYTES: usize = 64 << 10;
-/// The smallest terminal, in columns and rows, on which lines in place say more than lines that follow.
-const NARROWEST: u16 = 40;
-const LOWEST: u16 = 10;
+/// The smallest terminal, in columns and rows, on which progress is redrawn in place.
+const MIN_COLUMNS: u16 = 40;
+const MIN_ROWS: u16 = 10;
 
-/// Where a command's text goes: results to standard output, talk to standard error. The only module
-/// that prints.
+/// Prints results to standard output and diagnostics to standard error.
 #[derive(Debug)]
 pub(crate) struct Output {
     /// Whether standard output is a terminal.
@@ -27,14 +26,14 @@ pub(crate) struct Output {
 /// Why a result could not be written.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum WriteError {
-    /// The reader went away, as `head` does: nothing to talk about.
+    /// The reader closed the pipe, as `head` does. This is not reported.
     Closed,
     /// Anything else, such as a full disk.
     Problem(Problem),
 }
 
 impl Output {
-    /// Looks at the environment and at what standard output and error are.
+    /// Detects terminal capabilities from the environment and the standard streams.
     pub(crate) fn detect() -> Self {
         let set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
         let dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
@@ -46,7 +45,7 @@ impl Output {
         }
     }
 
-    /// What standard output can show now; a terminal may have been resized.
+    /// The current width and colour support of standard output.
     pub(crate) fn look(&self) -> Look {
         Look {
             colour: self.colours && self.stdout_is_terminal,
@@ -54,7 +53,7 @@ impl Output {
         }
     }
 
-    /// What standard error can show.
+    /// The current width and colour support of standard error.
     pub(crate) fn talk_look(&self) -> Look {
         let size =
             terminal_size::terminal_size_of(io::stderr()).filter(|_| self.stderr_is_terminal);
@@ -64,14 +63,14 @@ impl Output {
         }
     }
 
-    /// Whether standard error can show lines that are drawn anew in place.
+    /// Whether standard error supports redrawing in place.
     pub(crate) fn can_redraw(&self) -> bool {
         let size = terminal_size::terminal_size_of(io::stderr());
-        let is_large = |(Width(width), Height(height))| width >= NARROWEST && height >= LOWEST;
+        let is_large = |(Width(width), Height(height))| width >= MIN_COLUMNS && height >= MIN_ROWS;
         self.stderr_is_terminal && !self.is_dumb && size.is_some_and(is_large)
     }
 
-    /// Columns and rows of the terminal that standard output is.
+    /// The columns and rows of standard output, if it is a terminal.
     pub(crate) fn size(&self) -> Option<(usize, usize)> {
         if !self.stdout_is_terminal {
             return None;
@@ -80,7 +79,7 @@ impl Output {
         Some((width.into(), height.into()))
     }
 
-    /// Writes results. What says itself in pieces is not in memory as a whole.
+    /// Streams results to standard output.
     pub(crate) fn results(&self, text: &(impl Display + ?Sized)) -> Result<(), WriteError> {
         let mut stdout = BufWriter::with_capacity(BUFFER_BYTES, io::stdout().lock());
         match write!(stdout, "{text}").and_then(|()| stdout.flush()) {
@@ -89,12 +88,12 @@ impl Output {
             Err(error) => Err(WriteError::Problem(
                 Problem::failure("results could not be written to standard output")
                     .because(error.to_string())
-                    .next("see whether its disk is full"),
+                    .next("check for a full disk"),
             )),
         }
     }
 
-    /// Says something besides the results. Where nobody listens, there is nothing to do about it.
+    /// Writes a line to standard error, ignoring write errors.
     pub(crate) fn talk(&self, text: &str) {
         let mut stderr = io::stderr().lock();
         let _ = stderr
@@ -102,7 +101,7 @@ impl Output {
             .and_then(|()| stderr.write_all(b"\n"));
     }
 
-    /// Writes to standard error as it is, for what is drawn in place.
+    /// Writes raw text, including terminal control sequences, to standard error.
     pub(crate) fn draw(&self, text: &str) {
         let mut stderr = io::stderr().lock();
         let _ = stderr
@@ -110,18 +109,17 @@ impl Output {
             .and_then(|()| stderr.flush());
     }
 
-    /// As [`Output::talk`], for what a person should not overlook.
+    /// Prints a warning.
     pub(crate) fn warn(&self, text: &str) {
         self.prose(&format!("warning: {}", printable(text)), Style::Warn);
     }
 
-    /// Says why a command cannot go on.
+    /// Prints an error.
     pub(crate) fn problem(&self, problem: &Problem) {
         self.prose(&problem.to_string(), Style::Bad);
     }
 
-    /// Sentences after a word with a colon, which gets the style. Terminals do not break lines
-    /// between words.
+    /// Prints word-wrapped text, styling the label before the first colon.
     fn prose(&self, text: &str, style: Style) {
         let look = self.talk_look();
         let text = look
@@ -135,8 +133,8 @@ impl Output {
         }
     }
 
-    /// Asks on standard error; only `y` and `yes` mean yes. Signals are heard while it waits for the
-    /// answer, which a thread of its own reads.
+    /// Prompts on standard error; only `y` and `yes` confirm. A separate thread reads the reply, so
+    /// that signals are still handled.
     pub(crate) async fn confirm(&self, question: &str) -> bool {
         let mut stderr = io::stderr().lock();
         let asked = write!(stderr, "{question} [y/N] ").and_then(|()| stderr.flush());
@@ -155,7 +153,7 @@ impl Output {
         })
     }
 
-    /// Whether there is a person to ask: one who sees the question and can type an answer.
+    /// Whether the session is interactive.
     pub(crate) fn can_ask(&self) -> bool {
         self.stderr_is_terminal && io::stdin().is_terminal()
     }

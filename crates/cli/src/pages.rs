@@ -33,7 +33,7 @@ pub(crate) fn man(args: &ManArgs, out: &Output) -> Result<Exit, Problem> {
                 .filter_map(|page| page.name.strip_prefix("klamm-"))
                 .collect();
             Err(Problem::misuse(format!(
-                "there is no command {}",
+                "unknown command {}",
                 args.page.as_deref().unwrap_or("")
             ))
             .next(format!("the commands are {}", known.join(", "))))
@@ -68,13 +68,13 @@ fn pages() -> Vec<Page> {
 }
 
 fn page(command: clap::Command) -> Page {
-    // What is built has a name of its own below klamm, such as klamm-elect.
+    // A built subcommand has a display name such as klamm-elect.
     let name = command
         .get_display_name()
         .unwrap_or(command.get_name())
         .to_owned();
     let mut text = Vec::new();
-    // The date stays out, so that the same sources give the same page.
+    // The date is omitted to keep the page reproducible.
     let man = clap_mangen::Man::new(command).date("");
     man.render(&mut text).expect("a vector takes all bytes");
     Page {

@@ -1,11 +1,10 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// One `--topic`: a name, or a pattern that stands for many.
+/// A `--topic` argument: a name or a glob pattern.
 ///
-/// In a pattern `*` stands for any characters, also none, and `?` for one. Neither can be in a
-/// topic's name, so that names and patterns cannot be mistaken for each other; dots, which names
-/// are full of, stand for themselves.
+/// `*` matches zero or more characters and `?` matches one. Neither is valid in a topic name, so
+/// names and patterns are unambiguous. Dots are literal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TopicArg {
     /// Exactly this topic.
@@ -22,8 +21,8 @@ impl FromStr for TopicArg {
 
     fn from_str(text: &str) -> Result<Self, String> {
         check(text, "._-*?").map_err(|problem| match problem {
-            NoName::Odd(_) => format!(
-                "{problem}; a pattern is made of names, * (any characters) and ? (one), not a regular expression"
+            InvalidName::Character(_) => format!(
+                "{problem}; a pattern is a glob with * (any characters) and ? (one), not a regular expression"
             ),
             _ => problem.to_string(),
         })?;
@@ -36,36 +35,40 @@ impl FromStr for TopicArg {
     }
 }
 
-/// Why a text is no topic's name on any cluster.
+/// The reason a topic name is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NoName {
+pub(crate) enum InvalidName {
     Empty,
     TooLong,
-    /// It has this character.
-    Odd(char),
+    /// The name contains this invalid character.
+    Character(char),
 }
 
-impl fmt::Display for NoName {
+impl fmt::Display for InvalidName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Empty => f.write_str("a topic's name is not empty"),
-            Self::TooLong => write!(f, "a topic's name has at most {MAX_NAME} characters"),
-            Self::Odd(odd) => write!(f, "'{}' is in no topic's name", odd.escape_debug()),
+            Self::Empty => f.write_str("topic name must not be empty"),
+            Self::TooLong => write!(f, "topic name must have at most {MAX_NAME} characters"),
+            Self::Character(invalid) => write!(
+                f,
+                "invalid character '{}' in topic name",
+                invalid.escape_debug()
+            ),
         }
     }
 }
 
-/// Whether a cluster can have a topic of this name.
-pub(crate) fn check_name(text: &str) -> Result<(), NoName> {
+/// Validates a topic name.
+pub(crate) fn check_name(text: &str) -> Result<(), InvalidName> {
     check(text, "._-")
 }
 
-fn check(text: &str, marks: &str) -> Result<(), NoName> {
+fn check(text: &str, marks: &str) -> Result<(), InvalidName> {
     let legal = |c: char| c.is_ascii_alphanumeric() || marks.contains(c);
     match text.chars().find(|&c| !legal(c)) {
-        _ if text.is_empty() => Err(NoName::Empty),
-        _ if text.len() > MAX_NAME => Err(NoName::TooLong),
-        Some(odd) => Err(NoName::Odd(odd)),
+        _ if text.is_empty() => Err(InvalidName::Empty),
+        _ if text.len() > MAX_NAME => Err(InvalidName::TooLong),
+        Some(invalid) => Err(InvalidName::Character(invalid)),
         None => Ok(()),
     }
 }
@@ -79,7 +82,7 @@ impl fmt::Display for TopicArg {
 }
 
 impl TopicArg {
-    /// Whether a topic is meant.
+    /// Whether `topic` matches.
     pub(crate) fn matches(&self, topic: &str) -> bool {
         match self {
             Self::Name(name) => name == topic,
@@ -87,7 +90,18 @@ impl TopicArg {
         }
     }
 
-    /// The name, where it is one.
+    /// Advice for an unmatched pattern that looks like a regular expression.
+    pub(crate) fn regex_hint(&self) -> Option<String> {
+        match self {
+            Self::Glob(pattern) if pattern.contains(".*") => Some(format!(
+                "patterns are globs, not regular expressions, and '.' is literal: try '{}'",
+                pattern.replace(".*", "*")
+            )),
+            _ => None,
+        }
+    }
+
+    /// The topic name, or `None` for a pattern.
     pub(crate) fn name(&self) -> Option<&str> {
         match self {
             Self::Name(name) => Some(name),
@@ -96,12 +110,12 @@ impl TopicArg {
     }
 }
 
-/// Whether a topic is meant by a list of them; an empty list means every topic.
+/// Whether any argument matches `topic`. An empty list matches every topic.
 pub(crate) fn any_matches(topics: &[TopicArg], topic: &str) -> bool {
     topics.is_empty() || topics.iter().any(|arg| arg.matches(topic))
 }
 
-/// Matches in time of at most pattern x text: only the last `*` is ever widened.
+/// Matches in O(pattern x text) time by backtracking only to the last `*`.
 fn glob(pattern: &[u8], text: &[u8]) -> bool {
     let (mut p, mut t) = (0, 0);
     let mut star: Option<(usize, usize)> = None;
@@ -181,14 +195,14 @@ mod tests {
     #[test]
     fn what_is_no_topic_is_refused() {
         let error = |text: &str| text.parse::<TopicArg>().expect_err("refused");
-        assert_eq!(error(""), "a topic's name is not empty");
+        assert_eq!(error(""), "topic name must not be empty");
         assert_eq!(
             error(&"a".repeat(250)),
-            "a topic's name has at most 249 characters"
+            "topic name must have at most 249 characters"
         );
         assert_eq!(
             error("orders[0-9]+"),
-            "'[' is in no topic's name; a pattern is made of names, * (any characters) and ? (one), \
+            "invalid character '[' in topic name; a pattern is a glob with * (any characters) and ? (one), \
              not a regular expression"
         );
     }

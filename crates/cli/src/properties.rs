@@ -27,3 +27,11 @@ pub(crate) fn read_with_overrides(
             .next("correct that line; the format is that of java.util.Properties"),
     })
 }
+
+/// Parses a `KEY=VALUE` argument.
+pub(crate) fn parse_entry(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((key, value)) if !key.trim().is_empty() => Ok((key.trim().into(), value.into())),
+        _ => Err("expected KEY=VALUE".into()),
+    }
+}

@@ -1,4 +1,4 @@
-//! `klamm server`: a node of any roles until a signal ends it.
+//! `klamm server`: runs a node with any roles until a signal stops it.
 
 use clap::Args;
 use klamm_server::settings::ServerSettings;
@@ -12,9 +12,9 @@ use crate::output::Output;
 
 /// Run a Kafka node: a broker, a controller, or both in one process.
 ///
-/// process.roles says which. The directories have to be formatted, by klamm format or by Apache Kafka's
-/// kafka-storage. Log lines go to standard error. Ctrl-C and SIGTERM stop it once others lead what it
-/// led; a second one ends it at once.
+/// process.roles selects the roles. The directories must be formatted with klamm format or
+/// kafka-storage.sh. Logs go to standard error. SIGINT, SIGTERM and SIGHUP start a controlled
+/// shutdown; a second SIGINT or SIGTERM exits immediately.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -23,7 +23,7 @@ Examples:
       --feature share.version=0 --feature streams.version=0
   klamm server --config server.properties
 
-Exit status: 1 it could not start or go on, 2 misuse, 0 stopped by a signal.")]
+Exit status: 0 stopped by a signal, 1 fatal error, 2 invalid usage.")]
 pub(crate) struct ServerArgs {
     #[command(flatten)]
     node: NodeArgs,
@@ -63,7 +63,7 @@ async fn serve(settings: ServerSettings) -> Result<Exit, Problem> {
         Ok(stopped) => stopped.map_err(|error| fatal_problem(&error))?,
         Err(_) => tracing::warn!(
             node = id.0,
-            "ended at once: its logs are checked at the next start"
+            "forced shutdown: logs will be recovered at the next start"
         ),
     }
     Ok(Exit::Done)

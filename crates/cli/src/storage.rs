@@ -27,11 +27,11 @@ pub(crate) fn random_uuid(_: &RandomUuidArgs, out: &Output) -> Result<Exit, Prob
 fn new_id() -> Result<String, Problem> {
     let id = klamm_server::random_uuid();
     id.map(|id| id.to_string()).map_err(|error| {
-        Problem::failure("the system gives no random bytes").because(error.to_string())
+        Problem::failure("failed to generate a random id").because(error.to_string())
     })
 }
 
-/// What the file says of the node; warnings are said at once.
+/// Loads a node's settings and prints the warnings.
 fn settings(config: &Path, out: &Output) -> Result<NodeSettings, Problem> {
     let properties = properties::read(config, "--config")?;
     let (node, warnings) = NodeSettings::read(&properties).map_err(|error| {
@@ -43,7 +43,7 @@ fn settings(config: &Path, out: &Output) -> Result<NodeSettings, Problem> {
     Ok(node)
 }
 
-/// A reader that went away has seen enough: what was done stays done.
+/// Prints results. A closed pipe is not an error.
 fn show(text: &str, out: &Output) -> Result<(), Problem> {
     match out.results(text) {
         Ok(()) | Err(WriteError::Closed) => Ok(()),

@@ -1,33 +1,4 @@
-use std::borrow::Cow;
-
-/// A text without characters that command terminals or end lines: those stand as their escapes.
-/// Names and messages come from servers and files, which may hold anything.
-pub(crate) fn printable(text: &str) -> Cow<'_, str> {
-    if !text.contains(char::is_control) {
-        return Cow::Borrowed(text);
-    }
-    let escaped = text.chars().map(|c| {
-        if c.is_control() {
-            c.escape_default().to_string()
-        } else {
-            c.to_string()
-        }
-    });
-    Cow::Owned(escaped.collect())
-}
-
-/// A text as one field of a line whose fields are set apart by blanks: its own blanks stand as their
-/// escapes, too.
-pub(crate) fn word(text: &str) -> String {
-    let each = |c: char| {
-        if c.is_whitespace() {
-            c.escape_unicode().to_string()
-        } else {
-            c.to_string()
-        }
-    };
-    printable(text).chars().map(each).collect()
-}
+pub(crate) use crate::escape::{printable, word};
 
 /// How a cell looks on a terminal with colours.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

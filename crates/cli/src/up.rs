@@ -1,4 +1,4 @@
-//! `klamm up`: a cluster in this process until a signal ends it.
+//! `klamm up`: runs an embedded cluster until a signal stops it.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -8,16 +8,18 @@ use klamm_server::{EmbeddedCluster, EmbeddedError};
 use serde_json::json;
 
 use crate::errors::Problem;
+use crate::escape::json_line;
 use crate::exit::Exit;
 use crate::interrupt::Interrupt;
 use crate::node::{self, LogLevel};
 use crate::output::{Output, WriteError};
+use crate::properties;
 
 /// Run a Kafka cluster in one process, for development and tests.
 ///
-/// A controller and brokers on 127.0.0.1, in Kafka's protocol and files. When every broker serves, a
-/// line on standard output says where. Ctrl-C and SIGTERM stop it in good order; a second one ends it
-/// at once. Without --dir the records go with it.
+/// Starts a controller and brokers on 127.0.0.1, and prints the bootstrap servers once every broker
+/// is ready. SIGINT, SIGTERM and SIGHUP start a controlled shutdown; a second SIGINT or SIGTERM
+/// exits immediately. Without --dir, the data is deleted on exit.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -25,50 +27,43 @@ Examples:
   klamm up --brokers 1 --port 0 --output json
   klamm up --dir ./cluster --property min.insync.replicas=2
 
-Exit status: 1 it could not start or go on, 2 misuse, 0 stopped by a signal.")]
+Exit status: 0 stopped by a signal, 1 fatal error, 2 invalid usage.")]
 pub(crate) struct UpArgs {
-    /// How many brokers there are.
+    /// Number of brokers.
     #[arg(long, value_name = "N", default_value_t = 3,
         value_parser = clap::value_parser!(u16).range(1..=99))]
     brokers: u16,
 
-    /// The port of the first broker; the others have the next ones.
+    /// Port of the first broker; the others use consecutive ports.
     ///
-    /// With 0 each has one that is free.
+    /// With 0, each broker uses any free port.
     #[arg(long, value_name = "PORT", default_value_t = 9092)]
     port: u16,
 
-    /// Keep the records in this directory; a cluster that is there goes on.
+    /// Data directory; an existing cluster is reused.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
 
-    /// A property of all nodes, with Apache Kafka's name. May be given several times.
-    #[arg(long = "property", value_name = "KEY=VALUE", value_parser = property)]
+    /// Set a Kafka property on all nodes. May be repeated.
+    #[arg(long = "property", value_name = "KEY=VALUE", value_parser = properties::parse_entry)]
     properties: Vec<(String, String)>,
 
-    /// The form of the line that says where the cluster is.
+    /// Format of the ready line.
     #[arg(long, value_name = "FORMAT", default_value = "text")]
     output: Form,
 
-    /// The least that log lines are about.
+    /// Minimum log level.
     #[arg(long, value_name = "LEVEL", default_value = "warn")]
     log_level: LogLevel,
 }
 
-/// The form of the line that says where the cluster is.
+/// Format of the ready line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Form {
     /// A sentence.
     Text,
     /// One JSON object.
     Json,
-}
-
-fn property(text: &str) -> Result<(String, String), String> {
-    match text.split_once('=') {
-        Some((key, value)) if !key.trim().is_empty() => Ok((key.trim().into(), value.into())),
-        _ => Err("a property is KEY=VALUE".into()),
-    }
 }
 
 pub(crate) fn run(args: &UpArgs, out: &Output) -> Result<Exit, Problem> {
@@ -115,14 +110,14 @@ async fn serve(args: &UpArgs, out: &Output) -> Result<Exit, Problem> {
     }
     match Interrupt::new().race(cluster.stop()).await {
         Ok(stopped) => stopped.map_err(|error| {
-            Problem::failure("the cluster did not stop well").because(error.to_string())
+            Problem::failure("the cluster failed to shut down cleanly").because(error.to_string())
         })?,
-        Err(_) => tracing::warn!("ended at once: logs are checked at the next start"),
+        Err(_) => tracing::warn!("forced shutdown: logs will be recovered at the next start"),
     }
     Ok(Exit::Done)
 }
 
-/// Where the cluster is.
+/// Renders the ready line.
 fn ready(cluster: &EmbeddedCluster, took: Duration, form: Form) -> String {
     let servers = cluster.bootstrap_servers();
     let count = cluster.brokers().count();
@@ -149,7 +144,7 @@ fn ready(cluster: &EmbeddedCluster, took: Duration, form: Form) -> String {
                 "is_temporary": cluster.is_temporary(),
                 "ready_ms": took.as_millis() as u64,
             });
-            format!("{ready}\n")
+            json_line(&ready)
         }
     }
 }
@@ -159,10 +154,12 @@ fn start_problem(error: &EmbeddedError, args: &UpArgs) -> Problem {
         EmbeddedError::Count(_)
         | EmbeddedError::Ports { .. }
         | EmbeddedError::DirName(_)
-        | EmbeddedError::OtherCount { .. }
         | EmbeddedError::OwnProperty(_)
         | EmbeddedError::Properties(_)
-        | EmbeddedError::Config { .. } => Problem::misuse("there is no such cluster"),
+        | EmbeddedError::Config { .. } => Problem::misuse("invalid cluster configuration"),
+        EmbeddedError::OtherCount { .. } => {
+            Problem::misuse("--brokers does not match the existing cluster in --dir")
+        }
         _ => Problem::failure("the cluster could not start"),
     };
     let problem = problem.because(error.to_string());
@@ -172,17 +169,17 @@ fn start_problem(error: &EmbeddedError, args: &UpArgs) -> Problem {
         {
             let (first, last) = (args.port, args.port + (args.brokers - 1));
             let ports = match args.brokers {
-                1 => format!("another port than {first}"),
-                _ => format!("another first port than {first} (it takes {first} to {last})"),
+                1 => format!("a port other than {first}"),
+                _ => format!("a first port other than {first} (the brokers use {first} to {last})"),
             };
             problem.next(format!(
-                "give {ports} with --port, or --port 0 for any that are free"
+                "choose {ports} with --port, or use --port 0 for free ports"
             ))
         }
         EmbeddedError::Dir { .. } | EmbeddedError::InUse(_) | EmbeddedError::Foreign { .. }
             if args.dir.is_some() =>
         {
-            problem.next("mend that, or give another directory with --dir")
+            problem.next("fix the directory, or choose another with --dir")
         }
         _ => problem,
     }

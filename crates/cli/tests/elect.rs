@@ -1,4 +1,9 @@
 use expect_test::expect;
+use klamm_net::testing::Reply;
+use klamm_protocol::ErrorCode;
+use klamm_protocol::messages::metadata::{
+    MetadataRequest, MetadataResponse, MetadataResponseBroker, MetadataResponseTopic,
+};
 
 use crate::support::{FakeCluster, Part, file, klamm, klamm_with_input, part};
 
@@ -58,7 +63,7 @@ async fn all_partitions() {
 
 /// Every request is waited for by a person: no more of them than the command needs.
 #[tokio::test]
-async fn what_is_asked_for_one_partition() {
+async fn single_partition_needs_minimal_requests() {
     use klamm_protocol::ApiKey;
 
     let cluster = cluster().await;
@@ -92,7 +97,7 @@ async fn one_partition_that_works_ends_with_0() {
         PARTITION   RESULT   LEADER BEFORE  LEADER AFTER
         payments-0  elected              2             1
 
-        Partitions of the topics asked for that each broker leads:
+        Partitions of the selected topics that each broker leads:
         BROKER  LEADS BEFORE  LEADS AFTER  CHANGE
              1             0            1      +1
              2             1            0      -1
@@ -106,7 +111,7 @@ async fn one_partition_that_works_ends_with_0() {
         PARTITION   RESULT      LEADER BEFORE  LEADER AFTER
         payments-0  not needed              1             1
 
-        Partitions of the topics asked for that each broker leads:
+        Partitions of the selected topics that each broker leads:
         BROKER  LEADS BEFORE  LEADS AFTER  CHANGE
              1             1            1       0
              2             0            0       0
@@ -160,8 +165,8 @@ async fn files_and_standard_input() {
         --- stderr
         UNKNOWN_TOPIC_OR_PARTITION (3): 1 partition
           nosuch-7
-          What to do: The cluster has no such topic or partition, or this user may not see it. Check the
-          name and the number with 'klamm leaders --partitions'; a topic deleted meanwhile can be left out.
+          What to do: The topic or partition does not exist. Check the name and number with 'klamm leaders
+          --partitions', and omit deleted topics.
         preferred election: 1 elected, 1 not needed, 1 failed
         --- exit 1
     "#]].assert_eq(&klamm_with_input(&line, list).await.shown(cluster.port()));
@@ -199,7 +204,7 @@ async fn patterns_that_match_nothing_elect_nothing() {
     expect![[r#"
         --- stderr
         error: no topic matches no*, none
-          cause: the cluster has none, or this user may not see it; nothing was elected
+          cause: no such topic exists, or this user lacks DESCRIBE on it; nothing was elected
           next step: list topics with 'klamm leaders --partitions'
         --- exit 1
     "#]]
@@ -232,8 +237,9 @@ async fn dry_runs_change_nothing() {
           broker, wait until the replica is in the ISR ('klamm leaders --partitions --under-replicated'),
           then run the election again.
 
-        dry run of a preferred election, nothing was changed: 2 would be elected, 0 not needed, 1 would fail
+        dry run of the preferred election, nothing was changed: 2 would be elected, 0 not needed, 1 would fail
         --- stderr
+        Waves and dry runs cover only the topics that this user may describe.
         It would take 2 waves.
         --- exit 0
     "#]].assert_eq(&klamm(&line).await.shown(cluster.port()));
@@ -241,7 +247,7 @@ async fn dry_runs_change_nothing() {
 }
 
 #[tokio::test]
-async fn waves_are_said_one_by_one_without_a_terminal() {
+async fn waves_are_logged_without_a_terminal() {
     let cluster = cluster().await;
     let line = format!(
         "elect {} --election-type preferred --all-topic-partitions --batch-size 2 --pause 1ms --output plain",
@@ -260,6 +266,7 @@ async fn waves_are_said_one_by_one_without_a_terminal() {
           broker, wait until the replica is in the ISR ('klamm leaders --partitions --under-replicated'),
           then run the election again.
         preferred election: 2 elected, 0 not needed, 1 failed
+        Waves and dry runs cover only the topics that this user may describe.
         --- exit 1
     "#]].assert_eq(&klamm(&line).await.shown(cluster.port()));
     assert_eq!(cluster.elections(), [Some(2), Some(1)]);
@@ -289,12 +296,12 @@ async fn unclean_elections_warn_and_do_not_ask_scripts() {
 
         ELIGIBLE_LEADERS_NOT_AVAILABLE (83): 1 partition
           a-1: not running: 3
-          What to do: No replica can lead: none is running. Start one of the brokers that have the
-          partition, the last leader before the others: it has all records.
+          What to do: All replicas are offline. Start a broker that hosts the partition, preferably the last
+          leader, which has all the records.
 
         unclean election: 1 elected, 0 not needed, 1 failed
         --- stderr
-        warning: an unclean election may lose records for good: the new leader need not have all that was acknowledged, and the other replicas cut theirs to match it. Only partitions without a leader are touched.
+        warning: an unclean election may lose records permanently: the new leader may lack acknowledged records, and the other replicas truncate their logs to match it. Only leaderless partitions are affected.
         --- exit 1
     "#]].assert_eq(&klamm(&line).await.shown(cluster.port()));
 }
@@ -317,7 +324,7 @@ async fn leaders_are_shown_once_brokers_know_of_them() {
 }
 
 #[tokio::test]
-async fn controllers_elect_without_saying_who_leads() {
+async fn controllers_elect_without_metadata() {
     let cluster = cluster().await;
     let line = format!(
         "elect --bootstrap-controller {} --election-type preferred --all-topic-partitions",
@@ -344,9 +351,63 @@ async fn controllers_elect_without_saying_who_leads() {
     expect![[r#"
         --- stderr
         error: --dry-run does not work with controllers
-          cause: controllers elect leaders but serve no metadata, which says who leads now
+          cause: controllers do not serve topic metadata
           next step: use --bootstrap-server with a broker
         --- exit 2
     "#]]
     .assert_eq(&refused.shown(cluster.port()));
+}
+
+#[tokio::test]
+async fn waves_and_dry_runs_do_not_misreport_hidden_topics() {
+    let cluster = cluster().await;
+    let address = cluster.address.clone();
+    cluster.server.on(move |_, request: MetadataRequest| {
+        let broker = MetadataResponseBroker {
+            node_id: 1,
+            host: address.host().to_owned().into(),
+            port: address.port().into(),
+            ..Default::default()
+        };
+        let denied = request
+            .topics
+            .iter()
+            .flatten()
+            .map(|topic| MetadataResponseTopic {
+                error_code: ErrorCode::TOPIC_AUTHORIZATION_FAILED.0,
+                name: topic.name.clone(),
+                ..Default::default()
+            });
+        Reply::Answer(MetadataResponse {
+            brokers: vec![broker],
+            topics: denied.collect(),
+            ..Default::default()
+        })
+    });
+    let elect = format!("elect {} --election-type preferred", cluster.flag());
+    for mode in ["--dry-run", "--batch-size 1"] {
+        let run = klamm(&format!("{elect} --all-topic-partitions {mode}")).await;
+        assert!(run.stdout.contains("no visible partition"), "{run}");
+        assert!(run.stderr.contains("this user may describe"), "{run}");
+    }
+    assert_eq!(
+        cluster.elections(),
+        [Some(0)],
+        "a null list would elect all"
+    );
+
+    let run = klamm(&format!("{elect} --topic payments --partition 0 --dry-run")).await;
+    assert!(run.stdout.contains("0 would fail, 1 unknown"), "{run}");
+}
+
+#[tokio::test]
+async fn dry_run_forecasts_from_the_elr() {
+    let leaderless = Part {
+        elr: vec![2],
+        ..part(-1, &[1, 2], &[])
+    };
+    let cluster = FakeCluster::start(&[1, 2], &[("a", vec![leaderless])]).await;
+    let flags = "--election-type unclean --all-topic-partitions --dry-run --output plain";
+    let run = klamm(&format!("elect {} {flags}", cluster.flag())).await;
+    assert!(run.stdout.ends_with("leader_after=2\n"), "{run}");
 }

@@ -87,3 +87,44 @@ async fn oversized_files_are_rejected() {
         assert!(run.stderr.contains("exceeds the limit"), "{run}");
     }
 }
+
+#[tokio::test]
+async fn apache_command_line_spellings_are_accepted() {
+    let cluster = cluster().await;
+    let flags = "-election-type=preferred -topic -t -partition 0";
+    let run = klamm(&format!(
+        "elect -bootstrap-server :{} {flags}",
+        cluster.port()
+    ))
+    .await;
+    assert!(run.stdout.contains("1 elected"), "{run}");
+}
+
+#[tokio::test]
+async fn unmatched_regular_expression_gets_a_hint() {
+    let cluster = cluster().await;
+    for command in [ELECT, "leaders"] {
+        let run = klamm(&format!("{command} {} --topic .*", cluster.flag())).await;
+        assert!(run.stderr.contains("try '*'"), "{run}");
+    }
+}
+
+#[tokio::test]
+async fn nodes_accept_each_file_spelling_and_resolve_overrides() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let text = "node.id=1
+        config.providers=e
+        config.providers.e.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider";
+    fs::write(&file, utf16(text)).unwrap();
+    let path = file.path().display();
+    let overrides = "--override node.id=2 --override node.id=${e:TMPDIR}";
+    for command in ["server", "broker -c", "controller --config"] {
+        let run = klamm(&format!("{command} {path} {overrides}")).await;
+        assert!(
+            run.stderr
+                .contains("override: node.id=${e:TMPDIR}: the value must"),
+            "{run}"
+        );
+        assert!(!run.stderr.contains("config.providers"), "{run}");
+    }
+}

@@ -1,3 +1,4 @@
+use std::process::Stdio;
 use std::time::Duration;
 
 use expect_test::expect;
@@ -7,6 +8,8 @@ use klamm_protocol::messages::elect_leaders::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
 };
 use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::process::Command;
+use tokio::signal::unix::SignalKind;
 
 use crate::support::{FakeCluster, Signal, finish, interrupt, part, signal, start};
 
@@ -45,24 +48,54 @@ async fn ctrl_c_between_waves_says_what_was_done() {
         NOT_ASKED: 2 partitions
           a-1
           a-2
-          What to do: The command ended before these were asked for. Run it again: what is already elected
-          is not elected twice.
-        preferred election: 1 elected, 0 not needed, 2 failed (of these 2 not asked for); interrupted before the end
+          What to do: The command stopped before requesting these elections. Run it again; completed
+          elections are not repeated.
+        preferred election: 1 elected, 0 not needed, 2 failed (of these 2 not requested); interrupted before the end
+        Waves and dry runs cover only the topics that this user may describe.
         --- exit 130
     "#]].assert_eq(&finished.shown(cluster.port()));
 }
 
 #[tokio::test]
-async fn being_terminated_says_what_was_done_as_well() {
+async fn sigterm_and_sighup_report_partial_results() {
+    // With a handler here, children do not inherit an ignored SIGHUP from the test runner.
+    let _handler = tokio::signal::unix::signal(SignalKind::hangup()).unwrap();
+    assert_partial_report(Signal::TERM, 143).await;
+    if cfg!(target_os = "linux") {
+        assert_partial_report(Signal::HUP, 129).await;
+    }
+}
+
+#[tokio::test]
+async fn sighup_is_ignored_under_nohup() {
+    let cluster = cluster().await;
+    let line = format!(
+        "elect {} {PREFERRED} --batch-size 1 --pause 300ms",
+        cluster.flag()
+    );
+    let child = Command::new("nohup")
+        .arg(env!("CARGO_BIN_EXE_klamm"))
+        .args(line.split(' '))
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    until(|| !cluster.elections().is_empty()).await;
+    signal(&child, Signal::HUP);
+    assert_eq!(finish(child).await.code, Some(0));
+    assert_eq!(cluster.elections(), [Some(1); 3]);
+}
+
+async fn assert_partial_report(sent: Signal, exit_code: i32) {
     let cluster = cluster().await;
     let pace = "--batch-size 1 --pause 1h --output json";
     let mut child = start(&format!("elect {} {PREFERRED} {pace}", cluster.flag()));
     let mut talk = BufReader::new(child.stderr.take().expect("a pipe")).lines();
     let said = talk.next_line().await.expect("readable");
     assert_eq!(said.as_deref(), Some("wave 1 of 3: 1 partition, 0 failed"));
-    signal(&child, Signal::TERM);
+    signal(&child, sent);
     let finished = finish(child).await;
-    assert_eq!(finished.code, Some(143), "{finished}");
+    assert_eq!(finished.code, Some(exit_code), "{finished}");
     let counts = r#""interrupted":true,"counts":{"elected":1,"not_needed":0,"failed":2}"#;
     assert!(finished.stdout.contains(counts), "{finished}");
 }
@@ -95,9 +128,9 @@ async fn ctrl_c_before_the_answer_says_what_is_unknown() {
           a-0
           a-1
           a-2
-          What to do: The cluster was asked and its answer did not come: leaders may have changed, or may
-          yet. See who leads with 'klamm leaders --partitions', then run the same command again: what is
-          already elected is not elected twice.
+          What to do: The request was sent but no response arrived, so the leaders may have changed or may
+          still change. Check them with 'klamm leaders --partitions', then retry; completed elections are
+          not repeated.
         preferred election: 0 elected, 0 not needed, 3 failed (of these 3 unknown); interrupted before the end
         --- exit 130
     "#]].assert_eq(&finished.shown(cluster.port()));
@@ -136,7 +169,7 @@ async fn ctrl_c_between_the_requests_of_a_call_keeps_what_was_answered() {
     for line in [
         "OUTCOME_UNKNOWN: 5000 partitions",
         "NOT_ASKED: 5 partitions",
-        "5000 elected, 0 not needed, 5005 failed (of these 5 not asked for, 5000 unknown)",
+        "5000 elected, 0 not needed, 5005 failed (of these 5 not requested, 5000 unknown)",
     ] {
         assert!(finished.stderr.contains(line), "{}", finished.stderr);
     }

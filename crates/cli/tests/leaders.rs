@@ -75,7 +75,7 @@ async fn brokers_and_partitions() {
 }
 
 #[tokio::test]
-async fn clusters_that_do_not_tell_the_elr() {
+async fn elr_is_unknown_on_old_brokers() {
     let cluster = cluster().await;
     cluster.offer_without(DescribeTopicPartitionsRequest::KEY);
     let line = format!(
@@ -105,11 +105,12 @@ async fn watching_appends_where_there_is_no_terminal_and_ends_with_ctrl_c() {
     }
     interrupt(&child);
     let finished = finish(child).await;
-    assert_eq!((finished.code, finished.stderr.as_str()), (Some(130), ""));
+    assert_eq!(finished.code, Some(130));
+    assert!(finished.stderr.lines().all(is_stale_warning), "{finished}");
 }
 
 #[tokio::test]
-async fn watching_goes_on_when_the_cluster_does() {
+async fn watch_resumes_after_an_error() {
     let cluster = cluster().await;
     let config = file("watch.properties", "retries=0\n");
     let config = config.display();
@@ -122,8 +123,13 @@ async fn watching_goes_on_when_the_cluster_does() {
     let mut talk = BufReader::new(child.stderr.take().expect("a pipe")).lines();
     lines.next_line().await.expect("readable").expect("a frame");
     cluster.break_off();
-    let said = talk.next_line().await.expect("readable").expect("trouble");
-    assert_eq!(said, "error: the cluster could not be asked who leads");
+    let error = loop {
+        let line = talk.next_line().await.expect("readable").expect("an error");
+        if !is_stale_warning(&line) {
+            break line;
+        }
+    };
+    assert_eq!(error, "error: failed to fetch metadata");
     cluster.recover();
     while lines
         .next_line()
@@ -138,7 +144,7 @@ async fn watching_goes_on_when_the_cluster_does() {
 }
 
 #[tokio::test]
-async fn a_reader_that_goes_away_ends_it_quietly() {
+async fn closed_pipe_exits_quietly() {
     let cluster = cluster().await;
     let mut child = start(&format!(
         "leaders {} --watch 100ms --output json",
@@ -149,7 +155,8 @@ async fn a_reader_that_goes_away_ends_it_quietly() {
     drop(lines);
     let finished = tokio::time::timeout(Duration::from_secs(20), finish(child)).await;
     let finished = finished.expect("it ends without its reader");
-    assert_eq!((finished.code, finished.stderr.as_str()), (Some(0), ""));
+    assert_eq!(finished.code, Some(0));
+    assert!(finished.stderr.lines().all(is_stale_warning), "{finished}");
 }
 
 #[tokio::test]
@@ -158,9 +165,14 @@ async fn controllers_are_refused() {
     expect![[r#"
         --- stderr
         error: klamm leaders does not work with controllers
-          cause: controllers serve no metadata, which says who leads now
+          cause: controllers do not serve topic metadata
           next step: use --bootstrap-server with a broker
         --- exit 2
     "#]]
     .assert_eq(&finished.to_string());
+}
+
+/// A busy machine can delay any refresh enough to cause this warning.
+fn is_stale_warning(line: &str) -> bool {
+    line.starts_with("warning: the last result is stale")
 }

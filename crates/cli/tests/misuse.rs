@@ -77,20 +77,20 @@ async fn nothing_is_sent_and_the_status_is_2() {
         For more information, try '--help'.
 
         $ klamm elect --bootstrap-server 127.0.0.1:1 --election-type preferred
-        error: no partitions are chosen
-          next step: give exactly one of --topic, --all-topic-partitions and --path-to-json-file
+        error: no partitions are selected
+          next step: specify exactly one of --topic, --all-topic-partitions and --path-to-json-file
 
         $ klamm elect --bootstrap-server 127.0.0.1:1 --election-type preferred --topic a
         error: --topic a needs --partition
-          next step: say which partition, such as --partition 0, or --partition all
+          next step: specify a partition, such as --partition 0, or --partition all
 
         $ klamm elect --bootstrap-server 127.0.0.1:1 --election-type preferred --all-topic-partitions --partition 1
-        error: --partition does not go with --all-topic-partitions
-          next step: --partition goes with --topic only
+        error: --partition cannot be used with --all-topic-partitions
+          next step: use --partition only with --topic
 
         $ klamm elect --bootstrap-server 127.0.0.1:1 --election-type preferred --all-topic-partitions --topic a
-        error: --topic and --all-topic-partitions do not go together
-          next step: give exactly one of --topic, --all-topic-partitions and --path-to-json-file
+        error: --topic and --all-topic-partitions cannot be used together
+          next step: specify exactly one of --topic, --all-topic-partitions and --path-to-json-file
 
         $ klamm elect --bootstrap-server 127.0.0.1:1 --election-type preferred --all-topic-partitions --bootstrap-controller 127.0.0.1:1
         error: the argument '--bootstrap-server <HOST:PORT,...>' cannot be used with '--bootstrap-controller <HOST:PORT,...>'
@@ -101,7 +101,7 @@ async fn nothing_is_sent_and_the_status_is_2() {
 
         $ klamm elect --election-type preferred --all-topic-partitions --bootstrap-controller 127.0.0.1:1 --dry-run
         error: --dry-run does not work with controllers
-          cause: controllers elect leaders but serve no metadata, which says who leads now
+          cause: controllers do not serve topic metadata
           next step: use --bootstrap-server with a broker
 
         $ klamm elect --bootstrap-server 127.0.0.1:1 --election-type preferred --all-topic-partitions --command-config /nonexistent
@@ -118,12 +118,12 @@ async fn nothing_is_sent_and_the_status_is_2() {
         error: --bootstrap-server: "localhost" is not a server address: the port is missing; write host:port, such as localhost:9092 or [::1]:9092
 
         $ klamm leaders --bootstrap-server 127.0.0.1:1 --broker x
-        error: invalid value 'x' for '--broker <ID,...>': write brokers' ids: 3, or 1,2,3
+        error: invalid value 'x' for '--broker <ID,...>': expected broker ids, such as 3 or 1,2,3
 
         For more information, try '--help'.
 
         $ klamm leaders --bootstrap-server 127.0.0.1:1 --watch 0
-        error: invalid value '0' for '--watch [<INTERVAL>]': must be longer than 0
+        error: invalid value '0' for '--watch [<INTERVAL>]': must be greater than 0
 
         For more information, try '--help'.
 
@@ -186,9 +186,9 @@ async fn nothing_is_sent_and_the_status_is_2() {
 
         $ klamm server
         error: the following required arguments were not provided:
-          --config <FILE>
+          <FILE>
 
-        Usage: klamm server --config <FILE>
+        Usage: klamm server <FILE>
 
         For more information, try '--help'.
 
@@ -201,7 +201,7 @@ async fn nothing_is_sent_and_the_status_is_2() {
         For more information, try '--help'.
 
         $ klamm man frobnicate
-        error: there is no command frobnicate
+        error: unknown command frobnicate
           next step: the commands are elect, leaders, explain, format, info, random-uuid, controller, broker, server, up, drill, completions, man
 
     "#]].assert_eq(&shown);
@@ -238,7 +238,7 @@ async fn files_are_blamed_by_name_and_line() {
     let shown = shown.replace(env!("CARGO_TARGET_TMPDIR"), "DIR");
     expect![[r#"
         error: DIR/list.json:2:15: missing field `partition`
-          next step: the form is {"partitions": [{"topic": "orders", "partition": 0}]}
+          next step: use the format {"partitions": [{"topic": "orders", "partition": 0}]}
         error: the client's properties file cannot be used
           cause: DIR/client.properties:3: request.timeout.ms=soon: the value must be a whole number from 0 to 2147483647 (milliseconds)
         warning: --admin.config is deprecated: use --command-config
@@ -248,7 +248,7 @@ async fn files_are_blamed_by_name_and_line() {
 }
 
 #[tokio::test]
-async fn who_runs_what_is_said() {
+async fn wrong_role_names_the_right_command() {
     let config = |name: &str, roles: &str, listeners: &str| {
         let text = format!(
             "node.id=1\nprocess.roles={roles}\nlisteners={listeners}\n\
@@ -280,27 +280,27 @@ async fn who_runs_what_is_said() {
     let shown = shown.replace(env!("CARGO_TARGET_TMPDIR"), "DIR");
     expect![[r#"
         $ klamm controller --config DIR/broker.properties
-        error: DIR/broker.properties is no configuration of a controller
+        error: DIR/broker.properties is not a valid configuration for a controller
           cause: DIR/broker.properties:2: process.roles=broker: must be controller, which is all that klamm controller runs; this is for klamm broker
 
         $ klamm controller --config DIR/combined.properties
-        error: DIR/combined.properties is no configuration of a controller
+        error: DIR/combined.properties is not a valid configuration for a controller
           cause: DIR/combined.properties:2: process.roles=broker,controller: must be controller, which is all that klamm controller runs; klamm server runs both in one process
 
         $ klamm broker --config DIR/controller.properties
-        error: DIR/controller.properties is no configuration of a broker
+        error: DIR/controller.properties is not a valid configuration for a broker
           cause: DIR/controller.properties:2: process.roles=controller: must be broker, which is all that klamm broker runs; this is for klamm controller
 
         $ klamm broker --config DIR/combined.properties
-        error: DIR/combined.properties is no configuration of a broker
+        error: DIR/combined.properties is not a valid configuration for a broker
           cause: DIR/combined.properties:2: process.roles=broker,controller: must be broker, which is all that klamm broker runs; klamm server runs both in one process
 
         $ klamm server --config DIR/neither.properties
-        error: DIR/neither.properties is no configuration of a node
+        error: DIR/neither.properties is not a valid configuration for a node
           cause: DIR/neither.properties:2: process.roles=: must be controller, broker, or broker,controller
 
         $ klamm server --config DIR/lacking.properties
-        error: DIR/lacking.properties is no configuration of a node
+        error: DIR/lacking.properties is not a valid configuration for a node
           cause: DIR/lacking.properties:4: controller.listener.names=CONTROLLER: none of them is in listeners, and a controller needs one that is
 
     "#]].assert_eq(&shown);

@@ -92,7 +92,7 @@ async fn a_node_is_formatted_and_shown() {
     expect![[r#"
         --- stderr
         warning: DIR/server.properties:8: log.retention.hour is not a known key: ignored (did you mean log.retention.hours?)
-        error: the directories are not formatted
+        error: failed to format the directories
         cause: DIR/a is formatted already, for node 1 of cluster MkU3OEVBNTcwNTJENDM2Qg; --ignore-formatted passes over such directories and formats the others
         --- exit 1
     "#]].assert_eq(&node.klamm(&words).await);
@@ -158,7 +158,7 @@ async fn directories_that_are_not_as_they_should_be() {
     let words = format!("format CONFIG --cluster-id {CLUSTER} --standalone");
     expect![[r#"
         --- stderr
-        error: the directories are not formatted
+        error: failed to format the directories
         cause: DIR/a is of cluster x, not of MkU3OEVBNTcwNTJENDM2Qg; format with that cluster id, or give the node other directories
         --- exit 1
     "#]].assert_eq(&node.klamm(&words).await);
@@ -194,7 +194,7 @@ async fn misuse_of_format() {
     let node = Node::new("");
     expect![[r#"
         --- stderr
-        error: the directories are not formatted
+        error: failed to format the directories
         cause: the file has no controller.quorum.voters, so this controller must be told who the first voters are: --standalone for itself alone, --initial-controllers for several, or --no-initial-controllers where it joins a quorum that is there already
         --- exit 2
     "#]].assert_eq(&node.klamm(&format).await);

@@ -1,11 +1,14 @@
 //! What a person at a terminal sees.
 
+use klamm_net::testing::Reply;
+use klamm_protocol::messages::metadata::MetadataRequest;
+
 use crate::support::{
     CTRL_C, ENTER, FakeCluster, Terminal, file, klamm, on_screen, part, shell_status,
 };
 
 const SIZE: (u16, u16) = (140, 30);
-const QUESTION: &str = "Elect leaders all the same? [y/N] ";
+const QUESTION: &str = "Run the unclean election? [y/N] ";
 
 /// Two partitions that an unclean election is for, and one that a preferred one is for.
 async fn cluster() -> FakeCluster {
@@ -24,7 +27,11 @@ async fn an_unclean_election_asks_and_goes_on_with_yes() {
     for answer in ["y", "yes", "YES"] {
         let cluster = cluster().await;
         let mut terminal = Terminal::start(&unclean(&cluster), SIZE);
-        terminal.expect("may lose records for good").await;
+        terminal.expect("may lose records permanently").await;
+        terminal.expect("lost-1").await;
+        terminal
+            .expect("Forecast: 2 of 2 partitions would get a leader")
+            .await;
         terminal.expect(QUESTION).await;
         assert!(cluster.elections().is_empty());
         terminal.press(&format!("{answer}{ENTER}")).await;
@@ -62,7 +69,7 @@ async fn ctrl_c_at_the_question_elects_nothing() {
 }
 
 #[tokio::test]
-async fn nobody_is_asked_who_has_said_yes_or_is_not_there() {
+async fn yes_flag_and_scripts_skip_the_prompt() {
     let asked_nobody = |text: &str| !text.contains("[y/N]") && text.contains("may lose records");
     let one = cluster().await;
     let terminal = Terminal::start(&format!("{} --yes", unclean(&one)), SIZE);
@@ -135,11 +142,9 @@ async fn watching_refreshes_in_place_until_ctrl_c() {
     let cluster = cluster().await;
     let line = format!("leaders {} --watch 100ms --topic moved", cluster.flag());
     let mut terminal = Terminal::start(&line, SIZE);
-    // The cursor is hidden and the screen cleared once; each frame begins at the top.
-    terminal.expect("\u{1b}[?25l\u{1b}[2J\u{1b}[H").await;
-    terminal
-        .expect("klamm leaders, every 100ms; Ctrl-C ends it")
-        .await;
+    // The screen is cleared once; each frame begins at the top.
+    terminal.expect("\u{1b}[2J\u{1b}[H").await;
+    terminal.expect("s ago, every 100ms; Ctrl-C to quit").await;
     terminal.expect("3 off their preferred leader").await;
     let elect = "--election-type preferred --topic moved --partition all";
     let finished = klamm(&format!("elect {} {elect}", cluster.flag())).await;
@@ -147,14 +152,25 @@ async fn watching_refreshes_in_place_until_ctrl_c() {
     terminal.expect("\u{1b}[H").await;
     terminal.expect("0 off their preferred leader").await;
     terminal.press(CTRL_C).await;
-    terminal.expect("\u{1b}[?25h").await;
     let (status, text) = terminal.end().await;
     assert_eq!(shell_status(status), 130, "{text}");
     assert_eq!(text.matches("\u{1b}[2J").count(), 1, "{text:?}");
+    assert!(!text.contains("\u{1b}[?25l"), "the cursor stays visible");
 }
 
 #[tokio::test]
-async fn watching_keeps_the_last_frame_under_what_is_wrong() {
+async fn watch_is_marked_stale_while_the_broker_hangs() {
+    let cluster = cluster().await;
+    let line = format!("leaders {} --watch 100ms --timeout 1h", cluster.flag());
+    let mut terminal = Terminal::start(&line, SIZE);
+    terminal.expect("klamm leaders: updated").await;
+    cluster.server.on(|_, _: MetadataRequest| Reply::Silence);
+    terminal.expect("STALE: updated").await;
+    terminal.expect("5 off their preferred leader").await;
+}
+
+#[tokio::test]
+async fn watch_keeps_the_last_report_after_an_error() {
     let cluster = cluster().await;
     let config = file("terminal.properties", "retries=0\n");
     let config = config.display();
@@ -165,14 +181,10 @@ async fn watching_keeps_the_last_frame_under_what_is_wrong() {
     let mut terminal = Terminal::start(&line, SIZE);
     terminal.expect("5 off their preferred leader").await;
     cluster.break_off();
-    terminal
-        .expect("the cluster could not be asked who leads")
-        .await;
-    terminal.expect("As it was before:").await;
+    terminal.expect("failed to fetch metadata").await;
     terminal.expect("5 off their preferred leader").await;
     cluster.recover();
-    // The caption of a frame that has nothing to complain of is dimmed.
-    terminal.expect("Ctrl-C ends it\u{1b}[0m").await;
+    terminal.expect("klamm leaders: updated").await;
     terminal.press(CTRL_C).await;
     let (status, text) = terminal.end().await;
     assert_eq!(shell_status(status), 130, "{text}");

@@ -32,7 +32,7 @@ async fn answering(bytes: &'static [u8]) -> u16 {
 }
 
 #[tokio::test]
-async fn nobody_listens() {
+async fn connection_is_refused() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let port = listener.local_addr().expect("bound").port();
     drop(listener);
@@ -53,7 +53,7 @@ async fn nobody_listens() {
 }
 
 #[tokio::test]
-async fn nobody_listens_at_any_of_several_addresses() {
+async fn every_server_refuses_connections() {
     let line = format!("elect --bootstrap-server 127.0.0.1:1,127.0.0.1:2 {PREFERRED}");
     expect![[r#"
         --- stderr
@@ -103,7 +103,7 @@ async fn the_server_answers_garbage() {
 }
 
 #[tokio::test]
-async fn the_deadline_passes_without_an_answer() {
+async fn election_timeout_names_the_controller() {
     let cluster = cluster().await;
     cluster
         .server
@@ -121,6 +121,10 @@ async fn the_deadline_passes_without_an_answer() {
         "{finished}"
     );
     assert!(finished.stderr.contains("--timeout"), "{finished}");
+    assert!(
+        finished.stderr.contains("check the controller quorum"),
+        "{finished}"
+    );
 }
 
 #[tokio::test]
@@ -163,17 +167,18 @@ async fn the_controller_does_not_decide_everything_in_time() {
         REQUEST_TIMED_OUT (7): 2 partitions
           a-1
           a-2
-          What to do: The controller did not decide these before the deadline; those it decided stand. Run
-          the same command again, with a longer --timeout or in waves (--batch-size).
+          What to do: The controller did not respond in time; completed elections remain in effect. Check
+          that the controller quorum has a leader, then retry with a longer --timeout or in waves
+          (--batch-size).
         preferred election: 1 elected, 0 not needed, 2 failed
-        error: the election was not answered in full
+        error: the election results are incomplete
           cause: 127.0.0.1:PORT: ElectLeaders (43) was answered with REQUEST_TIMED_OUT (7); give it more time, or look at the controllers' logs
         --- exit 1
     "#]].assert_eq(&klamm(&line).await.shown(cluster.port()));
 }
 
 #[tokio::test]
-async fn nobody_offers_elections() {
+async fn elect_leaders_is_unsupported() {
     let cluster = cluster().await;
     cluster.offer_without(ElectLeadersRequest::KEY);
     let line = format!("elect {} {PREFERRED}", cluster.flag());
@@ -198,7 +203,7 @@ async fn old_servers_never_get_unclean_elections() {
     );
     expect![[r#"
         --- stderr
-        warning: an unclean election may lose records for good: the new leader need not have all that was acknowledged, and the other replicas cut theirs to match it. Only partitions without a leader are touched.
+        warning: an unclean election may lose records permanently: the new leader may lack acknowledged records, and the other replicas truncate their logs to match it. Only leaderless partitions are affected.
         error: no leader was elected
           cause: 127.0.0.1:PORT: this server offers ElectLeaders (43) in version 0, but version 1 or later is needed for an unclean election; upgrade the server
           next step: point klamm at a Kafka broker, 2.4 or later for all that it does
@@ -229,7 +234,7 @@ async fn the_cluster_refuses_as_a_whole() {
         --- stderr
         error: no leader was elected
           cause: 127.0.0.1:PORT: not authorized to elect leaders (CLUSTER_AUTHORIZATION_FAILED (31)); it takes the ALTER permission on the cluster
-          next step: This user may not elect leaders. Run as a user with ALTER on the cluster, or have an administrator grant that.
+          next step: This user is not authorized to elect leaders. Run as a user with ALTER on the cluster, or have an administrator grant it.
         --- exit 1
     "#]].assert_eq(&refused);
     let refused = refused_with(ErrorCode::POLICY_VIOLATION).await;
@@ -237,7 +242,7 @@ async fn the_cluster_refuses_as_a_whole() {
         --- stderr
         error: no leader was elected
           cause: 127.0.0.1:PORT: ElectLeaders (43) was answered with POLICY_VIOLATION (44)
-          next step: The cluster refuses so many elections in one request (Apache Kafka: 10,000). Use waves: --batch-size 1000.
+          next step: The request exceeds the cluster's limit on elections (Apache Kafka: 10,000). Use waves: --batch-size 1000.
         --- exit 1
     "#]].assert_eq(&refused);
 }
@@ -289,7 +294,7 @@ async fn a_part_that_is_refused_after_others_fails_the_command_and_is_named() {
 }
 
 #[tokio::test]
-async fn what_servers_say_commands_no_terminal() {
+async fn server_messages_are_escaped() {
     let cluster = cluster().await;
     cluster.server.on(|_, _: ElectLeadersRequest| {
         Reply::Answer(ElectLeadersResponse {

@@ -130,7 +130,7 @@ async fn few_files_may_be_open() {
 }
 
 #[tokio::test]
-async fn what_is_kept_is_there_again() {
+async fn data_directory_is_reused() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let flags = format!("--brokers 1 --dir {}", dir.path().display());
     let (child, ready) = up(&flags).await;
@@ -158,7 +158,7 @@ async fn what_is_kept_is_there_again() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_is_misuse() {
+async fn invalid_options_are_usage_errors() {
     for (flags, said) in [
         ("--brokers 0", "0 is not in 1..=99"),
         (
@@ -185,7 +185,7 @@ async fn what_cannot_be_is_misuse() {
 
 /// Nobody who runs `klamm up` has written listeners or log.dirs.
 #[tokio::test]
-async fn what_is_in_the_way_is_said_in_words_of_the_flags() {
+async fn startup_errors_name_the_flags() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = taken.local_addr().expect("an address");
     let reason = std::net::TcpListener::bind(address).expect_err("it is taken");
@@ -194,7 +194,7 @@ async fn what_is_in_the_way_is_said_in_words_of_the_flags() {
     assert_eq!(finished.code, Some(1), "{finished}");
     let said = format!(
         "error: the cluster could not start\n  cause: broker 1 cannot listen on {address}: {reason}\n  \
-         next step: give another port than {port} with --port, or --port 0 for any that are free\n"
+         next step: choose a port other than {port} with --port, or use --port 0 for free ports\n"
     );
     assert_eq!(finished.stderr, said);
 
@@ -205,8 +205,8 @@ async fn what_is_in_the_way_is_said_in_words_of_the_flags() {
     assert_eq!(finished.code, Some(1), "{finished}");
     let said = format!(
         "error: the cluster could not start\n  cause: {}/controller is in use: a cluster that runs \
-         has it; stop that one first, or give this one a directory of its own\n  next step: mend \
-         that, or give another directory with --dir\n",
+         has it; stop that one first, or give this one a directory of its own\n  next step: fix \
+         the directory, or choose another with --dir\n",
         dir.path().display()
     );
     assert_eq!(finished.stderr, said);
@@ -257,4 +257,20 @@ async fn a_signal_at_the_start_leaves_nothing() {
             assert!(left.is_empty(), "{command}, {node}: {left:?} is left");
         }
     }
+}
+
+#[tokio::test]
+async fn fewer_brokers_than_in_the_directory_are_rejected() {
+    let temp = tempfile::tempdir().expect("a temporary directory");
+    let dir = temp.path().display();
+    let (child, _) = up(&format!("--brokers 2 --dir {dir}")).await;
+    signal(&child, Signal::TERM);
+    finish(child).await;
+    let line = format!("up --port 0 --brokers 1 --dir {dir}");
+    let finished = timeout(PATIENCE, klamm(&line)).await.expect("it exits");
+    assert_eq!(finished.code, Some(2), "{finished}");
+    assert!(
+        finished.stderr.contains("--brokers does not match"),
+        "{finished}"
+    );
 }

@@ -9,7 +9,6 @@ use klamm_client::BrokerId;
 use super::load::{Counts, Totals};
 use super::news::{named, shown, timed};
 use super::watch::Shown;
-use crate::cut::cut;
 use crate::table::{Look, Style, plural};
 
 /// What rates and latencies are of.
@@ -67,7 +66,10 @@ impl Live {
             lines.push(format!("{:>8}  {}", "load", self.second(totals)));
         }
         let width = look.width.unwrap_or(usize::MAX);
-        lines.iter().map(|line| cut(line, width)).collect()
+        lines
+            .iter()
+            .map(|line| console::truncate_str(line, width, "…").into_owned())
+            .collect()
     }
 
     fn cluster(&mut self, cluster: &Shown, at: Duration, look: Look) -> Vec<String> {

@@ -11,6 +11,7 @@ use super::history::History;
 use super::load::Sent;
 use super::spread::{Spread, millis};
 use super::talk::Event;
+use crate::escape::escape_json;
 use crate::table::plural;
 
 /// How a drill went.
@@ -85,7 +86,7 @@ impl Report {
     pub(super) fn render(&self, form: Form) -> String {
         match form {
             Form::Text => self.text(),
-            Form::Json => format!("{:#}\n", self.json()),
+            Form::Json => escape_json(&format!("{:#}\n", self.json())).into_owned(),
         }
     }
 

@@ -5,89 +5,89 @@ use crate::cluster::Cluster;
 use super::args::ElectionType;
 use super::outcome::{Failure, NOT_ASKED, OUTCOME_UNKNOWN};
 
-/// What a person should do about each error that an election can end with.
+/// Advice for an ElectLeaders timeout. The server responded to earlier requests, which did not
+/// involve the controller quorum.
+pub(crate) const CHECK_CONTROLLER: &str = "elections need the active \
+    controller, which may be down or unreachable: check the controller quorum, or raise \
+    --timeout if it is only slow";
+
+/// Advice for each error code that an election can return, sorted by code.
 const ADVICE: &[(i16, &str)] = &[
     (
         -1,
-        "The controller failed in a way it has no code for. Its log at this moment says why; run \
-         the election again \
-         after that is mended.",
+        "The controller hit an unexpected error. Find the cause in its log, fix it, and \
+         retry.",
     ),
     (
         3,
-        "The cluster has no such topic or partition, or this user may not see it. Check the name \
-         and the number with \
-         'klamm leaders --partitions'; a topic deleted meanwhile can be left out.",
+        "The topic or partition does not exist. Check the name and number with 'klamm leaders \
+         --partitions', and omit deleted topics.",
     ),
     (
         7,
-        "The controller did not decide these before the deadline; those it decided stand. Run \
-         the same command again, \
-         with a longer --timeout or in waves (--batch-size).",
+        "The controller did not respond in time; completed elections remain in effect. Check \
+         that the controller quorum has a leader, then retry with a longer --timeout or in \
+         waves (--batch-size).",
     ),
     (
         13,
-        "The connection broke before the answer came. See who leads with 'klamm leaders \
-         --partitions', then run the \
-         same command again: what is already elected is not elected twice.",
+        "The connection closed before the response arrived. Check the leaders with 'klamm \
+         leaders --partitions', then retry; completed elections are not repeated.",
     ),
-    (17, "No topic can have this name. Correct it."),
+    (17, "The topic name is invalid. Correct it."),
     (
         29,
-        "This user may not see the topic. Run as a user with DESCRIBE on it, or have an \
-         administrator grant that.",
+        "This user lacks DESCRIBE on the topic, so there is no forecast. Grant it to get one. \
+         The election itself needs only ALTER on the cluster, and may succeed.",
     ),
     (
         31,
-        "This user may not elect leaders. Run as a user with ALTER on the cluster, or have an \
-         administrator grant \
-         that.",
+        "This user is not authorized to elect leaders. Run as a user with ALTER on the \
+         cluster, or have an administrator grant it.",
     ),
     (
         35,
-        "The cluster does not know this kind of election. Unclean elections on request need \
-         Kafka 2.4 or later on \
-         every node.",
+        "The cluster does not support this election type. Requesting an unclean election \
+         needs Kafka 2.4 or later on every node.",
     ),
     (
         41,
-        "The cluster was changing its controller. Run the same command again; if it lasts, look \
-         at the controllers' \
-         quorum.",
+        "The active controller was changing. Retry; if the error persists, check the \
+         controller quorum.",
     ),
     (
         42,
-        "The cluster did not take the request: a partition is listed twice, or the kind of \
-         election is unknown to it. \
-         Upgrade the older of klamm and the cluster if the list is right.",
+        "The cluster rejected the request because of a duplicate partition or an unknown \
+         election type. If the list is correct, upgrade the older of klamm and the cluster.",
     ),
     (
         44,
-        "The cluster refuses so many elections in one request (Apache Kafka: 10,000). Use waves: \
-         --batch-size 1000.",
+        "The request exceeds the cluster's limit on elections (Apache Kafka: 10,000). Use \
+         waves: --batch-size 1000.",
     ),
     (
         56,
-        "The replica's log directory is offline. Look at that broker's disks and log, then run \
-         the election again.",
+        "The replica's log directory is offline. Check that broker's disks and log, then \
+         retry.",
     ),
     (
         80,
-        "The preferred replica cannot lead: its broker is down, or it is not in sync. Start the \
-         broker, wait until the replica is in the ISR ('klamm leaders --partitions \
+        "The preferred replica cannot lead: its broker is down, or it is not in sync. Start \
+         the broker, wait until the replica is in the ISR ('klamm leaders --partitions \
          --under-replicated'), then run the election again.",
     ),
     (
         83,
-        "No replica can lead: none is running. Start one of the brokers that have the partition, \
-         the last leader \
-         before the others: it has all records.",
+        "All replicas are offline. Start a broker that hosts the partition, preferably the \
+         last leader, which has all the records.",
     ),
-    (84, "Nothing to do: the leader is the one that was wanted."),
+    (
+        84,
+        "No action is needed: the partition already has the requested leader.",
+    ),
     (
         89,
-        "The cluster limits how fast its metadata may change. Use waves: --batch-size 100 \
-         --pause 10s.",
+        "The cluster is throttling metadata changes. Use waves: --batch-size 100 --pause 10s.",
     ),
 ];
 
@@ -95,7 +95,7 @@ const ADVICE: &[(i16, &str)] = &[
 pub(crate) fn advice_for_code(code: i16) -> &'static str {
     match ADVICE.binary_search_by_key(&code, |(code, _)| *code) {
         Ok(index) => ADVICE[index].1,
-        Err(_) => "An election is not expected to end like this. The controller's log says more.",
+        Err(_) => "This error is unexpected for an election. Check the controller's log.",
     }
 }
 
@@ -104,21 +104,19 @@ pub(crate) fn advice(failure: &Failure) -> &'static str {
     match failure.code {
         Some(code) => advice_for_code(code),
         None if failure.name == OUTCOME_UNKNOWN => {
-            "The cluster was asked and its answer did not come: leaders may have changed, or may \
-             yet. See who leads with 'klamm leaders --partitions', then run the same command \
-             again: what is already elected is not \
-             elected twice."
+            "The request was sent but no response arrived, so the leaders may have changed or may \
+             still change. Check them with 'klamm leaders --partitions', then retry; completed \
+             elections are not repeated."
         }
         None if failure.name == NOT_ASKED => {
-            "The command ended before these were asked for. Run it again: what is already \
-             elected is not elected \
-             twice."
+            "The command stopped before requesting these elections. Run it again; completed \
+             elections are not repeated."
         }
-        None => "The controller's log says more.",
+        None => "Check the controller's log.",
     }
 }
 
-/// What metadata shows of the reason, for one partition.
+/// Explains a partition's failure from metadata.
 pub(crate) fn detail(
     election: ElectionType,
     failure: &Failure,
@@ -164,8 +162,7 @@ mod tests {
     use super::*;
     use crate::cluster::testing::cluster;
 
-    /// Codes that ElectLeaders can answer for a partition or as a whole, those of the client's own
-    /// making included.
+    /// The top-level and partition errors of ElectLeaders, including client-side ones.
     const CAN_HAPPEN: [i16; 16] = [-1, 3, 7, 13, 17, 29, 31, 35, 41, 42, 44, 56, 80, 83, 84, 89];
 
     #[test]
@@ -177,7 +174,7 @@ mod tests {
         }
         assert!(advice(&Failure::of_kafka(120, "X")).contains("controller's log"));
         assert!(advice(&Failure::unknown()).contains("klamm leaders"));
-        assert!(advice(&Failure::not_asked()).contains("Run it again"));
+        assert!(advice(&Failure::not_requested()).contains("Run it again"));
     }
 
     #[test]

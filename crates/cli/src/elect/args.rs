@@ -9,11 +9,10 @@ use crate::patterns::TopicArg;
 
 use super::request::PartitionSet;
 
-/// Elect leaders of partitions.
+/// Elect partition leaders.
 ///
-/// Takes the flags and files of Apache Kafka's kafka-leader-election.sh. Choose partitions with
-/// exactly one of
-/// --topic, --all-topic-partitions and --path-to-json-file.
+/// Accepts the flags and files of Apache Kafka's kafka-leader-election.sh. Select partitions with
+/// exactly one of --topic, --all-topic-partitions and --path-to-json-file.
 #[derive(Clone, Debug, Args)]
 #[command(after_long_help = "\
 Examples:
@@ -35,28 +34,27 @@ Examples:
 
 Exit status:
   0    everything was elected, or needed no election
-  1    a partition failed, the cluster could not be asked, or the answer was no
-  2    misuse: flags that do not go together, a file that cannot be read
-  130  interrupted with Ctrl-C; what was done until then is reported
-  143  the same with SIGTERM
+  1    a partition failed, a request failed, or the prompt was declined
+  2    invalid arguments or input files
+  130  interrupted with Ctrl-C; partial results are reported
+  143  the same with SIGTERM (129 with SIGHUP)
 
 Formats of --output json and plain: docs/elect.md")]
 pub(crate) struct ElectArgs {
-    /// Which leader to elect, in any case.
+    /// Election type (case-insensitive).
     #[arg(long, value_name = "TYPE", ignore_case = true)]
     pub(crate) election_type: ElectionType,
 
-    /// A topic, or a pattern of topics; may be given many times.
+    /// Topic name or glob pattern. May be repeated.
     ///
-    /// In a pattern * stands for any characters and ? for one; dots stand for themselves. One topic
-    /// by name needs
-    /// --partition.
+    /// In a pattern, * matches any characters and ? matches one; dots are literal. A single topic
+    /// name requires --partition.
     #[arg(long, value_name = "TOPIC", help_heading = "Partitions")]
     pub(crate) topic: Vec<TopicArg>,
 
     /// Partitions of each --topic: 3, 0,2,5-7 or all.
     ///
-    /// Required with a single topic by name; otherwise all.
+    /// Required with a single topic name; otherwise the default is all.
     #[arg(long, value_name = "PARTITION", help_heading = "Partitions")]
     pub(crate) partition: Option<PartitionSet>,
 
@@ -66,12 +64,11 @@ pub(crate) struct ElectArgs {
 
     /// A JSON file that lists partitions, - for standard input.
     ///
-    /// Its form: {"partitions": [{"topic": "orders", "partition": 0}]}. A partition may be listed
-    /// once.
+    /// Format: {"partitions": [{"topic": "orders", "partition": 0}]}. Duplicates are rejected.
     #[arg(long, value_name = "FILE", help_heading = "Partitions")]
     pub(crate) path_to_json_file: Option<PathBuf>,
 
-    /// Say what would change, and change nothing.
+    /// Show the expected changes without running the election.
     #[arg(long, help_heading = "Pace")]
     pub(crate) dry_run: bool,
 
@@ -94,11 +91,11 @@ pub(crate) struct ElectArgs {
     )]
     pub(crate) pause: Option<Duration>,
 
-    /// Do not ask before an unclean election.
+    /// Skip the confirmation prompt for an unclean election.
     #[arg(long)]
     pub(crate) yes: bool,
 
-    /// The form of the results.
+    /// Output format.
     #[arg(long, value_name = "FORMAT", default_value = "table")]
     pub(crate) output: Format,
 
@@ -106,17 +103,17 @@ pub(crate) struct ElectArgs {
     pub(crate) connection: ConnectionArgs,
 }
 
-/// Kafka's kinds of election.
+/// Kafka's election types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum ElectionType {
-    /// The first replica of the assignment, where it is in sync.
+    /// The first replica of the assignment, if it is in sync.
     Preferred,
-    /// Any replica that runs, for partitions without a leader: records may be lost.
+    /// Any live replica, for leaderless partitions. May lose records.
     Unclean,
 }
 
 impl ElectionType {
-    /// As results name it.
+    /// The name used in reports.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Preferred => "preferred",

@@ -11,36 +11,36 @@ use crate::cluster::Cluster;
 use crate::connect::{Target, client_problem};
 use crate::errors::Problem;
 use crate::interrupt::{Interrupt, Interrupted};
+use crate::metadata::Elr;
 use crate::output::Output;
 
-use super::advice::advice_for_code;
+use super::advice::{CHECK_CONTROLLER, advice_for_code};
 use super::args::ElectionType;
 use super::outcome::{Failure, Outcome};
 use super::plan::Plan;
 use super::progress::Progress;
 use super::request::Request;
-use super::run::look;
+use super::run::describe;
 
-/// How long brokers get to learn of the elections, before results show the leaders as they are.
-const SETTLE: Duration = Duration::from_secs(3);
+/// How long to wait for the elections to appear in broker metadata.
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long after the first look the second one comes, and the longest time between two. Most
-/// elections are known within a few milliseconds; a broker with thousands of changes to make takes
-/// its time, and must not be asked all the while.
-const FIRST_PAUSE: Duration = Duration::from_millis(1);
-const LONGEST_PAUSE: Duration = Duration::from_millis(100);
+/// Bounds of the backoff between metadata polls. Most elections propagate within milliseconds, but
+/// a broker that is applying thousands should not be polled constantly.
+const MIN_POLL_BACKOFF: Duration = Duration::from_millis(1);
+const MAX_POLL_BACKOFF: Duration = Duration::from_millis(100);
 
-/// How long a person who pressed Ctrl-C waits for the leaders as they are.
-const LAST_LOOK: Duration = Duration::from_secs(1);
+/// Timeout of the final metadata request after a signal.
+const FINAL_METADATA_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// An election under way.
+/// An election in progress.
 pub(super) struct Election<'a> {
     target: &'a Target,
     admin: &'a Admin,
     request: &'a Request,
     out: &'a Output,
     pub(super) results: BTreeMap<TopicPartition, Outcome>,
-    /// What ended it early.
+    /// The error that stopped the election early.
     pub(super) problem: Option<Problem>,
     pub(super) interrupted: Option<Interrupted>,
 }
@@ -64,8 +64,8 @@ impl<'a> Election<'a> {
         }
     }
 
-    /// `planned` are all partitions that the plan is about, as far as they are known.
-    pub(super) async fn carry_out(
+    /// Runs the plan's waves. `planned` lists the partitions that the plan is known to cover.
+    pub(super) async fn execute(
         &mut self,
         plan: &Plan,
         planned: &[TopicPartition],
@@ -82,13 +82,13 @@ impl<'a> Election<'a> {
         let progress = Progress::new(self.out, plan.waves.len(), plan.count());
         for (index, wave) in plan.waves.iter().enumerate() {
             if index > 0 {
-                progress.pauses(index, pause);
+                progress.pause(index, pause);
                 if let Err(interrupted) = interrupt.race(sleep(pause)).await {
                     self.interrupted = Some(interrupted);
                     break;
                 }
             }
-            progress.begins(index + 1);
+            progress.start_wave(index + 1);
             self.wave(ElectionScope::Partitions(wave.clone()), wave, interrupt)
                 .await;
             if self.interrupted.is_some() || self.problem.is_some() {
@@ -99,7 +99,7 @@ impl<'a> Election<'a> {
                     .get(*tp)
                     .is_some_and(|outcome| outcome.failure().is_some())
             };
-            progress.ended(index + 1, wave.len(), wave.iter().filter(failed).count());
+            progress.finish_wave(index + 1, wave.len(), wave.iter().filter(failed).count());
         }
         progress.clear();
     }
@@ -107,7 +107,7 @@ impl<'a> Election<'a> {
     async fn wave(
         &mut self,
         scope: ElectionScope,
-        asked: &[TopicPartition],
+        requested: &[TopicPartition],
         interrupt: &mut Interrupt,
     ) {
         let election = match self.request.election {
@@ -123,7 +123,7 @@ impl<'a> Election<'a> {
             Ok(Ok(decided)) => self.record(decided),
             Ok(Err(ElectLeadersError::Call { cause, decided })) => {
                 self.record(decided);
-                self.call_failed(&cause, asked);
+                self.call_failed(&cause, requested);
             }
             Ok(Err(error)) => {
                 let problem = Problem::failure(self.ended_early()).because(error.to_string());
@@ -137,29 +137,29 @@ impl<'a> Election<'a> {
             Err(interrupted) => {
                 self.interrupted = Some(interrupted);
                 self.record(result.stop());
-                self.stopped(asked, by_name);
+                self.call_cancelled(requested, by_name);
             }
         }
     }
 
-    /// What a call that was stopped leaves open: one request was under way; where partitions go by
-    /// name, those that come after it were not asked for.
-    fn stopped(&mut self, asked: &[TopicPartition], by_name: bool) {
-        let mut open: Vec<_> = asked
+    /// Records the outcome of a cancelled call: unknown for the request in flight, and not
+    /// requested for any named partitions after it.
+    fn call_cancelled(&mut self, requested: &[TopicPartition], by_name: bool) {
+        let mut pending: Vec<_> = requested
             .iter()
             .filter(|tp| !self.is_known(tp))
             .cloned()
             .collect();
-        open.sort();
-        open.dedup();
+        pending.sort();
+        pending.dedup();
         let in_request = if by_name {
-            open.len().min(MAX_ELECTIONS_PER_REQUEST)
+            pending.len().min(MAX_ELECTIONS_PER_REQUEST)
         } else {
-            open.len()
+            pending.len()
         };
-        let (unknown, not_asked) = open.split_at(in_request);
-        self.rest(unknown, &Failure::unknown());
-        self.rest(not_asked, &Failure::not_asked());
+        let (unknown, not_requested) = pending.split_at(in_request);
+        self.fail_remaining(unknown, &Failure::unknown());
+        self.fail_remaining(not_requested, &Failure::not_requested());
     }
 
     fn is_known(&self, partition: &TopicPartition) -> bool {
@@ -171,8 +171,8 @@ impl<'a> Election<'a> {
             .extend(decided.into_iter().map(|(tp, result)| (tp, result.into())));
     }
 
-    /// What a call that failed as a whole means for the partitions that it was to elect.
-    fn call_failed(&mut self, cause: &ClientError, asked: &[TopicPartition]) {
+    /// Records a top-level error and its effect on the requested partitions.
+    fn call_failed(&mut self, cause: &ClientError, requested: &[TopicPartition]) {
         let failure = match cause {
             ClientError::Server { code, message, .. } if *code == ErrorCode::REQUEST_TIMED_OUT => {
                 Some(Failure::new(*code, message.as_deref()))
@@ -186,19 +186,24 @@ impl<'a> Election<'a> {
             _ => None,
         };
         let what = match &failure {
-            Some(_) => "the election was not answered in full",
+            Some(_) => "the election results are incomplete",
             None => self.ended_early(),
         };
         let problem = client_problem(what, cause);
         self.problem = Some(match cause {
-            // With a failure the advice stands with its partitions.
+            ClientError::GaveUp {
+                outcome_unknown: true,
+                out_of_retries: false,
+                ..
+            } => problem.next(CHECK_CONTROLLER),
+            // Otherwise the advice is printed with the failed partitions.
             ClientError::Server { code, .. } if failure.is_none() => {
                 problem.next(advice_for_code(code.0))
             }
             _ => problem,
         });
         if let Some(failure) = failure {
-            self.rest(asked, &failure);
+            self.fail_remaining(requested, &failure);
         }
     }
 
@@ -210,46 +215,52 @@ impl<'a> Election<'a> {
         }
     }
 
-    /// Gives a failure to the partitions of a wave that have no result.
-    fn rest(&mut self, asked: &[TopicPartition], failure: &Failure) {
-        for tp in asked {
+    /// Assigns `failure` to the partitions that have no result yet.
+    fn fail_remaining(&mut self, requested: &[TopicPartition], failure: &Failure) {
+        for tp in requested {
             self.results
                 .entry(tp.clone())
                 .or_insert_with(|| Outcome::Failed(failure.clone()));
         }
     }
 
-    /// Names what was planned and never asked for, where anything was.
-    pub(super) fn leave_no_gaps(&mut self, planned: &[TopicPartition]) {
+    /// After a partial run, marks the remaining planned partitions as not requested.
+    pub(super) fn mark_unrequested(&mut self, planned: &[TopicPartition]) {
         if !self.results.is_empty() && (self.interrupted.is_some() || self.problem.is_some()) {
-            self.rest(planned, &Failure::not_asked());
+            self.fail_remaining(planned, &Failure::not_requested());
         }
     }
 
-    /// Who leads afterwards, once brokers know of the elections, or as far as they do when the time
-    /// is over.
-    pub(super) async fn look_after(
+    /// Polls metadata until it reflects the elections or the propagation timeout expires.
+    pub(super) async fn describe_after(
         &self,
         before: &Cluster,
         interrupt: &mut Interrupt,
     ) -> Option<Cluster> {
         if self.interrupted.is_some() {
-            // A broker answers in order: on the old connection the election's answer comes first.
-            let look = async {
+            // Responses are ordered, so the old connection is blocked behind the election.
+            let refresh = async {
                 let admin = self.target.connect().await.ok()?;
-                look(&admin, &self.request.scope).await.ok()
+                describe(&admin, &self.request.scope, Elr::NotWanted)
+                    .await
+                    .ok()
             };
-            return timeout(LAST_LOOK, look).await.ok().flatten();
+            return timeout(FINAL_METADATA_TIMEOUT, refresh)
+                .await
+                .ok()
+                .flatten();
         }
         if self.changed_nothing(before) {
             return Some(before.clone());
         }
-        let until = Instant::now() + SETTLE;
-        let mut wait = FIRST_PAUSE;
+        let until = Instant::now() + PROPAGATION_TIMEOUT;
+        let mut wait = MIN_POLL_BACKOFF;
         loop {
             let start = Instant::now();
-            let look = interrupt.race(look(self.admin, &self.request.scope)).await;
-            let after = match look {
+            let refresh = interrupt
+                .race(describe(self.admin, &self.request.scope, Elr::NotWanted))
+                .await;
+            let after = match refresh {
                 Err(_) => return None,
                 Ok(Ok(after)) => after,
                 Ok(Err(error)) => {
@@ -260,19 +271,18 @@ impl<'a> Election<'a> {
                 }
             };
             let took = start.elapsed();
-            if Instant::now() + wait >= until || self.is_settled(before, &after) {
+            if Instant::now() + wait >= until || self.has_propagated(before, &after) {
                 return Some(after);
             }
             if interrupt.race(sleep(wait)).await.is_err() {
                 return Some(after);
             }
-            // A look that takes long is a large one: it is not taken more than half of the time.
-            wait = (wait * 2).min(LONGEST_PAUSE).max(took);
+            // Large metadata requests must not occupy the broker more than half of the time.
+            wait = (wait * 2).min(MAX_POLL_BACKOFF).max(took);
         }
     }
 
-    /// Whether every partition is led as it was: none needed an election, and the preferred leaders
-    /// were seen to lead just before.
+    /// Whether no election was needed and `before` already shows the preferred leaders.
     fn changed_nothing(&self, before: &Cluster) -> bool {
         self.results.iter().all(|(tp, outcome)| {
             *outcome == Outcome::NotNeeded
@@ -284,7 +294,7 @@ impl<'a> Election<'a> {
     }
 
     /// Whether metadata shows every election that was carried out.
-    fn is_settled(&self, before: &Cluster, after: &Cluster) -> bool {
+    fn has_propagated(&self, before: &Cluster, after: &Cluster) -> bool {
         let elected = self
             .results
             .iter()

@@ -13,7 +13,7 @@ use klamm_client::TopicPartition;
 /// Size limit of the file, enough for a million partitions.
 pub(super) const MAX_BYTES: u64 = 128 << 20;
 
-/// The form of the file; what else is in it has no meaning.
+/// The file's schema. Unknown fields are ignored.
 #[derive(Deserialize)]
 struct Document {
     partitions: Vec<Object<Entry>>,
@@ -25,7 +25,7 @@ struct Entry {
     partition: i32,
 }
 
-/// What is an object in JSON; derived code would take an array, too.
+/// Accepts only a JSON object; a derived deserializer would also accept an array.
 struct Object<T>(T);
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
@@ -48,16 +48,16 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
     }
 }
 
-const FORM: &str = r#"the form is {"partitions": [{"topic": "orders", "partition": 0}]}"#;
+const FORM: &str = r#"use the format {"partitions": [{"topic": "orders", "partition": 0}]}"#;
 
-/// Reads the file of `--path-to-json-file`; `name` is what messages call it.
+/// Parses the file given with `--path-to-json-file`. `name` is used in messages.
 pub(crate) fn parse(name: &str, text: &str) -> Result<Vec<TopicPartition>, Problem> {
     if text.trim().is_empty() {
         return Err(Problem::misuse(format!("{name} is empty")).next(FORM));
     }
     let Object(document): Object<Document> = serde_json::from_str(text).map_err(|error| {
         let (line, column) = (error.line(), error.column().max(1));
-        // serde_json ends its message with the place, which stands in front here.
+        // Move the position from the end of serde_json's message to the front.
         let message = error.to_string();
         let cause = message.split(" at line ").next().unwrap_or(&message);
         let cause = cause.replace("expected i32", "expected a partition number");
@@ -67,7 +67,9 @@ pub(crate) fn parse(name: &str, text: &str) -> Result<Vec<TopicPartition>, Probl
     for Object(Entry { topic, partition }) in document.partitions {
         let cause = match check_name(&topic) {
             Err(problem) => Some(problem.to_string()),
-            Ok(()) => (partition < 0).then(|| "partitions count from 0".to_owned()),
+            Ok(()) => {
+                (partition < 0).then(|| "the partition number must not be negative".to_owned())
+            }
         };
         if let Some(cause) = cause {
             let what = format!("{name}: topic \"{topic}\", partition {partition} cannot exist");
@@ -123,126 +125,126 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_json_is_refused_with_its_place() {
+    fn syntax_errors_have_a_position() {
         check(
             "",
             &expect![[r#"
             error: list.json is empty
-              next step: the form is {"partitions": [{"topic": "orders", "partition": 0}]}"#]],
+              next step: use the format {"partitions": [{"topic": "orders", "partition": 0}]}"#]],
         );
         check(
             " \n",
             &expect![[r#"
             error: list.json is empty
-              next step: the form is {"partitions": [{"topic": "orders", "partition": 0}]}"#]],
+              next step: use the format {"partitions": [{"topic": "orders", "partition": 0}]}"#]],
         );
         check(
             "{",
             &expect![[r#"
             error: list.json:1:1: EOF while parsing an object
-              next step: the form is {"partitions": [{"topic": "orders", "partition": 0}]}"#]],
+              next step: use the format {"partitions": [{"topic": "orders", "partition": 0}]}"#]],
         );
         check(
             "{\"partitions\": [\n  {\"topic\": \"a\" \"partition\": 0}]}",
             &expect![[r#"
                 error: list.json:2:17: expected `,` or `}`
-                  next step: the form is {"partitions": [{"topic": "orders", "partition": 0}]}"#]],
+                  next step: use the format {"partitions": [{"topic": "orders", "partition": 0}]}"#]],
         );
         check(
             r#"{"partitions": []} more"#,
             &expect![[r#"
             error: list.json:1:20: trailing characters
-              next step: the form is {"partitions": [{"topic": "orders", "partition": 0}]}"#]],
+              next step: use the format {"partitions": [{"topic": "orders", "partition": 0}]}"#]],
         );
     }
 
     #[test]
-    fn what_is_another_form_is_refused_with_its_place() {
+    fn schema_errors_have_a_position() {
         check(
             "[]",
             &expect![[r#"
                 error: list.json:1:1: invalid type: sequence, expected an object
-                  next step: the form is {"partitions": [{"topic": "orders", "partition": 0}]}"#]],
+                  next step: use the format {"partitions": [{"topic": "orders", "partition": 0}]}"#]],
         );
         check(
             r#"{"partitions": [["a", 0]]}"#,
             &expect![[r#"
             error: list.json:1:16: invalid type: sequence, expected an object
-              next step: the form is {"partitions": [{"topic": "orders", "partition": 0}]}"#]],
+              next step: use the format {"partitions": [{"topic": "orders", "partition": 0}]}"#]],
         );
         check(
             "{}",
             &expect![[r#"
             error: list.json:1:2: missing field `partitions`
-              next step: the form is {"partitions": [{"topic": "orders", "partition": 0}]}"#]],
+              next step: use the format {"partitions": [{"topic": "orders", "partition": 0}]}"#]],
         );
         check(
             r#"{"partitions": {}}"#,
             &expect![[r#"
             error: list.json:1:15: invalid type: map, expected a sequence
-              next step: the form is {"partitions": [{"topic": "orders", "partition": 0}]}"#]],
+              next step: use the format {"partitions": [{"topic": "orders", "partition": 0}]}"#]],
         );
         check(
             r#"{"partitions": [{"topic": "a"}]}"#,
             &expect![[r#"
             error: list.json:1:30: missing field `partition`
-              next step: the form is {"partitions": [{"topic": "orders", "partition": 0}]}"#]],
+              next step: use the format {"partitions": [{"topic": "orders", "partition": 0}]}"#]],
         );
         check(
             r#"{"partitions": [{"partition": 1}]}"#,
             &expect![[r#"
             error: list.json:1:32: missing field `topic`
-              next step: the form is {"partitions": [{"topic": "orders", "partition": 0}]}"#]],
+              next step: use the format {"partitions": [{"topic": "orders", "partition": 0}]}"#]],
         );
         check(
             r#"{"partitions": [{"topic": "a", "partition": "0"}]}"#,
             &expect![[r#"
                 error: list.json:1:47: invalid type: string "0", expected a partition number
-                  next step: the form is {"partitions": [{"topic": "orders", "partition": 0}]}"#]],
+                  next step: use the format {"partitions": [{"topic": "orders", "partition": 0}]}"#]],
         );
         check(
             r#"{"partitions": [{"topic": "a", "partition": 0.5}]}"#,
             &expect![[r#"
                 error: list.json:1:47: invalid type: floating point `0.5`, expected a partition number
-                  next step: the form is {"partitions": [{"topic": "orders", "partition": 0}]}"#]],
+                  next step: use the format {"partitions": [{"topic": "orders", "partition": 0}]}"#]],
         );
         check(
             r#"{"partitions": [{"topic": "a", "partition": 2147483648}]}"#,
             &expect![[r#"
                 error: list.json:1:54: invalid value: integer `2147483648`, expected a partition number
-                  next step: the form is {"partitions": [{"topic": "orders", "partition": 0}]}"#]],
+                  next step: use the format {"partitions": [{"topic": "orders", "partition": 0}]}"#]],
         );
         check(
             r#"{"partitions": [{"topic": 5, "partition": 0}]}"#,
             &expect![[r#"
                 error: list.json:1:27: invalid type: integer `5`, expected a string
-                  next step: the form is {"partitions": [{"topic": "orders", "partition": 0}]}"#]],
+                  next step: use the format {"partitions": [{"topic": "orders", "partition": 0}]}"#]],
         );
         check(
             r#"{"partitions": [{"topic": "", "partition": 0}]}"#,
             &expect![[r#"
                 error: list.json: topic "", partition 0 cannot exist
-                  cause: a topic's name is not empty
+                  cause: topic name must not be empty
                   next step: correct the list; nothing was elected"#]],
         );
         check(
             r#"{"partitions": [{"topic": "a", "partition": -1}]}"#,
             &expect![[r#"
                 error: list.json: topic "a", partition -1 cannot exist
-                  cause: partitions count from 0
+                  cause: the partition number must not be negative
                   next step: correct the list; nothing was elected"#]],
         );
     }
 
     #[test]
-    fn names_that_no_topic_can_have_are_refused() {
+    fn invalid_topic_names_are_rejected() {
         for (topic, cause) in [
-            ("a b", "' ' is in no topic's name"),
-            (r"a\u001b[2J", r"'\u{1b}' is in no topic's name"),
-            ("a*", "'*' is in no topic's name"),
+            ("a b", "invalid character ' ' in topic name"),
+            (r"a\u001b[2J", r"invalid character '\u{1b}' in topic name"),
+            ("a*", "invalid character '*' in topic name"),
             (
                 &"a".repeat(250),
-                "a topic's name has at most 249 characters",
+                "topic name must have at most 249 characters",
             ),
         ] {
             let text = format!(r#"{{"partitions": [{{"topic": "{topic}", "partition": 0}}]}}"#);

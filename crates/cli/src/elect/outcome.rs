@@ -2,19 +2,19 @@ use std::fmt;
 
 use klamm_client::{ErrorCode, PartitionError};
 
-/// What became of a partition's election.
+/// The result of one partition's election.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// It has a new leader.
+    /// A new leader was elected.
     Elected,
-    /// It had the leader that was wanted.
+    /// The partition already had the requested leader.
     NotNeeded,
-    /// It was not elected, or nobody knows.
+    /// The election failed, or its outcome is unknown.
     Failed(Failure),
 }
 
 impl Outcome {
-    /// As results name it.
+    /// The name used in reports.
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::Elected => "elected",
@@ -34,18 +34,18 @@ impl Outcome {
 /// Why a partition has no new leader.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Failure {
-    /// Kafka's code; `None` where no server answered.
+    /// Kafka's error code, or `None` without a response.
     pub(crate) code: Option<i16>,
     /// Kafka's name of the code, or [`OUTCOME_UNKNOWN`] or [`NOT_ASKED`].
     pub(crate) name: String,
-    /// What the server said besides the code.
+    /// The server's error message.
     pub(crate) message: Option<String>,
 }
 
-/// The cluster was asked and did not answer: the leader may have changed, or may yet.
+/// The request got no response, so the leader may have changed or may still change.
 pub(crate) const OUTCOME_UNKNOWN: &str = "OUTCOME_UNKNOWN";
 
-/// The cluster was not asked, since something went wrong before.
+/// The command stopped before sending the request.
 pub(crate) const NOT_ASKED: &str = "NOT_ASKED";
 
 impl From<Result<(), PartitionError>> for Outcome {
@@ -59,7 +59,7 @@ impl From<Result<(), PartitionError>> for Outcome {
 }
 
 impl Failure {
-    /// What a server answered.
+    /// A failure reported by the server.
     pub(crate) fn new(code: ErrorCode, message: Option<&str>) -> Self {
         let name = code.name().unwrap_or("UNNAMED_ERROR");
         let message = message.filter(|message| !message.is_empty());
@@ -77,6 +77,11 @@ impl Failure {
         }
     }
 
+    /// Whether a dry run had no metadata to forecast from. The election itself may still succeed.
+    pub(crate) fn prevents_forecast(&self) -> bool {
+        self.code == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED.0)
+    }
+
     pub(crate) fn unknown() -> Self {
         Self {
             code: None,
@@ -85,7 +90,7 @@ impl Failure {
         }
     }
 
-    pub(crate) fn not_asked() -> Self {
+    pub(crate) fn not_requested() -> Self {
         Self {
             code: None,
             name: NOT_ASKED.to_owned(),

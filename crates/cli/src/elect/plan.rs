@@ -6,14 +6,13 @@ use super::args::ElectionType;
 use super::outcome::{Failure, Outcome};
 use super::request::{Request, Scope, Selection};
 
-/// What an election would do to a partition, going by metadata.
+/// The expected result of an election, based on metadata.
 ///
-/// It is a forecast: the controller also knows which brokers are about to shut down and which
-/// replica led last.
+/// The actual result may differ: only the controller knows which brokers are shutting down.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Forecast {
     pub(crate) outcome: Outcome,
-    /// Who leads afterwards.
+    /// The expected leader.
     pub(crate) leader: Option<BrokerId>,
 }
 
@@ -46,11 +45,11 @@ fn preferred(cluster: &Cluster, partition: &PartitionDescription) -> Forecast {
     let preferred = partition
         .preferred_leader()
         .filter(|&id| is_valid(cluster, partition, id));
-    // A leader that is valid keeps leading where the preferred replica is not.
+    // The current leader stays if the preferred replica is not eligible.
     let elected = match (preferred, partition.leader) {
         (Some(id), _) => Some(id),
         (None, Some(_)) => None,
-        (None, None) => first_valid(cluster, partition),
+        (None, None) => fallback_leader(cluster, partition),
     };
     match elected {
         Some(id) => Forecast {
@@ -76,7 +75,7 @@ fn unclean(cluster: &Cluster, partition: &PartitionDescription) -> Forecast {
         .iter()
         .copied()
         .filter(|&id| cluster.is_online(id, partition));
-    match first_valid(cluster, partition).or_else(|| running.next()) {
+    match fallback_leader(cluster, partition).or_else(|| running.next()) {
         Some(id) => Forecast {
             outcome: Outcome::Elected,
             leader: Some(id),
@@ -88,12 +87,25 @@ fn unclean(cluster: &Cluster, partition: &PartitionDescription) -> Forecast {
     }
 }
 
-fn first_valid(cluster: &Cluster, partition: &PartitionDescription) -> Option<BrokerId> {
+fn fallback_leader(cluster: &Cluster, partition: &PartitionDescription) -> Option<BrokerId> {
     partition
         .replicas
         .iter()
         .copied()
         .find(|&id| is_valid(cluster, partition, id))
+        .or_else(|| last_known_leader(partition).filter(|&id| cluster.is_online(id, partition)))
+}
+
+/// The last known leader, which any election may choose once the ISR and ELR are empty.
+fn last_known_leader(partition: &PartitionDescription) -> Option<BrokerId> {
+    match (
+        &partition.isr[..],
+        partition.elr.as_deref()?,
+        partition.last_known_elr.as_deref()?,
+    ) {
+        ([], [], &[leader]) => Some(leader),
+        _ => None,
+    }
 }
 
 /// Whether a replica can lead without losing records: online, and in the ISR, or in the ELR when
@@ -110,8 +122,7 @@ fn is_valid(cluster: &Cluster, partition: &PartitionDescription, replica: Broker
     eligible && cluster.is_online(replica, partition)
 }
 
-/// The partitions of a cluster that an election of all of them is about: those off their preferred
-/// leader, or those without a leader.
+/// The partitions that need an election of this type.
 pub(crate) fn candidates(election: ElectionType, cluster: &Cluster) -> Vec<TopicPartition> {
     let applies = |partition: &PartitionDescription| match election {
         ElectionType::Preferred => !partition.is_led_by_preferred(),
@@ -123,19 +134,17 @@ pub(crate) fn candidates(election: ElectionType, cluster: &Cluster) -> Vec<Topic
         .collect()
 }
 
-/// What to ask a cluster for, and in which parts.
+/// The ElectLeaders calls to make.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
-    /// Whether every partition of the cluster is meant.
+    /// Whether the scope is the whole cluster.
     pub(crate) is_all: bool,
-    /// Partitions to elect together, one wave after the other; empty where one request asks for
-    /// all.
+    /// The partitions of each call. Empty if a single call with a null list elects all.
     pub(crate) waves: Vec<Vec<TopicPartition>>,
 }
 
 impl Plan {
-    /// Splits a request into waves. `cluster` is what metadata says; without it nothing can be
-    /// selected.
+    /// Splits a request into waves. Patterns and cluster-wide waves need `cluster`.
     pub(crate) fn new(request: &Request, cluster: Option<&Cluster>) -> Result<Self, Problem> {
         let is_all = request.scope == Scope::All;
         let partitions = match (&request.scope, cluster) {
@@ -156,8 +165,9 @@ impl Plan {
             .map_or(partitions.len(), |waves| waves.size)
             .max(1);
         let waves: Vec<_> = partitions.chunks(size).map(<[_]>::to_vec).collect();
-        // An empty list is still asked for: the cluster says whether this user may elect at all.
-        let waves = if waves.is_empty() && !is_all {
+        // An empty list is still sent, to check authorization. It must not become a null list,
+        // which would elect the partitions of all hidden topics at once.
+        let waves = if waves.is_empty() {
             vec![Vec::new()]
         } else {
             waves
@@ -170,7 +180,7 @@ impl Plan {
         self.waves.iter().map(Vec::len).sum()
     }
 
-    /// The partitions that are named, or those that an election of all is about.
+    /// The listed partitions, or the candidates of a cluster-wide election.
     pub(crate) fn partitions_or_candidates(
         &self,
         election: ElectionType,
@@ -185,22 +195,25 @@ impl Plan {
 }
 
 fn selected(selection: &Selection, cluster: &Cluster) -> Result<Vec<TopicPartition>, Problem> {
-    let unmatched: Vec<_> = selection
-        .unmatched(cluster)
-        .into_iter()
-        .map(ToString::to_string)
-        .collect();
+    let unmatched = selection.unmatched(cluster);
     if !unmatched.is_empty() {
+        let names: Vec<_> = unmatched.iter().map(ToString::to_string).collect();
+        let hint = unmatched.iter().find_map(|topic| topic.regex_hint());
         return Err(
-            Problem::failure(format!("no topic matches {}", unmatched.join(", ")))
-                .because("the cluster has none, or this user may not see it; nothing was elected")
-                .next("list topics with 'klamm leaders --partitions'"),
+            Problem::failure(format!("no topic matches {}", names.join(", ")))
+                .because(
+                    "no such topic exists, or this user lacks DESCRIBE on it; nothing was elected",
+                )
+                .next(
+                    hint.as_deref()
+                        .unwrap_or("list topics with 'klamm leaders --partitions'"),
+                ),
         );
     }
     let partitions = selection.select(cluster);
     if partitions.is_empty() {
         return Err(
-            Problem::failure("no topic has a partition of these numbers")
+            Problem::failure("no matching topic has these partition numbers")
                 .because("nothing was elected")
                 .next("list partitions with 'klamm leaders --partitions'"),
         );

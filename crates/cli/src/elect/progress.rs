@@ -2,18 +2,16 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use crate::area::Area;
-use crate::cut::cut;
 use crate::duration::Shown;
 use crate::output::Output;
 use crate::table::plural;
 
-/// The narrowest terminal with room for the bar and for what it says.
+/// Minimum terminal width for the bar and its message.
 const WIDTH_WITH_BAR: usize = 70;
 /// How wide the bar is.
 const BAR: usize = 20;
 
-/// How far the waves are: a bar on a terminal, a line a wave elsewhere, nothing where there is one
-/// wave.
+/// Wave progress: a bar on a terminal, otherwise one line per wave. Silent for a single wave.
 pub(crate) struct Progress<'a> {
     out: &'a Output,
     waves: usize,
@@ -38,13 +36,13 @@ impl<'a> Progress<'a> {
         Self { out, waves, bar }
     }
 
-    /// A wave begins; the first is 1.
-    pub(crate) fn begins(&self, wave: usize) {
-        self.says(format!("wave {wave} of {}", self.waves));
+    /// Reports the start of a wave, numbered from 1.
+    pub(crate) fn start_wave(&self, wave: usize) {
+        self.set_message(format!("wave {wave} of {}", self.waves));
     }
 
-    /// A wave was answered.
-    pub(crate) fn ended(&self, wave: usize, partitions: usize, failed: usize) {
+    /// Reports a completed wave.
+    pub(crate) fn finish_wave(&self, wave: usize, partitions: usize, failed: usize) {
         if let Some(bar) = &self.bar {
             bar.done.set(bar.done.get() + partitions);
             self.draw();
@@ -57,22 +55,22 @@ impl<'a> Progress<'a> {
         }
     }
 
-    /// The next wave waits.
-    pub(crate) fn pauses(&self, wave: usize, pause: Duration) {
+    /// Reports the pause after a wave.
+    pub(crate) fn pause(&self, wave: usize, pause: Duration) {
         if !pause.is_zero() {
             let pause = Shown(pause);
-            self.says(format!("wave {wave} of {}, pausing {pause}", self.waves));
+            self.set_message(format!("wave {wave} of {}, pausing {pause}", self.waves));
         }
     }
 
-    /// Nothing more is shown.
+    /// Erases the bar.
     pub(crate) fn clear(&self) {
         if let Some(bar) = &self.bar {
             self.out.draw(&bar.area.anew(&[]));
         }
     }
 
-    fn says(&self, message: String) {
+    fn set_message(&self, message: String) {
         if let Some(bar) = &self.bar {
             bar.message.replace(message);
             self.draw();
@@ -88,8 +86,7 @@ impl<'a> Progress<'a> {
 }
 
 impl Bar {
-    /// What fits the terminal. A line that fills it would leave the cursor where some terminals begin
-    /// another one.
+    /// Renders the bar. The last column stays empty, because some terminals wrap when it is filled.
     fn line(&self, width: Option<usize>) -> String {
         let Self { done, all, .. } = self;
         let (done, message) = (done.get(), self.message.borrow());
@@ -102,7 +99,7 @@ impl Bar {
             }
         };
         match width {
-            Some(width) => cut(&line, width.saturating_sub(1)),
+            Some(width) => console::truncate_str(&line, width.saturating_sub(1), "…").into_owned(),
             None => line,
         }
     }

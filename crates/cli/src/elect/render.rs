@@ -4,13 +4,14 @@ use std::fmt::Write as _;
 use serde::Serialize;
 
 use crate::args::Format;
+use crate::escape::json_line;
 use crate::table::{Align, Cell, Look, Style, Table, closing, plural, printable, wrapped};
 
 use super::advice::advice;
 use super::outcome::{Failure, NOT_ASKED, OUTCOME_UNKNOWN, Outcome};
 use super::report::{BrokerRow, Counts, Report, Row};
 
-/// At most this many partitions are named under an error's advice; the rows have them all.
+/// Maximum number of partitions listed under an error or before the prompt.
 const MAX_NAMED: usize = 10;
 
 /// The results, for standard output.
@@ -33,12 +34,12 @@ fn table(report: &Report, look: Look) -> String {
         .as_deref()
         .filter(|brokers| !brokers.is_empty())
     {
-        let whose = if report.is_all {
+        let scope = if report.is_all {
             "all topics"
         } else {
-            "the topics asked for"
+            "the selected topics"
         };
-        let caption = format!("Partitions of {whose} that each broker leads:\n");
+        let caption = format!("Partitions of {scope} that each broker leads:\n");
         out.push_str(&caption);
         out.push_str(&leaders(brokers, report.dry_run, look));
         out.push('\n');
@@ -50,6 +51,25 @@ fn table(report: &Report, look: Look) -> String {
     }
     out.push_str(&summary(report, look));
     out
+}
+
+/// The forecast shown before the confirmation prompt. It lists the first leader changes.
+pub(crate) fn preview(mut forecast: Report, look: Look) -> String {
+    let total = plural(forecast.rows.len(), "partition");
+    let elected = forecast.counts().elected;
+    let omitted = forecast.rows.len().saturating_sub(MAX_NAMED);
+    forecast
+        .rows
+        .sort_by_key(|row| row.outcome != Outcome::Elected);
+    forecast.rows.truncate(MAX_NAMED);
+    let mut out = String::new();
+    if !forecast.rows.is_empty() {
+        out.push_str(&partitions(&forecast, look));
+    }
+    if omitted > 0 {
+        let _ = writeln!(out, "and {omitted} more (--dry-run lists them all)");
+    }
+    format!("{out}Forecast: {elected} of {total} would get a leader.")
 }
 
 fn partitions(report: &Report, look: Look) -> String {
@@ -78,6 +98,9 @@ fn partitions(report: &Report, look: Look) -> String {
             (Outcome::Elected, true) => ("would elect", Style::Good),
             (Outcome::NotNeeded, _) => ("not needed", Style::Dim),
             (Outcome::Failed(_), false) => ("failed", Style::Bad),
+            (Outcome::Failed(failure), true) if failure.prevents_forecast() => {
+                ("unknown", Style::Warn)
+            }
             (Outcome::Failed(_), true) => ("would fail", Style::Bad),
         };
         let mut cells = vec![
@@ -132,13 +155,13 @@ fn change(before: usize, after: usize) -> String {
     }
 }
 
-/// What failed, grouped by reason, each with what to do about it. Empty where nothing failed.
+/// Renders the failures, grouped by error and with advice.
 pub(crate) fn failures(report: &Report, look: Look) -> String {
     let mut groups: BTreeMap<Reason<'_>, Vec<(&Row, &Failure)>> = BTreeMap::new();
     for row in &report.rows {
         if let Some(failure) = row.outcome.failure() {
             let reason = Reason {
-                is_silence: failure.code.is_none(),
+                no_response: failure.code.is_none(),
                 code: failure.code,
                 name: &failure.name,
             };
@@ -151,10 +174,10 @@ pub(crate) fn failures(report: &Report, look: Look) -> String {
         .collect()
 }
 
-/// What failures have in common. What the cluster said comes before what it did not say.
+/// The grouping key. Server errors sort before missing responses.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Reason<'a> {
-    is_silence: bool,
+    no_response: bool,
     code: Option<i16>,
     name: &'a str,
 }
@@ -165,16 +188,16 @@ fn group(rows: &[(&Row, &Failure)], look: Look) -> String {
     };
     let heading = format!("{failure}: {}", plural(rows.len(), "partition"));
     let mut out = format!("{}\n", Style::Bad.paint(&heading, look));
-    // What the cluster says of each alike is said once.
-    let alike = rows
+    // A message shared by the whole group is printed once.
+    let same_message = rows
         .iter()
         .all(|(_, other)| other.message == failure.message);
     for (row, failure) in rows.iter().take(MAX_NAMED) {
-        let said = failure.message.as_ref().filter(|_| !alike);
+        let message = failure.message.as_ref().filter(|_| !same_message);
         let detail = row
             .detail
             .as_ref()
-            .or(said)
+            .or(message)
             .map(|detail| format!(": {detail}"));
         let line = format!("{}{}", row.partition, detail.unwrap_or_default());
         let _ = writeln!(out, "  {}", printable(&line));
@@ -182,9 +205,9 @@ fn group(rows: &[(&Row, &Failure)], look: Look) -> String {
     if rows.len() > MAX_NAMED {
         let _ = writeln!(out, "  and {} more", rows.len() - MAX_NAMED);
     }
-    if let Some(message) = failure.message.as_ref().filter(|_| alike) {
+    if let Some(message) = failure.message.as_ref().filter(|_| same_message) {
         out.push_str(&wrapped(
-            &format!("The cluster says: {}", printable(message)),
+            &format!("Server message: {}", printable(message)),
             "  ",
             look.width,
         ));
@@ -197,8 +220,8 @@ fn group(rows: &[(&Row, &Failure)], look: Look) -> String {
     out
 }
 
-/// What is hidden among the failed: those that nobody answered for.
-fn silent(report: &Report) -> String {
+/// Summarizes the failures that have no server response.
+fn without_response(report: &Report) -> String {
     let count = |name: &str| {
         let failures = report.rows.iter().filter_map(|row| row.outcome.failure());
         failures
@@ -206,7 +229,7 @@ fn silent(report: &Report) -> String {
             .count()
     };
     let parts = [
-        (count(NOT_ASKED), "not asked for"),
+        (count(NOT_ASKED), "not requested"),
         (count(OUTCOME_UNKNOWN), "unknown"),
     ];
     let parts: Vec<_> = parts
@@ -230,21 +253,32 @@ pub(crate) fn summary(report: &Report, look: Look) -> String {
     } = report.counts();
     let election = report.election.name();
     let mut text = if report.rows.is_empty() {
-        let asked = if report.is_all {
+        let reason = if report.visible_only {
+            "no visible partition needs one"
+        } else if report.is_all {
             "no partition needs one"
         } else {
             "no partition was listed"
         };
-        format!("{election} election: {asked}")
+        format!("{election} election: {reason}")
     } else if report.dry_run {
+        let failures = report.rows.iter().filter_map(|row| row.outcome.failure());
+        let unknown = failures
+            .filter(|failure| failure.prevents_forecast())
+            .count();
+        let failed = failed - unknown;
+        let unknown = match unknown {
+            0 => String::new(),
+            count => format!(", {count} unknown"),
+        };
         format!(
-            "dry run of a {election} election, nothing was changed: \
-             {elected} would be elected, {not_needed} not needed, {failed} would fail"
+            "dry run of the {election} election, nothing was changed: \
+             {elected} would be elected, {not_needed} not needed, {failed} would fail{unknown}"
         )
     } else {
-        let silent = silent(report);
+        let without_response = without_response(report);
         format!(
-            "{election} election: {elected} elected, {not_needed} not needed, {failed} failed{silent}"
+            "{election} election: {elected} elected, {not_needed} not needed, {failed} failed{without_response}"
         )
     };
     if report.interrupted {
@@ -331,9 +365,7 @@ fn json(report: &Report) -> String {
         partitions: partitions.collect(),
         brokers: report.brokers.as_deref(),
     };
-    let mut text = serde_json::to_string(&document).expect("numbers and text are JSON");
-    text.push('\n');
-    text
+    json_line(&document)
 }
 
 #[cfg(test)]

@@ -3,50 +3,52 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::cluster::Cluster;
-use klamm_client::{BrokerId, TopicPartition};
+use klamm_client::{BrokerId, ErrorCode, TopicPartition};
 
 use super::advice::detail;
 use super::args::ElectionType;
-use super::outcome::Outcome;
+use super::outcome::{Failure, Outcome};
 use super::plan::{Forecast, forecast};
 use super::request::{Request, Scope};
 
-/// Everything there is to say about an election, before it has a form.
+/// The results of an election, independent of the output format.
 #[derive(Clone, Debug)]
 pub(crate) struct Report {
     pub(crate) election: ElectionType,
     pub(crate) dry_run: bool,
-    /// Whether the command was ended before it was done.
+    /// Whether a signal stopped the command early.
     pub(crate) interrupted: bool,
-    /// Whether every partition of the cluster was meant.
+    /// Whether the scope was the whole cluster.
     pub(crate) is_all: bool,
+    /// Whether "all" was limited to the topics that the user may describe.
+    pub(crate) visible_only: bool,
     pub(crate) rows: Vec<Row>,
     /// The leaders of each broker; `None` without metadata.
     pub(crate) brokers: Option<Vec<BrokerRow>>,
 }
 
-/// What became of one partition.
+/// The result for one partition.
 #[derive(Clone, Debug)]
 pub(crate) struct Row {
     pub(crate) partition: TopicPartition,
     pub(crate) outcome: Outcome,
     pub(crate) before: Leader,
     pub(crate) after: Leader,
-    /// What metadata shows of the reason of a failure.
+    /// The cause of a failure, derived from metadata.
     pub(crate) detail: Option<String>,
 }
 
-/// Who leads a partition.
+/// A partition's leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Leader {
-    /// Metadata was not asked for, or does not have the partition.
+    /// No metadata is available for the partition.
     Unknown,
-    /// Nobody.
+    /// The partition is leaderless.
     None,
     Broker(i32),
 }
 
-/// How many of the partitions that were looked at a broker leads.
+/// A broker's leader count over the topics in scope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct BrokerRow {
     pub(crate) broker: i32,
@@ -54,7 +56,7 @@ pub(crate) struct BrokerRow {
     pub(crate) leaders_after: usize,
 }
 
-/// How many partitions ended how.
+/// The number of partitions with each outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Counts {
     pub(crate) elected: usize,
@@ -63,7 +65,7 @@ pub(crate) struct Counts {
 }
 
 impl Leader {
-    /// As JSON has it: Kafka's -1 is nobody.
+    /// The JSON value; -1 means leaderless, as in Kafka.
     pub(super) fn id(self) -> Option<i32> {
         match self {
             Self::Unknown => None,
@@ -72,7 +74,7 @@ impl Leader {
         }
     }
 
-    /// As the other forms have it.
+    /// The value in table and plain output.
     pub(super) fn word(self) -> String {
         match self {
             Self::Unknown => "-".to_owned(),
@@ -81,7 +83,7 @@ impl Leader {
         }
     }
 
-    /// Who leads a partition by the metadata of its cluster.
+    /// Looks up a partition's leader.
     pub(crate) fn of(cluster: Option<&Cluster>, partition: &TopicPartition) -> Self {
         match cluster.and_then(|cluster| cluster.partitions.get(partition)) {
             None => Self::Unknown,
@@ -138,6 +140,7 @@ pub(crate) fn report(
         dry_run: false,
         interrupted,
         is_all: request.scope == Scope::All,
+        visible_only: request.scope == Scope::All && request.waves.is_some(),
         rows: results.into_iter().map(row).collect(),
         brokers: before
             .zip(after)
@@ -155,7 +158,14 @@ pub(crate) fn dry_run(
     let mut rows = Vec::new();
     for tp in partitions {
         let state = before.partitions.get(tp);
-        let Forecast { outcome, leader } = forecast(request.election, before, state);
+        let Forecast { outcome, leader } = if before.unauthorized.contains(&*tp.topic) {
+            Forecast {
+                outcome: Outcome::Failed(Failure::new(ErrorCode::TOPIC_AUTHORIZATION_FAILED, None)),
+                leader: None,
+            }
+        } else {
+            forecast(request.election, before, state)
+        };
         if let Some(partition) = after.partitions.get_mut(tp) {
             partition.leader = leader;
         }
@@ -174,12 +184,13 @@ pub(crate) fn dry_run(
         dry_run: true,
         interrupted: false,
         is_all: request.scope == Scope::All,
+        visible_only: request.scope == Scope::All,
         rows,
         brokers: Some(broker_rows(before, &after)),
     }
 }
 
-/// Compares who leads how much. Both clusters are of the same topics.
+/// Compares leader counts. Both snapshots must cover the same topics.
 fn broker_rows(before: &Cluster, after: &Cluster) -> Vec<BrokerRow> {
     let (leads_before, leads_after) = (before.leads(), after.leads());
     let mut ids = before.broker_ids();

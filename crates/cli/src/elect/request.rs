@@ -9,7 +9,7 @@ use klamm_client::TopicPartition;
 
 use super::args::{ElectArgs, ElectionType};
 
-/// What a command line asks for, once its flags are known to go together.
+/// A validated command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Request {
     pub(crate) election: ElectionType,
@@ -18,27 +18,27 @@ pub(crate) struct Request {
     pub(crate) waves: Option<Waves>,
 }
 
-/// Which partitions.
+/// The partitions to elect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Scope {
     /// Every partition that the election type applies to.
     All,
-    /// These, whether they exist or not.
+    /// Explicit partitions, which may not exist.
     Listed(Vec<TopicPartition>),
-    /// Those that metadata has of some topics.
+    /// Partitions selected from metadata.
     Selected(Selection),
-    /// Those that a file lists; `None` is standard input.
+    /// Partitions listed in a file; `None` is standard input.
     File(Option<PathBuf>),
 }
 
-/// Partitions that only the cluster's metadata can name.
+/// A selection that needs metadata to resolve.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Selection {
     pub(crate) topics: Vec<TopicArg>,
     pub(crate) partitions: PartitionSet,
 }
 
-/// Elections in parts.
+/// Batching options.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Waves {
     /// Partitions in a wave; at least 1.
@@ -48,7 +48,7 @@ pub(crate) struct Waves {
 }
 
 impl Request {
-    /// Checks which flags go together; for the first group, as Apache's tool does.
+    /// Validates the combination of flags, following Apache Kafka's tool.
     pub(crate) fn new(args: &ElectArgs) -> Result<Self, Problem> {
         let scope = scope(args)?;
         let request = Self {
@@ -63,7 +63,7 @@ impl Request {
         Ok(request)
     }
 
-    /// Refuses what controllers cannot do.
+    /// Rejects options that need topic metadata, which controllers do not serve.
     pub(crate) fn check_for_controllers(&self) -> Result<(), Problem> {
         let broker = "use --bootstrap-server with a broker";
         let (what, next) = match &self.scope {
@@ -80,9 +80,7 @@ impl Request {
         };
         Err(
             Problem::misuse(format!("{what} does not work with controllers"))
-                .because(
-                    "controllers elect leaders but serve no metadata, which says who leads now",
-                )
+                .because("controllers do not serve topic metadata")
                 .next(next),
         )
     }
@@ -103,26 +101,26 @@ fn scope(args: &ElectArgs) -> Result<Scope, Problem> {
         .collect();
     match given[..] {
         [] if args.partition.is_some() => {
-            return Err(
-                Problem::misuse("--partition without --topic").next("say which topic's partition")
-            );
+            return Err(Problem::misuse("--partition without --topic")
+                .next("specify the topic with --topic"));
         }
         [] => {
-            return Err(Problem::misuse("no partitions are chosen")
-                .next(format!("give exactly one of {one_of}")));
+            return Err(Problem::misuse("no partitions are selected")
+                .next(format!("specify exactly one of {one_of}")));
         }
         [flag] if !has_topic && args.partition.is_some() => {
             return Err(
-                Problem::misuse(format!("--partition does not go with {flag}"))
-                    .next("--partition goes with --topic only"),
+                Problem::misuse(format!("--partition cannot be used with {flag}"))
+                    .next("use --partition only with --topic"),
             );
         }
         [_] => {}
         _ => {
-            return Err(
-                Problem::misuse(format!("{} do not go together", given.join(" and ")))
-                    .next(format!("give exactly one of {one_of}")),
-            );
+            return Err(Problem::misuse(format!(
+                "{} cannot be used together",
+                given.join(" and ")
+            ))
+            .next(format!("specify exactly one of {one_of}")));
         }
     }
     if args.all_topic_partitions {
@@ -138,7 +136,7 @@ fn topics(topics: &[TopicArg], partition: Option<&PartitionSet>) -> Result<Scope
     let names: Option<Vec<&str>> = topics.iter().map(TopicArg::name).collect();
     match (names.as_deref(), partition) {
         (Some([name]), None) => Err(Problem::misuse(format!("--topic {name} needs --partition"))
-            .next("say which partition, such as --partition 0, or --partition all")),
+            .next("specify a partition, such as --partition 0, or --partition all")),
         (Some(names), Some(set @ PartitionSet::Numbers(_))) => {
             let mut listed: Vec<_> = set.of(names).collect();
             listed.sort();
@@ -153,8 +151,8 @@ fn topics(topics: &[TopicArg], partition: Option<&PartitionSet>) -> Result<Scope
 }
 
 impl Selection {
-    /// The partitions of a cluster that are meant. Numbers of a topic by name are meant also where
-    /// it has no such partition: the cluster then says so. A pattern only finds what there is.
+    /// Resolves the selection. Numbered partitions of a named topic are included even if they do
+    /// not exist, so that the cluster reports them. A pattern matches only existing partitions.
     pub(crate) fn select(&self, cluster: &Cluster) -> Vec<TopicPartition> {
         let meant = |tp: &&TopicPartition| {
             self.names(&tp.topic) && self.partitions.contains(tp.partition.0)
@@ -167,12 +165,12 @@ impl Selection {
         selected
     }
 
-    /// Whether a topic is one of those meant.
+    /// Whether the selection includes `topic`.
     pub(crate) fn names(&self, topic: &str) -> bool {
         self.topics.iter().any(|arg| arg.matches(topic))
     }
 
-    /// The topics and patterns that no partition of the cluster is meant by.
+    /// The names and patterns that match no topic.
     pub(crate) fn unmatched<'a>(&'a self, cluster: &Cluster) -> Vec<&'a TopicArg> {
         let matched =
             |topic: &TopicArg| cluster.partitions.keys().any(|tp| topic.matches(&tp.topic));
@@ -185,15 +183,15 @@ impl Selection {
 pub(crate) enum PartitionSet {
     /// Every partition of the topic.
     All,
-    /// These, ascending, each once, at least one.
+    /// A sorted, non-empty list without duplicates.
     Numbers(Vec<i32>),
 }
 
-/// More partitions than a cluster has; it keeps `0-2147483647` from filling the memory.
+/// Limit on listed partitions, so that `0-2147483647` cannot exhaust memory.
 const MAX_NUMBERS: usize = 100_000;
 
 impl PartitionSet {
-    /// The numbers that are given, for each of these topics.
+    /// Pairs each topic with each listed partition number.
     fn of<'a>(&'a self, topics: &'a [&str]) -> impl Iterator<Item = TopicPartition> + 'a {
         let numbers = match self {
             Self::All => &[],
@@ -225,10 +223,10 @@ impl FromStr for PartitionSet {
         for part in text.split(',') {
             let (first, last) = part.split_once('-').unwrap_or((part, part));
             let (Some(first), Some(last)) = (number(first), number(last)) else {
-                return Err("write a number, or 0,2,5-7, or all".to_owned());
+                return Err("expected a number, a list such as 0,2,5-7, or all".to_owned());
             };
             if first > last {
-                return Err(format!("the range {part} runs backwards"));
+                return Err(format!("the range {part} must be ascending"));
             }
             let range = first..=last;
             if numbers.len() + range.clone().take(MAX_NUMBERS + 1).count() > MAX_NUMBERS {

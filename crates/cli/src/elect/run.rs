@@ -31,13 +31,7 @@ pub(crate) fn run(args: &ElectArgs, out: &Output) -> Result<Exit, Problem> {
     if let Scope::File(path) = &request.scope {
         request.scope = Scope::Listed(read_list(path.as_deref())?);
     }
-    crate::block_on(async {
-        let mut interrupt = Interrupt::new();
-        if request.election == ElectionType::Unclean && !request.dry_run {
-            confirm_unclean(args.yes, &mut interrupt, out).await?;
-        }
-        elect(&request, &target, args.output, interrupt, out).await
-    })
+    crate::block_on(elect(args, &request, &target, out))
 }
 
 fn read_list(path: Option<&Path>) -> Result<Vec<TopicPartition>, Problem> {
@@ -59,42 +53,57 @@ fn read_list(path: Option<&Path>) -> Result<Vec<TopicPartition>, Problem> {
     file::parse(&name, &text)
 }
 
-/// Says what an unclean election risks, and asks where there is a person to ask. A script goes on:
-/// Apache's tool does not ask either.
-async fn confirm_unclean(
-    yes: bool,
+/// Shows the forecast of an unclean election and prompts for confirmation.
+async fn confirm(
+    request: &Request,
+    forecast: Option<Report>,
     interrupt: &mut Interrupt,
     out: &Output,
 ) -> Result<(), Problem> {
-    out.warn(
-        "an unclean election may lose records for good: the new leader need not have all that was \
-         acknowledged, and the other replicas cut theirs to match it. Only partitions without a \
-         leader are touched.",
-    );
-    if yes || !out.can_ask() {
-        return Ok(());
+    match forecast {
+        Some(forecast) => out.talk(&render::preview(forecast, out.talk_look())),
+        None => out.talk("No forecast is available: controllers do not serve topic metadata."),
     }
-    let answer = out.confirm("Elect leaders all the same?");
-    let answer = interrupt.race(answer).await.map_err(|by| {
-        // The error belongs on a line of its own, not behind the question.
-        out.talk("");
-        Problem::interrupted(by, "nothing was elected")
-    })?;
-    if answer {
-        Ok(())
-    } else {
-        Err(Problem::failure("nothing was elected")
-            .because("the question was not answered with yes"))
+    if request.scope == Scope::All && request.waves.is_none() {
+        out.talk(
+            "The election covers every partition that is leaderless when it runs, including \
+                  those of topics that this user cannot describe.",
+        );
+    }
+    match interrupt
+        .race(out.confirm("Run the unclean election?"))
+        .await
+    {
+        Ok(true) => Ok(()),
+        Ok(false) => {
+            Err(Problem::failure("nothing was elected").because("the election was not confirmed"))
+        }
+        Err(by) => {
+            // End the prompt's line before the error is printed.
+            out.talk("");
+            Err(Problem::interrupted(by, "nothing was elected"))
+        }
     }
 }
 
 async fn elect(
+    args: &ElectArgs,
     request: &Request,
     target: &Target,
-    format: Format,
-    mut interrupt: Interrupt,
     out: &Output,
 ) -> Result<Exit, Problem> {
+    let format = args.output;
+    let risks_data = request.election == ElectionType::Unclean && !request.dry_run;
+    if risks_data {
+        out.warn(
+            "an unclean election may lose records permanently: the new leader may lack \
+             acknowledged records, and the other replicas truncate their logs to match it. Only \
+             leaderless partitions are affected.",
+        );
+    }
+    // As with Apache Kafka's tool, scripts are not prompted.
+    let prompts = risks_data && !args.yes && out.can_ask();
+    let mut interrupt = Interrupt::new();
     let interrupted = |by| Problem::interrupted(by, "nothing was elected");
     let admin = interrupt
         .race(target.connect())
@@ -103,13 +112,15 @@ async fn elect(
     let before = if target.is_controllers() {
         None
     } else {
-        let looked = interrupt
-            .race(look(&admin, &request.scope))
+        let described = interrupt
+            .race(describe_before(
+                &admin,
+                &request.scope,
+                request.dry_run || prompts,
+            ))
             .await
             .map_err(interrupted)?;
-        Some(looked.map_err(|error| {
-            client_problem("the cluster could not be asked who leads now", &error)
-        })?)
+        Some(described.map_err(|error| client_problem("failed to fetch metadata", &error))?)
     };
     let plan = Plan::new(request, before.as_ref())?;
     if let (true, Some(before)) = (request.dry_run, &before) {
@@ -125,18 +136,24 @@ async fn elect(
         }
         return Ok(Exit::Done);
     }
-    let mut election = Election::new(target, &admin, request, out);
     let planned = match &before {
         Some(before) => plan.partitions_or_candidates(request.election, before),
         None => plan.waves.concat(),
     };
-    election.carry_out(&plan, &planned, &mut interrupt).await;
-    election.leave_no_gaps(&planned);
+    if prompts {
+        let forecast = before
+            .as_ref()
+            .map(|before| dry_run(request, &planned, before));
+        confirm(request, forecast, &mut interrupt, out).await?;
+    }
+    let mut election = Election::new(target, &admin, request, out);
+    election.execute(&plan, &planned, &mut interrupt).await;
+    election.mark_unrequested(&planned);
     if election.results.is_empty() {
         if let Some(by) = election.interrupted {
             return Err(Problem::interrupted(
                 by,
-                "the election was asked for, and its answer did not come: leaders may have changed",
+                "the election request got no response: leaders may have changed",
             ));
         }
         if let Some(problem) = election.problem {
@@ -144,7 +161,7 @@ async fn elect(
         }
     }
     let after = match &before {
-        Some(before) => election.look_after(before, &mut interrupt).await,
+        Some(before) => election.describe_after(before, &mut interrupt).await,
         None => None,
     };
     let report = report(
@@ -166,8 +183,31 @@ async fn elect(
     })
 }
 
-/// The part of the cluster that a request is about.
-pub(super) async fn look(admin: &Admin, scope: &Scope) -> Result<Cluster, ClientError> {
+/// Fetches the state before the election. The ELR needs a slower, paginated API, so it is fetched
+/// only when a forecast depends on it.
+async fn describe_before(
+    admin: &Admin,
+    scope: &Scope,
+    forecast: bool,
+) -> Result<Cluster, ClientError> {
+    let cluster = describe(admin, scope, Elr::NotWanted).await?;
+    if forecast
+        && cluster
+            .partitions
+            .values()
+            .any(|partition| partition.isr.is_empty())
+    {
+        return describe(admin, scope, Elr::Wanted).await;
+    }
+    Ok(cluster)
+}
+
+/// Fetches the metadata of the topics in `scope`.
+pub(super) async fn describe(
+    admin: &Admin,
+    scope: &Scope,
+    elr: Elr,
+) -> Result<Cluster, ClientError> {
     let topics = match scope {
         Scope::Listed(partitions) => {
             let names: BTreeSet<_> = partitions.iter().map(|tp| tp.topic.clone()).collect();
@@ -175,7 +215,7 @@ pub(super) async fn look(admin: &Admin, scope: &Scope) -> Result<Cluster, Client
         }
         Scope::All | Scope::Selected(_) | Scope::File(_) => TopicSelection::All,
     };
-    let mut cluster = cluster(admin, &topics, Elr::NotWanted).await?;
+    let mut cluster = cluster(admin, &topics, elr).await?;
     if let Scope::Selected(selection) = scope {
         cluster
             .partitions
@@ -184,18 +224,20 @@ pub(super) async fn look(admin: &Admin, scope: &Scope) -> Result<Cluster, Client
     Ok(cluster)
 }
 
-/// Results to standard output. Where those are for machines, what people should know goes to
-/// standard error.
+/// Prints the report. For machine-readable formats, advice and the summary go to standard error.
 fn show(report: &Report, format: Format, out: &Output) -> Result<(), Problem> {
     let shown = match out.results(&render::results(report, format, out.look())) {
         Ok(()) | Err(WriteError::Closed) => Ok(()),
         Err(WriteError::Problem(problem)) => Err(problem),
     };
-    // What was done must not be lost with results that cannot be written.
+    // If standard output fails, the summary must still reach the user.
     if format != Format::Table || shown.is_err() {
         let look = out.talk_look();
         let advice = render::failures(report, look);
         out.talk(format!("{advice}{}", render::summary(report, look)).trim_end());
+    }
+    if report.visible_only {
+        out.talk("Waves and dry runs cover only the topics that this user may describe.");
     }
     if report.brokers.is_none() && format == Format::Table {
         out.talk("Controllers serve no metadata: leaders before and after are not known.");

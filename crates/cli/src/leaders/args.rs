@@ -7,11 +7,10 @@ use crate::args::{ConnectionArgs, Format};
 use crate::duration;
 use crate::patterns::TopicArg;
 
-/// Show which broker leads what.
+/// Show partition leadership by broker.
 ///
-/// Per broker: the partitions that it leads, those that it would lead if every partition were led
-/// by its preferred replica, the difference, and its replicas that are out of sync. Brokers that
-/// are down are shown where a replica list names them.
+/// For each broker, shows the current and preferred leader counts, their difference, and the number
+/// of out-of-sync replicas. Offline brokers are included if they have assigned replicas.
 #[derive(Clone, Debug, Args)]
 #[command(after_long_help = "\
 Examples:
@@ -27,21 +26,21 @@ Examples:
         --output json | jq .counts.under_replicated
 
 Exit status:
-  0    shown
-  1    the cluster could not be asked
-  2    misuse
-  130  ended with Ctrl-C, as --watch is
-  143  the same with SIGTERM
+  0    success
+  1    failed to fetch metadata
+  2    invalid usage
+  130  interrupted with Ctrl-C
+  143  the same with SIGTERM (129 with SIGHUP)
 
 Formats of --output json and plain: docs/leaders.md")]
 pub(crate) struct LeadersArgs {
-    /// Only this topic, or the topics of this pattern; may be given many times.
+    /// Only topics that match this name or glob pattern. May be repeated.
     ///
-    /// In a pattern * stands for any characters and ? for one; dots stand for themselves.
+    /// In a pattern, * matches any characters and ? matches one; dots are literal.
     #[arg(long, value_name = "TOPIC", help_heading = "Filters")]
     pub(crate) topic: Vec<TopicArg>,
 
-    /// Only these brokers; of the partitions, those with a replica there.
+    /// Only these brokers, and the partitions with a replica on them.
     #[arg(
         long,
         value_name = "ID,...", help_heading = "Filters", value_delimiter = ',', value_parser = broker_id
@@ -64,9 +63,10 @@ pub(crate) struct LeadersArgs {
     #[arg(long)]
     pub(crate) partitions: bool,
 
-    /// Show it again every so often: 5 (seconds), 500ms, 1m; 2 seconds without a value.
+    /// Refresh at this interval: 5 (seconds), 500ms, 1m. The default is 2 seconds.
     ///
-    /// Refreshes in place on a terminal; elsewhere one result follows the other.
+    /// On a terminal, redraws in place and shows the age of the data. Otherwise appends each
+    /// result.
     #[arg(
         long,
         value_name = "INTERVAL",
@@ -76,7 +76,7 @@ pub(crate) struct LeadersArgs {
     )]
     pub(crate) watch: Option<Duration>,
 
-    /// The form of the results.
+    /// Output format.
     #[arg(long, value_name = "FORMAT", default_value = "table")]
     pub(crate) output: Format,
 
@@ -86,7 +86,7 @@ pub(crate) struct LeadersArgs {
 
 fn broker_id(text: &str) -> Result<i32, String> {
     let id = text.trim().parse().ok().filter(|id| *id >= 0);
-    id.ok_or_else(|| "write brokers' ids: 3, or 1,2,3".to_owned())
+    id.ok_or_else(|| "expected broker ids, such as 3 or 1,2,3".to_owned())
 }
 
 /// Which partitions and brokers to show.

@@ -1,100 +1,140 @@
+//! The display of `--watch`, which is redrawn in place on a terminal and appended elsewhere.
+
+use std::time::{Duration, Instant};
+
+use console::truncate_str;
+
 use crate::args::Format;
-use crate::cut::cut;
+use crate::duration::Shown;
 use crate::errors::Problem;
 use crate::output::{Output, WriteError};
 use crate::table::{Style, reflowed};
 
-/// What `--watch` shows: on a terminal in place of what was there, elsewhere after it.
-pub(crate) struct Frame<'a> {
-    out: &'a Output,
-    format: Format,
-    shown: usize,
-    /// What the last look that worked showed.
-    last: String,
-}
+/// How often the displayed age is updated.
+pub(super) const TICK: Duration = Duration::from_secs(1);
 
-const HIDE_CURSOR: &str = "\x1b[?25l";
-const SHOW_CURSOR: &str = "\x1b[?25h";
 const CLEAR_SCREEN: &str = "\x1b[2J";
 const HOME: &str = "\x1b[H";
 const CLEAR_LINE_REST: &str = "\x1b[K";
 const CLEAR_BELOW: &str = "\x1b[J";
 
+/// The latest report and its age. The cursor stays visible, so there is no terminal state to
+/// restore when the process is suspended or killed.
+pub(super) struct Frame<'a> {
+    out: &'a Output,
+    format: Format,
+    interval: Duration,
+    report: String,
+    updated_at: Instant,
+    status: Status,
+}
+
+enum Status {
+    Fresh,
+    /// The refresh in progress has missed its interval.
+    Overdue,
+    Failed(Problem),
+}
+
 impl<'a> Frame<'a> {
-    pub(crate) fn new(out: &'a Output, format: Format) -> Self {
-        Self {
+    /// Shows the first report.
+    pub(super) fn start(
+        out: &'a Output,
+        format: Format,
+        interval: Duration,
+        report: String,
+    ) -> Result<Self, WriteError> {
+        match out.size() {
+            Some(_) => out.results(CLEAR_SCREEN)?,
+            None => out.results(&report)?,
+        }
+        let frame = Self {
             out,
             format,
-            shown: 0,
-            last: String::new(),
+            interval,
+            report,
+            updated_at: Instant::now(),
+            status: Status::Fresh,
+        };
+        frame.redraw()?;
+        Ok(frame)
+    }
+
+    /// Shows the result of a refresh. After a failure, the previous report stays on the screen.
+    pub(super) fn update(&mut self, result: Result<String, Problem>) -> Result<(), WriteError> {
+        if self.out.size().is_none() {
+            match &result {
+                Ok(report) if self.format == Format::Json => self.out.results(report)?,
+                Ok(report) => self.out.results(&format_args!("\n{report}"))?,
+                Err(problem) => self.out.problem(problem),
+            }
         }
+        match result {
+            Ok(report) => {
+                self.report = report;
+                self.updated_at = Instant::now();
+                self.status = Status::Fresh;
+            }
+            Err(problem) => self.status = Status::Failed(problem),
+        }
+        self.redraw()
     }
 
-    /// Shows the next result.
-    pub(crate) fn show(&mut self, caption: &str, text: &str) -> Result<(), WriteError> {
-        text.clone_into(&mut self.last);
-        let caption = Style::Dim.paint(caption, self.out.look());
-        self.draw(&caption, text)
+    /// Updates the age, and marks the report as stale once a refresh is overdue.
+    pub(super) fn tick(&mut self) -> Result<(), WriteError> {
+        let age = self.updated_at.elapsed();
+        if matches!(self.status, Status::Fresh) && age > self.interval + self.interval.max(TICK) {
+            self.status = Status::Overdue;
+            if self.out.size().is_none() {
+                let age = age.as_secs();
+                self.out
+                    .warn(&format!("the last result is stale: no response for {age}s"));
+            }
+        }
+        self.redraw()
     }
 
-    /// The cluster could not be asked: the last result stays, under the reason.
-    pub(crate) fn trouble(&mut self, caption: &str, problem: &Problem) -> Result<(), WriteError> {
-        let Some((width, _)) = self.out.size() else {
-            self.out.problem(problem);
+    fn redraw(&self) -> Result<(), WriteError> {
+        let Some((width, height)) = self.out.size() else {
             return Ok(());
         };
-        let problem = Style::Bad.paint(&reflowed(&problem.to_string(), width), self.out.look());
-        let text = self.last.clone();
-        self.draw(&format!("{caption}\n{problem}\nAs it was before:"), &text)
-    }
-
-    fn draw(&mut self, caption: &str, text: &str) -> Result<(), WriteError> {
-        let first = self.shown == 0;
-        self.shown += 1;
-        match self.out.size() {
-            Some(size) => {
-                let begin = if first {
-                    format!("{HIDE_CURSOR}{CLEAR_SCREEN}")
-                } else {
-                    String::new()
-                };
-                self.out
-                    .results(&format!("{begin}{}", in_place(caption, text, size)))
-            }
-            // Objects are a line each; other results are told apart by an empty line.
-            None if first || self.format == Format::Json => self.out.results(text),
-            None => self.out.results(&format!("\n{text}")),
-        }
-    }
-
-    /// Leaves the terminal as it was found.
-    pub(crate) fn end(&self) -> Result<(), WriteError> {
-        if self.out.size().is_some() {
-            self.out.results(&format!("{SHOW_CURSOR}\r\n"))
-        } else {
-            Ok(())
-        }
+        let caption = format!(
+            "updated {}s ago, every {}; Ctrl-C to quit",
+            self.updated_at.elapsed().as_secs(),
+            Shown(self.interval)
+        );
+        let (style, header) = match &self.status {
+            Status::Fresh => (Style::Dim, format!("klamm leaders: {caption}")),
+            Status::Overdue => (Style::Bad, format!("STALE: {caption}")),
+            Status::Failed(problem) => (Style::Bad, format!("STALE: {caption}\n{problem}")),
+        };
+        let header = style.paint(&reflowed(&header, width), self.out.look());
+        self.out
+            .results(&screen(&header, &self.report, width, height))
     }
 }
 
-/// A screenful that replaces the last one without flicker: each line is cleared to its end, then
-/// all below.
-fn in_place(caption: &str, text: &str, (width, height): (usize, usize)) -> String {
-    let lines: Vec<&str> = caption.lines().chain([""]).chain(text.lines()).collect();
-    // The last row stays free, so that nothing scrolls.
+/// Renders a screen that overwrites the previous one without flicker. If the report is too tall,
+/// rows are omitted, but the totals after its last empty line are kept.
+fn screen(header: &str, report: &str, width: usize, height: usize) -> String {
+    let note;
+    let mut lines: Vec<&str> = header.lines().chain([""]).chain(report.lines()).collect();
+    // The last row stays empty, so that the terminal does not scroll.
     let rows = height.saturating_sub(1).max(1);
-    let fits = lines.len() <= rows;
+    if lines.len() > rows {
+        let totals = report
+            .rsplit_once("\n\n")
+            .map_or(0, |(_, totals)| totals.lines().count())
+            .min(rows - 1);
+        let omitted = rows - 1 - totals..lines.len() - totals;
+        note = format!("({} more lines: enlarge the terminal)", omitted.len());
+        lines.splice(omitted, [note.as_str()]);
+    }
     let mut out = HOME.to_owned();
-    for line in lines.iter().take(if fits { rows } else { rows - 1 }) {
-        out.extend([cut(line, width).as_str(), CLEAR_LINE_REST, "\r\n"]);
+    for line in lines {
+        out.extend([&*truncate_str(line, width, "…"), CLEAR_LINE_REST, "\r\n"]);
     }
-    if !fits {
-        let hidden = lines.len() - (rows - 1);
-        let note = format!("({hidden} more lines: a taller terminal shows them)");
-        out.extend([cut(&note, width).as_str(), CLEAR_LINE_REST, "\r\n"]);
-    }
-    out.push_str(CLEAR_BELOW);
-    out
+    out + CLEAR_BELOW
 }
 
 #[cfg(test)]
@@ -102,20 +142,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_fill_the_screen_and_no_more() {
-        let frame = in_place("caption", "one\ntwo\n", (80, 24));
+    fn each_line_overwrites_the_previous_screen() {
         assert_eq!(
-            frame,
-            "\x1b[Hcaption\x1b[K\r\n\x1b[K\r\none\x1b[K\r\ntwo\x1b[K\r\n\x1b[J"
+            screen("header", "one\n", 4, 24),
+            "\x1b[Hhea…\x1b[K\r\n\x1b[K\r\none\x1b[K\r\n\x1b[J"
         );
-        let text: String = (0..50).map(|n| format!("{n}\n")).collect();
-        let narrow = in_place("caption", &text, (10, 10));
-        assert!(
-            narrow.contains("\r\n(44 more \u{2026}\x1b[K\r\n"),
-            "{narrow:?}"
-        );
-        let frame = in_place("caption", &text, (80, 10));
-        assert_eq!(frame.matches("\r\n").count(), 9);
-        assert!(frame.contains("(44 more lines"), "{frame:?}");
+    }
+
+    #[test]
+    fn tall_report_fits_and_keeps_its_totals() {
+        let report = "row\n".repeat(50) + "\nwrapped\ntotals\n";
+        for height in 0..=55 {
+            let screen = screen("header", &report, 80, height);
+            assert_eq!(screen.matches("\r\n").count(), height.max(2) - 1);
+            assert!(screen.contains("more lines"));
+            assert_eq!(screen.contains("wrapped"), height >= 4);
+        }
     }
 }

@@ -1,12 +1,13 @@
 use serde::Serialize;
 
 use crate::args::Format;
+use crate::escape::json_line;
 use crate::table::{Align, Cell, Look, Style, Table, closing, plural, printable, word};
 use klamm_client::{BrokerId, PartitionDescription, TopicPartition};
 
 use super::snapshot::{BrokerRow, Snapshot, Totals};
 
-/// The results, for standard output; with partitions, those instead of the brokers.
+/// Renders the broker view, or the partition view if `partitions` is set.
 pub(crate) fn render(snapshot: &Snapshot, partitions: bool, format: Format, look: Look) -> String {
     match (format, partitions) {
         (Format::Table, false) => brokers_table(snapshot, look),
@@ -204,9 +205,7 @@ fn json(snapshot: &Snapshot, partitions: bool) -> String {
         brokers: &snapshot.brokers,
         partitions: partitions.then(|| rows().collect()),
     };
-    let mut text = serde_json::to_string(&document).expect("numbers and text are JSON");
-    text.push('\n');
-    text
+    json_line(&document)
 }
 
 #[cfg(test)]

@@ -1,12 +1,12 @@
 use std::cell::Cell;
+use std::pin::pin;
 use std::time::Duration;
 
 use klamm_client::{Admin, TopicSelection};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::args::Format;
 use crate::connect::{Target, client_problem};
-use crate::duration::Shown;
 use crate::errors::Problem;
 use crate::exit::Exit;
 use crate::interrupt::{Interrupt, Interrupted};
@@ -14,7 +14,7 @@ use crate::metadata::{Elr, cluster};
 use crate::output::{Output, WriteError};
 
 use super::args::{Filter, LeadersArgs};
-use super::frame::Frame;
+use super::frame::{Frame, TICK};
 use super::report::render;
 use super::snapshot::Snapshot;
 
@@ -24,7 +24,7 @@ pub(crate) fn run(args: &LeadersArgs, out: &Output) -> Result<Exit, Problem> {
     if target.is_controllers() {
         return Err(
             Problem::misuse("klamm leaders does not work with controllers")
-                .because("controllers serve no metadata, which says who leads now")
+                .because("controllers do not serve topic metadata")
                 .next("use --bootstrap-server with a broker"),
         );
     }
@@ -46,7 +46,10 @@ async fn leaders(args: &LeadersArgs, target: &Target, out: &Output) -> Result<Ex
         out,
         warned: Cell::new(false),
     };
-    let first = interrupt.race(view.look()).await.map_err(interrupted)??;
+    let first = interrupt
+        .race(view.fetch_report())
+        .await
+        .map_err(interrupted)??;
     match args.watch {
         None => match out.results(&first) {
             Ok(()) | Err(WriteError::Closed) => Ok(Exit::Done),
@@ -67,13 +70,13 @@ struct View<'a> {
     partitions: bool,
     format: Format,
     out: &'a Output,
-    /// Whether it was said what the filter names in vain.
+    /// Whether unmatched filters have been reported.
     warned: Cell<bool>,
 }
 
 impl View<'_> {
-    /// Asks the cluster, and gives the answer its form.
-    async fn look(&self) -> Result<String, Problem> {
+    /// Fetches metadata and renders the report.
+    async fn fetch_report(&self) -> Result<String, Problem> {
         let names: Option<Vec<&str>> = self
             .filter
             .topics
@@ -93,10 +96,10 @@ impl View<'_> {
         };
         let cluster = cluster(self.admin, &topics, elr)
             .await
-            .map_err(|error| client_problem("the cluster could not be asked who leads", &error))?;
+            .map_err(|error| client_problem("failed to fetch metadata", &error))?;
         if !self.warned.replace(true) {
-            for stranger in self.filter.strangers(&cluster) {
-                self.out.warn(&stranger);
+            for warning in self.filter.unmatched(&cluster) {
+                self.out.warn(&warning);
             }
         }
         let snapshot = Snapshot::new(cluster, &self.filter);
@@ -108,32 +111,27 @@ impl View<'_> {
         ))
     }
 
-    /// Shows it again and again until it is told to end.
+    /// Refreshes the report until a signal arrives.
     async fn watch(
         &self,
         first: String,
         interval: Duration,
         interrupt: &mut Interrupt,
     ) -> Result<Interrupted, WriteError> {
-        let mut frame = Frame::new(self.out, self.format);
-        let caption = format!("klamm leaders, every {}; Ctrl-C ends it", Shown(interval));
-        let mut text = Ok(first);
+        let mut frame = Frame::start(self.out, self.format, interval, first)?;
         loop {
-            match &text {
-                Ok(text) => frame.show(&caption, text)?,
-                Err(problem) => frame.trouble(&caption, problem)?,
-            }
-            let next = async {
+            let mut refresh = pin!(async {
                 sleep(interval).await;
-                self.look().await
-            };
-            match interrupt.race(next).await {
-                Ok(next) => text = next,
-                Err(interrupted) => {
-                    frame.end()?;
-                    return Ok(interrupted);
+                self.fetch_report().await
+            });
+            let result = loop {
+                match interrupt.race(timeout(TICK, &mut refresh)).await {
+                    Ok(Ok(result)) => break result,
+                    Ok(Err(_elapsed)) => frame.tick()?,
+                    Err(interrupted) => return Ok(interrupted),
                 }
-            }
+            };
+            frame.update(result)?;
         }
     }
 }

@@ -8,7 +8,7 @@ use klamm_client::{BrokerId, PartitionDescription, TopicPartition};
 
 use super::args::Filter;
 
-/// Who leads what, as far as a filter lets it through.
+/// Leadership of the partitions that match a filter.
 #[derive(Clone, Debug)]
 pub(crate) struct Snapshot {
     pub(crate) brokers: Vec<BrokerRow>,
@@ -16,7 +16,7 @@ pub(crate) struct Snapshot {
     pub(crate) totals: Totals,
 }
 
-/// One broker's part, over the partitions that the filter lets through.
+/// One broker's counts over the matching partitions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct BrokerRow {
     pub(crate) broker: i32,
@@ -25,7 +25,7 @@ pub(crate) struct BrokerRow {
     pub(crate) rack: Option<String>,
     pub(crate) up: bool,
     pub(crate) leads: usize,
-    /// What it would lead if every partition were led by its preferred replica.
+    /// The number of partitions whose preferred replica is on this broker.
     pub(crate) preferred: usize,
     /// `leads - preferred`.
     pub(crate) difference: i64,
@@ -33,7 +33,7 @@ pub(crate) struct BrokerRow {
     pub(crate) out_of_sync: usize,
 }
 
-/// Sums over the partitions that the filter lets through.
+/// Totals over the matching partitions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Totals {
     pub(crate) topics: usize,
@@ -53,18 +53,19 @@ impl Filter {
             && (!self.leaderless || partition.leader.is_none())
             && (!self.under_replicated || partition.is_under_replicated())
     }
-}
 
-impl Filter {
-    /// The topics, patterns and brokers that are asked for and that the cluster does not have.
-    pub(crate) fn strangers(&self, cluster: &Cluster) -> Vec<String> {
+    /// Returns a warning for each topic, pattern or broker that matches nothing.
+    pub(crate) fn unmatched(&self, cluster: &Cluster) -> Vec<String> {
         let has_topic =
             |arg: &&TopicArg| cluster.partitions.keys().any(|tp| arg.matches(&tp.topic));
         let topics = self.topics.iter().filter(|arg| !has_topic(arg));
         let ids = cluster.broker_ids();
         let brokers = self.brokers.iter().filter(|id| !ids.contains(id));
         topics
-            .map(|arg| format!("no topic matches {arg}"))
+            .map(|arg| match arg.regex_hint() {
+                Some(hint) => format!("no topic matches {arg}; {hint}"),
+                None => format!("no topic matches {arg}"),
+            })
             .chain(brokers.map(|id| format!("no broker has the id {id}")))
             .collect()
     }
@@ -76,6 +77,7 @@ impl Snapshot {
         let Cluster {
             brokers,
             mut partitions,
+            ..
         } = cluster;
         partitions.retain(|tp, partition| filter.admits(tp, partition));
 

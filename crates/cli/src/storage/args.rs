@@ -6,12 +6,11 @@ use klamm_server::format::{FeatureLevel, InitialController, InitialQuorum};
 
 use crate::args::Format;
 
-/// Prepare the directories of a node.
+/// Format a node's log directories.
 ///
-/// Does what kafka-storage.sh format does, with the same flags: gives every directory of the file
-/// its meta.properties, and those of controllers the records that the cluster begins with. All
-/// directories are looked at before the first is written. Apache Kafka starts on them, and klamm on
-/// those that Apache's tool made.
+/// Accepts the flags of kafka-storage.sh format. Writes meta.properties to every configured
+/// directory, and the bootstrap metadata for a controller. All directories are checked before any
+/// is written. The result is interchangeable with that of Apache Kafka's tool.
 #[derive(Clone, Debug, Args)]
 #[command(
     group = ArgGroup::new("cluster").required(true).args(["cluster_id", "random_cluster_id"]),
@@ -20,7 +19,7 @@ use crate::args::Format;
     ]),
     after_long_help = "\
 Examples:
-  A controller that is a quorum of its own:
+  A standalone controller:
     klamm format --config controller.properties --standalone \\
         --random-cluster-id
 
@@ -33,7 +32,7 @@ Examples:
         --cluster-id MkU3OEVBNTcwNTJENDM2Qg --initial-controllers \\
         1@k1:9093:JEXY6aqzQY-32P5TStzaFg,2@k2:9093:MvDxzVmcRsaTz33bUuRU6A
 
-  Features as clusters of 4.0 have them, but no new consumer groups:
+  The features of 4.0, without the new consumer group protocol:
     klamm format --config controller.properties --standalone \\
         --random-cluster-id --release-version 4.0 \\
         --feature group.version=0
@@ -41,7 +40,7 @@ Examples:
 Exit status:
   0    formatted, or formatted already and --ignore-formatted
   1    a directory cannot be used, or is another node's
-  2    misuse
+  2    invalid usage
 
 Formats of --output json and plain: docs/format.md"
 )]
@@ -54,20 +53,20 @@ pub(crate) struct FormatArgs {
     #[arg(long, short = 't', value_name = "ID")]
     pub(crate) cluster_id: Option<String>,
 
-    /// Make a cluster id, which the results show.
+    /// Generate and print a cluster id.
     ///
     /// For the first node of a cluster; the others take that id with --cluster-id.
     #[arg(long)]
     pub(crate) random_cluster_id: bool,
 
-    /// This controller is the only voter, for now; voters can be added.
+    /// Make this controller the only initial voter of a dynamic quorum.
     #[arg(long, short)]
     pub(crate) standalone: bool,
 
-    /// The first voters, the same list for all nodes.
+    /// The initial voters; use the same list on all nodes.
     ///
-    /// Each is the node's id, where it listens for controllers, and the id of the directory of its
-    /// metadata log, which klamm random-uuid makes.
+    /// Each entry has a node id, a controller endpoint, and a metadata directory id from klamm
+    /// random-uuid.
     #[arg(
         long,
         short = 'I',
@@ -77,21 +76,21 @@ pub(crate) struct FormatArgs {
     )]
     pub(crate) initial_controllers: Vec<InitialController>,
 
-    /// The voters are not said here: the node joins a quorum that is there already.
+    /// Format without initial voters, to join an existing quorum.
     #[arg(long, short = 'N')]
     pub(crate) no_initial_controllers: bool,
 
-    /// The release whose features the cluster begins with, such as 4.0 or 4.4-IV2.
+    /// The release that sets the initial feature levels, such as 4.0 or 4.4-IV2.
     ///
-    /// The least is 3.3-IV3, the default 4.4-IV2.
+    /// The minimum is 3.3-IV3 and the default is 4.4-IV2.
     #[arg(long, short, value_name = "VERSION", value_parser = parse::<MetadataVersion>)]
     pub(crate) release_version: Option<MetadataVersion>,
 
-    /// The level of a feature to begin with; may be given for each.
+    /// Initial level of a feature. May be repeated.
     #[arg(long, short, value_name = "FEATURE=LEVEL", value_parser = parse::<FeatureLevel>)]
     pub(crate) feature: Vec<FeatureLevel>,
 
-    /// A user that is there from the start, for brokers with SASL/SCRAM; may be given many times.
+    /// Add an initial SASL/SCRAM credential. May be repeated.
     ///
     /// Such as SCRAM-SHA-256=[name=alice,password=alice-secret]; iterations, salt and
     /// saltedpassword (base64, in quotes) can be in it, too. Other users of this machine may see the
@@ -100,28 +99,28 @@ pub(crate) struct FormatArgs {
     #[arg(long, short = 'S', value_name = "USER")]
     pub(crate) add_scram: Vec<String>,
 
-    /// Pass over directories that are formatted already, and format the others.
+    /// Skip directories that are already formatted.
     #[arg(long, short = 'g')]
     pub(crate) ignore_formatted: bool,
 
-    /// The form of the results.
+    /// Output format.
     #[arg(long, value_name = "FORMAT", default_value = "table")]
     pub(crate) output: Format,
 }
 
-/// Show what the directories of a node are formatted for.
+/// Show the state and ids of a node's log directories.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
 Examples:
   klamm info --config controller.properties
 
-Exit status: 0 all is well, 1 a directory is not as it should be, 2 misuse.")]
+Exit status: 0 success, 1 a directory has a problem, 2 invalid usage.")]
 pub(crate) struct InfoArgs {
     /// The node's server.properties.
     #[arg(long, short, value_name = "FILE")]
     pub(crate) config: PathBuf,
 
-    /// The form of the results.
+    /// Output format.
     #[arg(long, value_name = "FORMAT", default_value = "table")]
     pub(crate) output: Format,
 }
@@ -131,7 +130,7 @@ pub(crate) struct InfoArgs {
 pub(crate) struct RandomUuidArgs {}
 
 impl FormatArgs {
-    /// Who the first voters of the quorum are.
+    /// The initial quorum that the flags select.
     pub(crate) fn quorum(&self) -> InitialQuorum {
         if self.standalone {
             InitialQuorum::Standalone

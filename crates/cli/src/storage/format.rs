@@ -39,7 +39,7 @@ fn request(args: &FormatArgs) -> Result<Request, Problem> {
 
 /// The error's own text names the directory or the flag, the cause and the next step.
 fn refused(error: &FormatError) -> Problem {
-    let what = "the directories are not formatted";
+    let what = "failed to format the directories";
     let problem = if error.is_misuse() {
         Problem::misuse(what)
     } else {
@@ -48,7 +48,7 @@ fn refused(error: &FormatError) -> Problem {
     problem.because(error.to_string())
 }
 
-/// Milliseconds since 1970, which is what records carry. A clock before that is as good as none.
+/// The Unix time in milliseconds, or 0 if the clock is before 1970.
 fn now_ms() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     since.map_or(0, |since| {

@@ -5,13 +5,14 @@ use klamm_server::format::{Beginning, DirectoryState, Inspected, Plan, PlannedDi
 use serde::Serialize;
 
 use crate::args::Format;
+use crate::escape::json_line;
 use crate::table::{Align, Cell, Look, Style, Table, closing, plural, printable, word};
 
-/// What was formatted for what.
+/// Renders the result of `klamm format`.
 pub(super) fn formatted(plan: &Plan, format: Format, look: Look) -> String {
     match format {
         Format::Table => formatted_table(plan, look),
-        Format::Json => json(&FormattedDocument::new(plan)),
+        Format::Json => json_line(&FormattedDocument::new(plan)),
         Format::Plain => {
             let version = plan.beginning.as_ref();
             let version = version.map(|beginning| beginning.metadata_version.to_string());
@@ -57,19 +58,22 @@ fn formatted_table(plan: &Plan, look: Look) -> String {
     let Some(beginning) = &plan.beginning else {
         let line = match plan.is_done() {
             true => "All directories are formatted already".to_owned(),
-            false => format!("{}: formatted", whose(plan)),
+            false => format!("{}: formatted", node_label(plan)),
         };
         text.push_str(&closing(&line, Style::Good, look));
         return text;
     };
-    text.push_str(&first_state(beginning));
+    text.push_str(&bootstrap_summary(beginning));
     let version = beginning.metadata_version;
-    let line = format!("{}: formatted with metadata.version {version}", whose(plan));
+    let line = format!(
+        "{}: formatted with metadata.version {version}",
+        node_label(plan)
+    );
     text.push_str(&closing(&line, Style::Good, look));
     text
 }
 
-fn whose(plan: &Plan) -> String {
+fn node_label(plan: &Plan) -> String {
     format!(
         "Cluster {}, node {}",
         printable(&plan.cluster_id),
@@ -77,7 +81,7 @@ fn whose(plan: &Plan) -> String {
     )
 }
 
-fn first_state(beginning: &Beginning) -> String {
+fn bootstrap_summary(beginning: &Beginning) -> String {
     let mut text = String::new();
     let features = beginning.features.iter();
     let features: Vec<String> = features
@@ -197,7 +201,7 @@ impl<'a> BeginningDocument<'a> {
     }
 }
 
-/// What directories are formatted for.
+/// Renders the result of `klamm info`.
 pub(super) fn info(
     directories: &[Inspected],
     problems: &[String],
@@ -207,7 +211,9 @@ pub(super) fn info(
     let rows: Vec<InfoDocument> = directories.iter().map(InfoDocument::new).collect();
     match format {
         Format::Table => info_table(&rows, problems, look),
-        Format::Json => json(&serde_json::json!({ "directories": rows, "problems": problems })),
+        Format::Json => {
+            json_line(&serde_json::json!({ "directories": rows, "problems": problems }))
+        }
         Format::Plain => {
             let value = |value: Option<&str>| value.map_or("-".to_owned(), word);
             let line = |row: &InfoDocument| {
@@ -252,11 +258,11 @@ fn info_table(rows: &[InfoDocument], problems: &[String], look: Look) -> String 
     for problem in problems {
         text.push_str(&format!("{}\n", printable(problem)));
     }
-    let (said, style) = match problems.len() {
+    let (summary, style) = match problems.len() {
         0 => ("No problems".to_owned(), Style::Good),
         count => (plural(count, "problem"), Style::Bad),
     };
-    text.push_str(&closing(&said, style, look));
+    text.push_str(&closing(&summary, style, look));
     text
 }
 
@@ -287,10 +293,4 @@ impl InfoDocument {
             directory_id: id.map(|id| id.to_string()),
         }
     }
-}
-
-fn json(document: &impl Serialize) -> String {
-    let mut text = serde_json::to_string(document).expect("numbers and text are JSON");
-    text.push('\n');
-    text
 }

@@ -96,7 +96,7 @@ pub(crate) fn refused(context: &mut Context) {
         --- errors
         error: no leader was elected
           cause: 127.0.0.1:PORT: not authorized to elect leaders (CLUSTER_AUTHORIZATION_FAILED (31)); it takes the ALTER permission on the cluster
-          next step: This user may not elect leaders. Run as a user with ALTER on the cluster, or have an administrator grant that.
+          next step: This user is not authorized to elect leaders. Run as a user with ALTER on the cluster, or have an administrator grant it.
         --- exit status 1
     "#]].assert_eq(&one.shown());
     let all = klamm_on(&cluster, &format!("{elect} --all-topic-partitions"));
@@ -104,7 +104,7 @@ pub(crate) fn refused(context: &mut Context) {
         --- errors
         error: no leader was elected
           cause: 127.0.0.1:PORT: not authorized to elect leaders (CLUSTER_AUTHORIZATION_FAILED (31)); it takes the ALTER permission on the cluster
-          next step: This user may not elect leaders. Run as a user with ALTER on the cluster, or have an administrator grant that.
+          next step: This user is not authorized to elect leaders. Run as a user with ALTER on the cluster, or have an administrator grant it.
         --- exit status 1
     "#]].assert_eq(&all.shown());
 }

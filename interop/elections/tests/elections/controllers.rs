@@ -42,7 +42,7 @@ pub(crate) fn at_the_controller(context: &mut Context) {
     expect![[r#"
         --- errors
         error: --dry-run does not work with controllers
-          cause: controllers elect leaders but serve no metadata, which says who leads now
+          cause: controllers do not serve topic metadata
           next step: use --bootstrap-server with a broker
         --- exit status 2
     "#]]
@@ -50,7 +50,7 @@ pub(crate) fn at_the_controller(context: &mut Context) {
     expect![[r#"
         --- errors
         error: a topic pattern, or --topic without partition numbers, does not work with controllers
-          cause: controllers elect leaders but serve no metadata, which says who leads now
+          cause: controllers do not serve topic metadata
           next step: use --bootstrap-server with a broker, or name topics and partitions
         --- exit status 2
     "#]]
@@ -58,7 +58,7 @@ pub(crate) fn at_the_controller(context: &mut Context) {
     expect![[r#"
         --- errors
         error: --batch-size with --all-topic-partitions does not work with controllers
-          cause: controllers elect leaders but serve no metadata, which says who leads now
+          cause: controllers do not serve topic metadata
           next step: use --bootstrap-server with a broker, or leave --batch-size out
         --- exit status 2
     "#]]
@@ -67,7 +67,7 @@ pub(crate) fn at_the_controller(context: &mut Context) {
     expect![[r#"
         --- errors
         error: klamm leaders does not work with controllers
-          cause: controllers serve no metadata, which says who leads now
+          cause: controllers do not serve topic metadata
           next step: use --bootstrap-server with a broker
         --- exit status 2
     "#]]

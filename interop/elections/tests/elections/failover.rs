@@ -73,7 +73,9 @@ pub(crate) fn preferred_after_a_restart(context: &mut Context) {
              2             0           2      +2
              3             3           2      -1
 
-        dry run of a preferred election, nothing was changed: 2 would be elected, 0 not needed, 0 would fail
+        dry run of the preferred election, nothing was changed: 2 would be elected, 0 not needed, 0 would fail
+        --- errors
+        Waves and dry runs cover only the topics that this user may describe.
         --- exit status 0
     "#]].assert_eq(&planned.shown());
     let elected = klamm_on(cluster, all);
@@ -132,7 +134,7 @@ pub(crate) fn unknown(context: &mut Context) {
         PARTITION  RESULT  LEADER BEFORE  LEADER AFTER  ERROR
         nowhere-0  failed              -             -  UNKNOWN_TOPIC_OR_PARTITION (3)
 
-        Partitions of the topics asked for that each broker leads:
+        Partitions of the selected topics that each broker leads:
         BROKER  LEADS BEFORE  LEADS AFTER  CHANGE
              1             0            0       0
              2             0            0       0
@@ -140,9 +142,9 @@ pub(crate) fn unknown(context: &mut Context) {
 
         UNKNOWN_TOPIC_OR_PARTITION (3): 1 partition
           nowhere-0
-          The cluster says: No such topic as nowhere
-          What to do: The cluster has no such topic or partition, or this user may not see it. Check the
-          name and the number with 'klamm leaders --partitions'; a topic deleted meanwhile can be left out.
+          Server message: No such topic as nowhere
+          What to do: The topic or partition does not exist. Check the name and number with 'klamm leaders
+          --partitions', and omit deleted topics.
 
         preferred election: 0 elected, 0 not needed, 1 failed
         --- exit status 1
@@ -153,7 +155,7 @@ pub(crate) fn unknown(context: &mut Context) {
         PARTITION  RESULT  LEADER BEFORE  LEADER AFTER  ERROR
         known-7    failed              -             -  UNKNOWN_TOPIC_OR_PARTITION (3)
 
-        Partitions of the topics asked for that each broker leads:
+        Partitions of the selected topics that each broker leads:
         BROKER  LEADS BEFORE  LEADS AFTER  CHANGE
              1             1            1       0
              2             0            0       0
@@ -161,9 +163,9 @@ pub(crate) fn unknown(context: &mut Context) {
 
         UNKNOWN_TOPIC_OR_PARTITION (3): 1 partition
           known-7
-          The cluster says: No such partition as known-7
-          What to do: The cluster has no such topic or partition, or this user may not see it. Check the
-          name and the number with 'klamm leaders --partitions'; a topic deleted meanwhile can be left out.
+          Server message: No such partition as known-7
+          What to do: The topic or partition does not exist. Check the name and number with 'klamm leaders
+          --partitions', and omit deleted topics.
 
         preferred election: 0 elected, 0 not needed, 1 failed
         --- exit status 1
@@ -189,8 +191,8 @@ pub(crate) fn unknown(context: &mut Context) {
         UNKNOWN_TOPIC_OR_PARTITION (3): 2 partitions
           known-7: No such partition as known-7
           nowhere-0: No such topic as nowhere
-          What to do: The cluster has no such topic or partition, or this user may not see it. Check the
-          name and the number with 'klamm leaders --partitions'; a topic deleted meanwhile can be left out.
+          What to do: The topic or partition does not exist. Check the name and number with 'klamm leaders
+          --partitions', and omit deleted topics.
         preferred election: 0 elected, 1 not needed, 2 failed
         --- exit status 1
     "#]].assert_eq(&listed.shown());
@@ -240,7 +242,7 @@ pub(crate) fn preferred_replica_down_said(context: &mut Context) {
         PARTITION  RESULT  LEADER BEFORE  LEADER AFTER  ERROR
         waiting-0  failed              1             1  PREFERRED_LEADER_NOT_AVAILABLE (80)
 
-        Partitions of the topics asked for that each broker leads:
+        Partitions of the selected topics that each broker leads:
         BROKER  LEADS BEFORE  LEADS AFTER  CHANGE
              1             1            1       0
              2             0            0       0
@@ -248,7 +250,7 @@ pub(crate) fn preferred_replica_down_said(context: &mut Context) {
 
         PREFERRED_LEADER_NOT_AVAILABLE (80): 1 partition
           waiting-0: preferred broker 3 is down
-          The cluster says: The preferred leader was not available.
+          Server message: The preferred leader was not available.
           What to do: The preferred replica cannot lead: its broker is down, or it is not in sync. Start the
           broker, wait until the replica is in the ISR ('klamm leaders --partitions --under-replicated'),
           then run the election again.

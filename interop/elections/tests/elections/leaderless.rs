@@ -45,7 +45,7 @@ pub(crate) fn no_live_replica_said(context: &mut Context) {
         PARTITION  RESULT  LEADER BEFORE  LEADER AFTER  ERROR
         alone-0    failed           none          none  ELIGIBLE_LEADERS_NOT_AVAILABLE (83)
 
-        Partitions of the topics asked for that each broker leads:
+        Partitions of the selected topics that each broker leads:
         BROKER  LEADS BEFORE  LEADS AFTER  CHANGE
              1             0            0       0
              2             0            0       0
@@ -53,13 +53,13 @@ pub(crate) fn no_live_replica_said(context: &mut Context) {
 
         ELIGIBLE_LEADERS_NOT_AVAILABLE (83): 1 partition
           alone-0: not running: 3
-          The cluster says: Eligible topic partition leaders are not available.
-          What to do: No replica can lead: none is running. Start one of the brokers that have the
-          partition, the last leader before the others: it has all records.
+          Server message: Eligible topic partition leaders are not available.
+          What to do: All replicas are offline. Start a broker that hosts the partition, preferably the last
+          leader, which has all the records.
 
         unclean election: 0 elected, 0 not needed, 1 failed
         --- errors
-        warning: an unclean election may lose records for good: the new leader need not have all that was acknowledged, and the other replicas cut theirs to match it. Only partitions without a leader are touched.
+        warning: an unclean election may lose records permanently: the new leader may lack acknowledged records, and the other replicas truncate their logs to match it. Only leaderless partitions are affected.
         --- exit status 1
     "#]].assert_eq(&ran.shown());
     let ran = klamm_on(cluster, "leaders --leaderless --topic alone");
@@ -134,7 +134,7 @@ pub(crate) fn unclean_by_klamm(context: &mut Context) {
         PARTITION  RESULT   LEADER BEFORE  LEADER AFTER
         risky-0    elected           none             3
 
-        Partitions of the topics asked for that each broker leads:
+        Partitions of the selected topics that each broker leads:
         BROKER  LEADS BEFORE  LEADS AFTER  CHANGE
              1             0            0       0
              2             0            0       0
@@ -142,7 +142,7 @@ pub(crate) fn unclean_by_klamm(context: &mut Context) {
 
         unclean election: 1 elected, 0 not needed, 0 failed
         --- errors
-        warning: an unclean election may lose records for good: the new leader need not have all that was acknowledged, and the other replicas cut theirs to match it. Only partitions without a leader are touched.
+        warning: an unclean election may lose records permanently: the new leader may lack acknowledged records, and the other replicas truncate their logs to match it. Only leaderless partitions are affected.
         --- exit status 0
     "#]].assert_eq(&ran.shown());
     seen::leaders(cluster, &[1, 3], "risky", "led by 3", |partitions| {

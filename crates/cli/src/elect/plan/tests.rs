@@ -83,7 +83,7 @@ fn partitions_that_do_not_exist_fail() {
 }
 
 #[test]
-fn candidates_are_what_an_election_of_all_is_about() {
+fn candidates_depend_on_the_election_type() {
     let names = |election| {
         let candidates = candidates(election, &example());
         candidates
@@ -93,4 +93,16 @@ fn candidates_are_what_an_election_of_all_is_about() {
     };
     assert_eq!(names(ElectionType::Preferred), "bcdefghi");
     assert_eq!(names(ElectionType::Unclean), "efgh");
+}
+
+#[test]
+fn last_known_leader_is_forecast_only_when_the_elr_is_empty() {
+    let cluster = cluster(&[1, 2], &[("a", 0, -1, &[1, 2, 3], &[])]);
+    let mut partition = cluster.partitions.values().next().unwrap().clone();
+    partition.last_known_elr = Some(vec![BrokerId(2)]);
+    for (elr, leader) in [(vec![], 2), (vec![BrokerId(3)], 1)] {
+        partition.elr = Some(elr);
+        let forecast = forecast(ElectionType::Unclean, &cluster, Some(&partition));
+        assert_eq!(forecast.leader, Some(BrokerId(leader)));
+    }
 }

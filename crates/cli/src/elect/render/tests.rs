@@ -33,6 +33,7 @@ fn report(rows: Vec<Row>) -> Report {
         dry_run: false,
         interrupted: false,
         is_all: false,
+        visible_only: false,
         rows,
         brokers: Some(vec![row(1, 10, 12), row(2, 4, 2), row(3, 0, 0)]),
     }
@@ -52,7 +53,13 @@ fn mixed() -> Report {
         row("orders.us", 0, unavailable, -1, -1),
         row("payments", 7, Outcome::Failed(denied), 2, 2),
         row("payments", 8, Outcome::Failed(Failure::unknown()), 2, 1),
-        row("payments", 9, Outcome::Failed(Failure::not_asked()), 2, 2),
+        row(
+            "payments",
+            9,
+            Outcome::Failed(Failure::not_requested()),
+            2,
+            2,
+        ),
     ];
     rows[2].detail = Some("preferred broker 3 is down".to_owned());
     report(rows)
@@ -79,7 +86,7 @@ fn tables() {
             payments-8   failed                  2             1  OUTCOME_UNKNOWN
             payments-9   failed                  2             2  NOT_ASKED
 
-            Partitions of the topics asked for that each broker leads:
+            Partitions of the selected topics that each broker leads:
             BROKER  LEADS BEFORE  LEADS AFTER  CHANGE
                  1            10           12      +2
                  2             4            2      -2
@@ -87,9 +94,9 @@ fn tables() {
 
             CLUSTER_AUTHORIZATION_FAILED (31): 1 partition
               payments-7
-              The cluster says: no ALTER for User:alice
-              What to do: This user may not elect leaders. Run as a user with ALTER on the cluster, or have an
-              administrator grant that.
+              Server message: no ALTER for User:alice
+              What to do: This user is not authorized to elect leaders. Run as a user with ALTER on the cluster,
+              or have an administrator grant it.
             PREFERRED_LEADER_NOT_AVAILABLE (80): 2 partitions
               orders.eu-2: preferred broker 3 is down
               orders.us-0
@@ -98,15 +105,15 @@ fn tables() {
               then run the election again.
             NOT_ASKED: 1 partition
               payments-9
-              What to do: The command ended before these were asked for. Run it again: what is already elected
-              is not elected twice.
+              What to do: The command stopped before requesting these elections. Run it again; completed
+              elections are not repeated.
             OUTCOME_UNKNOWN: 1 partition
               payments-8
-              What to do: The cluster was asked and its answer did not come: leaders may have changed, or may
-              yet. See who leads with 'klamm leaders --partitions', then run the same command again: what is
-              already elected is not elected twice.
+              What to do: The request was sent but no response arrived, so the leaders may have changed or may
+              still change. Check them with 'klamm leaders --partitions', then retry; completed elections are
+              not repeated.
 
-            preferred election: 1 elected, 1 not needed, 5 failed (of these 1 not asked for, 1 unknown)
+            preferred election: 1 elected, 1 not needed, 5 failed (of these 1 not requested, 1 unknown)
         "#]],
     );
 }
@@ -122,7 +129,7 @@ fn tables_of_successes_have_no_error_column() {
             PARTITION    RESULT   LEADER BEFORE  LEADER AFTER
             orders.eu-0  elected              2             1
 
-            Partitions of the topics asked for that each broker leads:
+            Partitions of the selected topics that each broker leads:
             BROKER  LEADS BEFORE  LEADS AFTER  CHANGE
                  1            10           12      +2
                  2             4            2      -2
@@ -170,7 +177,7 @@ fn narrow_terminals_with_colours() {
             payments-8   ^[31mfailed^[0m                  2             1  OUTCOM…KNOWN
             payments-9   ^[31mfailed^[0m                  2             2  NOT_ASKED
 
-            Partitions of the topics asked for that each broker leads:
+            Partitions of the selected topics that each broker leads:
             ^[1mBROKER^[0m  ^[1mLEADS BEFORE^[0m  ^[1mLEADS AFTER^[0m  ^[1mCHANGE^[0m
                  1            10           12      +2
                  2             4            2      -2
@@ -178,10 +185,10 @@ fn narrow_terminals_with_colours() {
 
             ^[31mCLUSTER_AUTHORIZATION_FAILED (31): 1 partition^[0m
               payments-7
-              The cluster says: no ALTER for User:alice
-              What to do: This user may not elect leaders. Run as a user
-              with ALTER on the cluster, or have an administrator grant
-              that.
+              Server message: no ALTER for User:alice
+              What to do: This user is not authorized to elect leaders.
+              Run as a user with ALTER on the cluster, or have an
+              administrator grant it.
             ^[31mPREFERRED_LEADER_NOT_AVAILABLE (80): 2 partitions^[0m
               orders.eu-2: preferred broker 3 is down
               orders.us-0
@@ -192,19 +199,18 @@ fn narrow_terminals_with_colours() {
               again.
             ^[31mNOT_ASKED: 1 partition^[0m
               payments-9
-              What to do: The command ended before these were asked for.
-              Run it again: what is already elected is not elected
-              twice.
+              What to do: The command stopped before requesting these
+              elections. Run it again; completed elections are not
+              repeated.
             ^[31mOUTCOME_UNKNOWN: 1 partition^[0m
               payments-8
-              What to do: The cluster was asked and its answer did not
-              come: leaders may have changed, or may yet. See who leads
-              with 'klamm leaders --partitions', then run the same
-              command again: what is already elected is not elected
-              twice.
+              What to do: The request was sent but no response arrived,
+              so the leaders may have changed or may still change. Check
+              them with 'klamm leaders --partitions', then retry;
+              completed elections are not repeated.
 
             ^[31mpreferred election: 1 elected, 1 not needed, 5 failed (of
-              these 1 not asked for, 1 unknown)^[0m
+              these 1 not requested, 1 unknown)^[0m
         "#]],
     );
 }
@@ -229,7 +235,7 @@ fn dry_runs_say_would() {
         payments-8   would fail               2           1  OUTCOME_UNKNOWN
         payments-9   would fail               2           2  NOT_ASKED
         BROKER  LEADS BEFORE  WOULD LEAD  CHANGE
-        dry run of a preferred election, nothing was changed: 1 would be elected, 1 not needed, 5 would fail"#]].assert_eq(&lines.join("\n"));
+        dry run of the preferred election, nothing was changed: 1 would be elected, 1 not needed, 5 would fail"#]].assert_eq(&lines.join("\n"));
 }
 
 #[test]
@@ -239,7 +245,7 @@ fn interrupted_reports_say_so() {
         ..mixed()
     };
     expect![[r#"
-        preferred election: 1 elected, 1 not needed, 5 failed (of these 1 not asked for, 1 unknown); interrupted before the end
+        preferred election: 1 elected, 1 not needed, 5 failed (of these 1 not requested, 1 unknown); interrupted before the end
     "#]]
     .assert_eq(&summary(&report, Look::default()));
 }

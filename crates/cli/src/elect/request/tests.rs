@@ -96,8 +96,8 @@ fn flags_that_choose_partitions_go_together_as_in_apaches_tool() {
         ],
         &expect![[r#"
 
-              error: no partitions are chosen
-              next step: give exactly one of --topic, --all-topic-partitions and --path-to-json-file
+              error: no partitions are selected
+              next step: specify exactly one of --topic, --all-topic-partitions and --path-to-json-file
             --all-topic-partitions
               All
             --topic a --partition 0
@@ -108,34 +108,34 @@ fn flags_that_choose_partitions_go_together_as_in_apaches_tool() {
               File(None)
             --topic a
               error: --topic a needs --partition
-              next step: say which partition, such as --partition 0, or --partition all
+              next step: specify a partition, such as --partition 0, or --partition all
             --partition 0
               error: --partition without --topic
-              next step: say which topic's partition
+              next step: specify the topic with --topic
             --partition 0 --all-topic-partitions
-              error: --partition does not go with --all-topic-partitions
-              next step: --partition goes with --topic only
+              error: --partition cannot be used with --all-topic-partitions
+              next step: use --partition only with --topic
             --partition 0 --path-to-json-file f.json
-              error: --partition does not go with --path-to-json-file
-              next step: --partition goes with --topic only
+              error: --partition cannot be used with --path-to-json-file
+              next step: use --partition only with --topic
             --topic a --partition 0 --all-topic-partitions
-              error: --topic and --all-topic-partitions do not go together
-              next step: give exactly one of --topic, --all-topic-partitions and --path-to-json-file
+              error: --topic and --all-topic-partitions cannot be used together
+              next step: specify exactly one of --topic, --all-topic-partitions and --path-to-json-file
             --topic a --partition 0 --path-to-json-file f.json
-              error: --topic and --path-to-json-file do not go together
-              next step: give exactly one of --topic, --all-topic-partitions and --path-to-json-file
+              error: --topic and --path-to-json-file cannot be used together
+              next step: specify exactly one of --topic, --all-topic-partitions and --path-to-json-file
             --all-topic-partitions --path-to-json-file f.json
-              error: --all-topic-partitions and --path-to-json-file do not go together
-              next step: give exactly one of --topic, --all-topic-partitions and --path-to-json-file
+              error: --all-topic-partitions and --path-to-json-file cannot be used together
+              next step: specify exactly one of --topic, --all-topic-partitions and --path-to-json-file
             --topic a --all-topic-partitions --path-to-json-file f.json
-              error: --topic and --all-topic-partitions and --path-to-json-file do not go together
-              next step: give exactly one of --topic, --all-topic-partitions and --path-to-json-file
+              error: --topic and --all-topic-partitions and --path-to-json-file cannot be used together
+              next step: specify exactly one of --topic, --all-topic-partitions and --path-to-json-file
             --topic a --partition 0 --partition 1
               error: the argument '--partition <PARTITION>' cannot be used multiple times
             --topic a --partition -1
               error: unexpected argument '-1' found
             --topic a --partition x
-              error: invalid value 'x' for '--partition <PARTITION>': write a number, or 0,2,5-7, or all
+              error: invalid value 'x' for '--partition <PARTITION>': expected a number, a list such as 0,2,5-7, or all
             --all-topic-partitions extra
               error: unexpected argument 'extra' found
         "#]],
@@ -174,13 +174,13 @@ fn topics_can_be_many_and_patterns() {
             --topic a --topic a --partition 0
               Listed([TopicPartition { topic: "a", partition: PartitionIndex(0) }])
             --topic a --partition 3-1
-              error: invalid value '3-1' for '--partition <PARTITION>': the range 3-1 runs backwards
+              error: invalid value '3-1' for '--partition <PARTITION>': the range 3-1 must be ascending
             --topic a --partition 0-2147483647
               error: invalid value '0-2147483647' for '--partition <PARTITION>': more than 100000 partitions
             --topic a --partition 1,,2
-              error: invalid value '1,,2' for '--partition <PARTITION>': write a number, or 0,2,5-7, or all
+              error: invalid value '1,,2' for '--partition <PARTITION>': expected a number, a list such as 0,2,5-7, or all
             --topic a[0-9] --partition 1
-              error: invalid value 'a[0-9]' for '--topic <TOPIC>': '[' is in no topic's name; a pattern is made of names, * (any characters) and ? (one), not a regular expression
+              error: invalid value 'a[0-9]' for '--topic <TOPIC>': invalid character '[' in topic name; a pattern is a glob with * (any characters) and ? (one), not a regular expression
         "#]],
     );
 }
@@ -208,11 +208,11 @@ fn connections_and_pace() {
             --all-topic-partitions --batch-size 0
               error: invalid value '0' for '--batch-size <COUNT>': 0 is not in 1..=4294967295
             --all-topic-partitions --batch-size 5 --pause 10
-              error: invalid value '10' for '--pause <DURATION>': say the unit: 10ms or 10s
+              error: invalid value '10' for '--pause <DURATION>': the unit is missing: use 10ms or 10s
             --all-topic-partitions --timeout 0s
-              error: invalid value '0s' for '--timeout <DURATION>': must be longer than 0
+              error: invalid value '0s' for '--timeout <DURATION>': must be greater than 0
             --all-topic-partitions --timeout 30
-              error: invalid value '30' for '--timeout <DURATION>': say the unit: 30ms or 30s
+              error: invalid value '30' for '--timeout <DURATION>': the unit is missing: use 30ms or 30s
             --all-topic-partitions --output yaml
               error: invalid value 'yaml' for '--output <FORMAT>'
         "#]],
@@ -268,19 +268,19 @@ fn controllers_refuse_what_needs_metadata() {
           works
         --all-topic-partitions --dry-run
           error: --dry-run does not work with controllers
-          cause: controllers elect leaders but serve no metadata, which says who leads now
+          cause: controllers do not serve topic metadata
           next step: use --bootstrap-server with a broker
         --topic a --topic b
           error: a topic pattern, or --topic without partition numbers, does not work with controllers
-          cause: controllers elect leaders but serve no metadata, which says who leads now
+          cause: controllers do not serve topic metadata
           next step: use --bootstrap-server with a broker, or name topics and partitions
         --topic a* --partition 0
           error: a topic pattern, or --topic without partition numbers, does not work with controllers
-          cause: controllers elect leaders but serve no metadata, which says who leads now
+          cause: controllers do not serve topic metadata
           next step: use --bootstrap-server with a broker, or name topics and partitions
         --all-topic-partitions --batch-size 5
           error: --batch-size with --all-topic-partitions does not work with controllers
-          cause: controllers elect leaders but serve no metadata, which says who leads now
+          cause: controllers do not serve topic metadata
           next step: use --bootstrap-server with a broker, or leave --batch-size out
     "#]].assert_eq(&shown);
 }

@@ -1,0 +1,68 @@
+//! Translates the command-line spellings that Apache Kafka's tools accept and clap does not.
+
+use std::ffi::OsString;
+
+use clap::Command;
+
+/// Rewrites `-flag` as `--flag`, and `--topic -name` as `--topic=-name`.
+///
+/// A flag is never taken as a topic name. With clap's `allow_hyphen_values`, an empty shell variable
+/// in `--topic $TOPIC --dry-run` would swallow `--dry-run`.
+pub(crate) fn normalize(root: &Command, args: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+    let mut args = args.into_iter().peekable();
+    let mut normalized: Vec<_> = args.by_ref().take(2).collect();
+    if let Some(command) = normalized
+        .get(1)
+        .and_then(|name| root.find_subcommand(name))
+    {
+        while let Some(arg) = args.next_if(|arg| arg != "--") {
+            let single_dash = arg
+                .to_str()
+                .and_then(|arg| arg.strip_prefix('-'))
+                .filter(|rest| !rest.starts_with('-'));
+            match (single_dash, normalized.last_mut()) {
+                (Some(flag), _) if is_long_flag(command, flag) => {
+                    normalized.push(format!("--{flag}").into())
+                }
+                (Some(name), Some(previous)) if previous == "--topic" => {
+                    previous.push(format!("=-{name}"))
+                }
+                _ => normalized.push(arg),
+            }
+        }
+    }
+    normalized.extend(args);
+    normalized
+}
+
+fn is_long_flag(command: &Command, flag: &str) -> bool {
+    let name = flag.split_once('=').map_or(flag, |(name, _)| name);
+    name == "help"
+        || command
+            .get_arguments()
+            .any(|arg| arg.get_long() == Some(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+    use crate::args::Cli;
+
+    #[test]
+    fn only_long_flags_and_topic_names_are_rewritten() {
+        for (input, expected) in [
+            ("k", "k"),
+            ("k elect -help -partition=0", "k elect --help --partition=0"),
+            ("k leaders -topic -t", "k leaders --topic=-t"),
+            ("k elect -topic -dry-run", "k elect --topic --dry-run"),
+            ("k elect --topic --dryrun", "k elect --topic --dryrun"),
+            ("k format -sg -c -", "k format -sg -c -"),
+            ("k server -- -config", "k server -- -config"),
+        ] {
+            let args = normalize(&Cli::command(), input.split(' ').map(OsString::from));
+            assert_eq!(args, Vec::from_iter(expected.split(' ')));
+        }
+    }
+}
