@@ -5,6 +5,7 @@
 
 mod answers;
 mod combined;
+mod configs;
 mod drill;
 mod logs;
 mod settings;
@@ -166,10 +167,10 @@ fn coordinates_groups(cluster: &Cluster) {
 }
 
 fn mixed(controllers: Program) {
-    let places_coordinators = controllers != Program::Apache;
+    let has_klamm_controller = controllers != Program::Apache;
     let cluster = start(controllers);
     produce_more(&cluster);
-    if places_coordinators {
+    if has_klamm_controller {
         coordinates_groups(&cluster);
     }
     elections(&cluster);
@@ -181,6 +182,10 @@ fn mixed(controllers: Program) {
         lead_as_before(&cluster);
     }
     finish(&cluster, KLAMM);
+    if has_klamm_controller {
+        configs::assert_same_size_limits(&cluster);
+        configs::assert_same_validation(&cluster);
+    }
 }
 
 /// Ends the client: nothing that it was promised is missing, and all replicas are equal. `klamm` is a
