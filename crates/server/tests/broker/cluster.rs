@@ -164,14 +164,14 @@ impl Cluster {
 
     pub(crate) async fn begin_with(&self, text: &str) -> BrokerNode {
         let (settings, warnings) = BrokerSettings::read(&file(text)).expect("settings");
-        assert_eq!(warnings, []);
+        assert_only_role_warnings(&warnings);
         BrokerNode::start(settings).await.expect("a broker")
     }
 
     pub(crate) async fn start_controller(&mut self) {
         let text = self.controller_file(self.port);
         let (settings, warnings) = ControllerSettings::read(&file(&text)).expect("settings");
-        assert_eq!(warnings, []);
+        assert_only_role_warnings(&warnings);
         let node = ControllerNode::start(settings).await.expect("a controller");
         // It comes back at the same address.
         self.port = node.addresses()[0].port();
@@ -397,4 +397,11 @@ pub(crate) fn exists(path: &Path) -> bool {
 
 fn file(text: &str) -> Properties {
     Properties::parse("server.properties", text).expect("a file")
+}
+
+/// All nodes share their properties, so each may warn about the other role's keys.
+fn assert_only_role_warnings(warnings: &[klamm_config::Warning]) {
+    for warning in warnings {
+        assert!(warning.what.starts_with("has no effect on a "), "{warning}");
+    }
 }
