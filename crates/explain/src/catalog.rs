@@ -40,9 +40,18 @@ impl Direction {
     ///
     /// A version beyond the latest one counts as flexible, as it does in Apache Kafka, if the latest is.
     pub fn header_version(self, key: ApiKey, version: i16) -> i16 {
+        if let Some(removed) = RemovedApi::find(key) {
+            let is_flexible = i16::from(version >= removed.first_flexible);
+            return match self {
+                // The only request whose header has no client ID.
+                Self::Request if key == ApiKey::CONTROLLED_SHUTDOWN && version == 0 => 0,
+                Self::Request => 1 + is_flexible,
+                Self::Response => is_flexible,
+            };
+        }
         let version = match key.coded_versions() {
             coded if coded.is_empty() => version,
-            coded => version.clamp(coded.min, coded.max),
+            coded => version.min(coded.max),
         };
         match self {
             Self::Request => key.request_header_version(version),
@@ -56,6 +65,37 @@ impl Direction {
 pub fn is_readable(api: ApiVersion, direction: Direction) -> bool {
     let answers_any = direction == Direction::Response && api.key == ApiKey::API_VERSIONS;
     api.key.coded_versions().contains(api.version) || (answers_any && api.version >= 0)
+}
+
+/// An API of ZooKeeper-based clusters. Its schema no longer lists any versions.
+struct RemovedApi {
+    first_flexible: i16,
+    last_version: i16,
+}
+
+impl RemovedApi {
+    fn find(key: ApiKey) -> Option<Self> {
+        let (first_flexible, last_version) = match key {
+            ApiKey::LEADER_AND_ISR => (4, 7),
+            ApiKey::STOP_REPLICA => (2, 4),
+            ApiKey::UPDATE_METADATA => (6, 8),
+            ApiKey::CONTROLLED_SHUTDOWN => (3, 3),
+            _ => return None,
+        };
+        Some(Self {
+            first_flexible,
+            last_version,
+        })
+    }
+}
+
+/// Whether this version existed in an earlier Apache Kafka release and has been removed.
+pub(crate) fn is_removed(api: ApiVersion) -> bool {
+    let supported = api.key.coded_versions();
+    match RemovedApi::find(api.key) {
+        Some(removed) => (0..=removed.last_version).contains(&api.version),
+        None => !supported.is_empty() && (0..supported.min).contains(&api.version),
+    }
 }
 
 /// No API is called that.
@@ -119,6 +159,11 @@ pub fn find_api(text: &str) -> Result<ApiKey, UnknownApi> {
 const SUGGESTIONS: usize = 5;
 
 fn similar(text: &str) -> Vec<&'static str> {
+    // No name is close to a longer text, and comparing it would be slow.
+    const MAX_LEN: usize = 64;
+    if text.len() > MAX_LEN {
+        return Vec::new();
+    }
     let records = RecordType::all().map(|kind| kind.name);
     let mut found: Vec<(usize, &'static str)> = ApiKey::all()
         .filter_map(ApiKey::name)
@@ -128,7 +173,7 @@ fn similar(text: &str) -> Vec<&'static str> {
             let distance = if !text.is_empty() && lower.contains(text) {
                 0
             } else {
-                distance(text, &lower)
+                strsim::levenshtein(text, &lower)
             };
             (distance <= 1 + text.len() / 4).then_some((distance, name))
         })
@@ -136,26 +181,6 @@ fn similar(text: &str) -> Vec<&'static str> {
     found.sort();
     found.truncate(SUGGESTIONS);
     found.into_iter().map(|(_, name)| name).collect()
-}
-
-/// How many letters differ: inserted, left out or replaced.
-fn distance(a: &str, b: &str) -> usize {
-    // Names are short; a longer text is close to none of them.
-    const LONGEST: usize = 64;
-    if a.len() > LONGEST {
-        return usize::MAX;
-    }
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.bytes().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, y) in b.bytes().enumerate() {
-            let replaced = diagonal + usize::from(x != y);
-            diagonal = row[j + 1];
-            row[j + 1] = replaced.min(diagonal + 1).min(row[j] + 1);
-        }
-    }
-    row[b.len()]
 }
 
 #[cfg(test)]

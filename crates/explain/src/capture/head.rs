@@ -2,6 +2,8 @@
 
 use klamm_protocol::{ApiKey, ApiVersion};
 
+use crate::catalog::is_removed;
+
 /// Bytes of a size.
 pub(super) const SIZE: usize = 4;
 /// Bytes of a size, an API key, a version and a correlation id.
@@ -61,7 +63,8 @@ impl RequestHead {
         // Clients of a later release begin with a later version of ApiVersions.
         const LATER_VERSIONS: i16 = 20;
         (MIN_REQUEST_BYTES..=MAX_LIKELY_BYTES).contains(&self.size)
-            && (key.coded_versions().contains(version)
+            && (is_removed(self.api)
+                || key.coded_versions().contains(version)
                 || key == ApiKey::API_VERSIONS && (0..=LATER_VERSIONS).contains(&version))
     }
 }
@@ -105,7 +108,12 @@ fn begins_request(bytes: &[u8]) -> bool {
     // the end.
     let id = &rest[..rest.len().min(len.max(0) as usize)];
     let is_name = std::str::from_utf8(id).is_ok_and(|id| !id.chars().any(char::is_control));
-    match bytes.get(SIZE + head.size as usize..) {
+    let next = bytes.get(SIZE + head.size as usize..);
+    // Any four zero bytes look like Produce v0, so a removed version needs both kinds of evidence.
+    if is_removed(head.api) && (id.is_empty() || next.is_none()) {
+        return false;
+    }
+    match next {
         Some([]) => is_name,
         Some(next) => {
             is_name

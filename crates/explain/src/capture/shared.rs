@@ -9,7 +9,7 @@ use super::message::Message;
 use super::scan::Plan;
 use super::{Event, Time};
 use crate::Direction;
-use crate::catalog::{is_readable, message_schema};
+use crate::catalog::{is_readable, is_removed, message_schema};
 
 /// How much of one message is kept.
 const MAX_MESSAGE_BYTES: usize = 128 << 20;
@@ -116,17 +116,25 @@ impl Plans {
             return None;
         }
         let schema = message_schema(api.key, direction).filter(|_| is_readable(api, direction));
-        let index = schema.map(|schema| {
-            let header = direction.header_schema();
-            let header_version = direction.header_version(api.key, api.version);
-            let valid = schema.valid_versions;
-            let version = api.version.clamp(valid.min, valid.max);
-            let plan = Plan::new(&[(header, header_version), (schema, version)]);
-            self.plans.push(if version == api.version {
-                plan
-            } else {
-                plan.of_unknown_version()
-            });
+        let header = (
+            direction.header_schema(),
+            direction.header_version(api.key, api.version),
+        );
+        let plan = match schema {
+            Some(schema) => {
+                let valid = schema.valid_versions;
+                let version = api.version.clamp(valid.min, valid.max);
+                let plan = Plan::new(&[header, (schema, version)]);
+                Some(if version == api.version {
+                    plan
+                } else {
+                    plan.of_unknown_version()
+                })
+            }
+            None => is_removed(api).then(|| Plan::header_only(header)),
+        };
+        let index = plan.map(|plan| {
+            self.plans.push(plan);
             self.plans.len() - 1
         });
         self.indices.insert(key, index);

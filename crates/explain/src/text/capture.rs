@@ -2,15 +2,19 @@
 
 use core::net::SocketAddr;
 
-use klamm_protocol::{ApiKey, ErrorCode};
+use klamm_protocol::{ApiKey, ApiVersion, ErrorCode};
 
 use super::table::Table;
 use super::{Look, printable};
 use crate::capture::{
     ApiCounts, Carries, ConnectionSummary, Finding, Kind, Message, Packets, Summary, Time,
 };
+use crate::catalog::is_removed;
 use crate::time::utc;
 use crate::words::{self, bytes};
+
+/// Shown in place of error codes, which cannot be read without a schema.
+const REMOVED: &str = "removed version: body not decoded";
 
 /// The headings of [`message_line`].
 pub fn message_headings(look: Look) -> String {
@@ -50,6 +54,9 @@ pub fn message_line(message: &Message, start: Time, look: Look) -> String {
     let mut notes = Vec::new();
     for (code, count) in &message.errors {
         notes.push(error(*code, u64::from(*count)));
+    }
+    if message.api.is_some_and(is_removed) {
+        notes.push(REMOVED.to_owned());
     }
     if message.missing > 0 {
         notes.push(format!("{} missing", bytes(message.missing)));
@@ -251,10 +258,14 @@ fn api_row(key: ApiKey, counts: &ApiCounts) -> Vec<(String, &'static str)> {
         None => String::new(),
     };
     let latency = &counts.latency;
+    let removed = counts
+        .versions
+        .filter(|&(version, _)| is_removed(ApiVersion { key, version }));
     let errors: Vec<String> = counts
         .errors
         .iter()
         .map(|(code, count)| error(*code, *count))
+        .chain(removed.map(|_| REMOVED.to_owned()))
         .collect();
     let time = |nanos: Option<u64>| (nanos.map(duration).unwrap_or_default(), "");
     vec![

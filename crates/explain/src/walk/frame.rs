@@ -4,7 +4,7 @@ use klamm_protocol::{ApiKey, ApiVersion};
 
 use super::{Context, Halt, Walk, node};
 use crate::Direction;
-use crate::catalog::message_schema;
+use crate::catalog::{is_removed, message_schema};
 use crate::node::{Node, Part, Place, Role, Severity, Subject, Value};
 
 impl Walk {
@@ -174,6 +174,9 @@ impl Walk {
         self.set_sensitive();
         let what = match api.key.name() {
             None => format!("there is no API with key {}", api.key.0),
+            Some(_) if is_removed(api) => {
+                format!("{api} was removed from Apache Kafka 4; its body is not decoded")
+            }
             Some(name) if coded.is_empty() => {
                 format!("{name} ({}) has no version any more", api.key.0)
             }

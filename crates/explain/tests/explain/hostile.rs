@@ -147,7 +147,7 @@ fn what_no_schema_knows_is_named() {
     );
     assert_eq!(
         request(4, 0),
-        "byte 4: LeaderAndIsr (4) has no version any more"
+        "byte 4: LeaderAndIsr (4) version 0 was removed from Apache Kafka 4; its body is not decoded"
     );
 }
 

@@ -58,6 +58,13 @@ impl Plan {
         plan
     }
 
+    /// The plan for a message whose body has no schema.
+    pub(in crate::capture) fn header_only(header: (&Schema, i16)) -> Self {
+        let mut plan = Self::new(&[header]);
+        plan.ops.push(Op::Unknown);
+        plan
+    }
+
     /// The plan for a response to ApiVersions of a version that is not known: every version has its
     /// error code at the same place.
     pub(in crate::capture) fn of_unknown_version(mut self) -> Self {

@@ -94,3 +94,35 @@ fn what_is_inside_of_an_envelope_is_opened_both_ways() {
         }
     }
 }
+
+#[test]
+fn connection_that_starts_with_a_removed_version_is_kafka() {
+    for (key, version, header_version) in [
+        (ApiKey::PRODUCE, 0, 1),
+        (ApiKey::PRODUCE, 2, 1),
+        (ApiKey::FETCH, 3, 1),
+        (ApiKey::LEADER_AND_ISR, 7, 2),
+        (ApiKey::UPDATE_METADATA, 5, 1),
+    ] {
+        for start in [Connection::open, Connection::under_way] {
+            let api = ApiVersion { key, version };
+            let mut request = *b"\0\0\0\x12kkvv\0\0\0\x07\0\x03old\0body";
+            request[4..8].copy_from_slice([key.0, version].map(i16::to_be_bytes).as_flattened());
+            let mut connection = start(40_000, [1, 2]);
+            connection.send(true, &request, 1448);
+            connection.send(false, b"\0\0\0\x09\0\0\0\x07\0body", 1448);
+            connection.exchange(latest(ApiKey::METADATA), 8, 1448);
+            let capture = one(connection);
+            assert_eq!(
+                (capture.messages.len(), &capture.findings[..]),
+                (4, &[][..]),
+                "{api}"
+            );
+            assert_eq!(capture.messages[1].api, Some(api));
+            assert_eq!(capture.messages[1].client_id.as_deref(), Some("old"));
+            let tree = capture.messages[0].explain(&Default::default()).unwrap();
+            assert_eq!(tree.subject.header_version, Some(header_version));
+            assert!(tree.problems[0].what.contains("was removed"), "{api}");
+        }
+    }
+}
