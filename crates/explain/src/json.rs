@@ -58,8 +58,10 @@ pub fn decoded(tree: &Tree, place: Option<usize>) -> impl fmt::Display + '_ {
 }
 
 fn line(message: &impl Serialize) -> String {
-    // Keys are texts and numbers are finite, so that nothing can go wrong.
-    serde_json::to_string(message).expect("keys are texts")
+    let mut text = Line(message).to_string();
+    // Callers add their own newline.
+    text.pop();
+    text
 }
 
 struct Message<'a> {

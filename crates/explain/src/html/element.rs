@@ -110,6 +110,7 @@ fn escape(text: &str, out: &mut String) {
             '\n' | '\t' => out.push(c),
             // HTML has no control characters.
             c if c.is_control() => out.push(char::REPLACEMENT_CHARACTER),
+            c if crate::text::needs_escape(c) => out.extend(c.escape_default()),
             c => out.push(c),
         }
     }

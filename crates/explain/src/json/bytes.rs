@@ -4,9 +4,11 @@ use std::fmt;
 use std::io;
 use std::ops::Range;
 
+use base64::display::Base64Display;
+use base64::prelude::BASE64_STANDARD;
 use serde::ser::{Serialize, Serializer};
 
-use crate::text::{base64_url, hex};
+use crate::text::{hex, needs_escape};
 
 /// Bytes that become text at once: a multiple of 3, so that base64 pads the last ones only.
 const STEP: usize = 3 << 10;
@@ -55,16 +57,7 @@ pub(crate) struct Base64<'a>(pub(crate) &'a [u8]);
 
 impl fmt::Display for Base64<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for step in self.0.chunks(STEP) {
-            let text = base64_url(step).replace('-', "+").replace('_', "/");
-            f.write_str(&text)?;
-            f.write_str(match step.len() % 3 {
-                0 => "",
-                1 => "==",
-                _ => "=",
-            })?;
-        }
-        Ok(())
+        Base64Display::new(self.0, &BASE64_STANDARD).fmt(f)
     }
 }
 
@@ -87,11 +80,27 @@ impl<T: Serialize> fmt::Display for Line<T> {
 /// Takes JSON for a formatter.
 struct Pieces<'a, 'b>(&'a mut fmt::Formatter<'b>);
 
+impl Pieces<'_, '_> {
+    /// Escapes what `serde_json` leaves as it is: DEL, C1 controls and bidirectional controls. In
+    /// compact JSON, they can only occur inside strings.
+    fn write_escaped(&mut self, text: &str) -> fmt::Result {
+        if text.is_ascii() && !text.contains('\x7f') {
+            return self.0.write_str(text);
+        }
+        let mut start = 0;
+        for (index, c) in text.char_indices().filter(|(_, c)| needs_escape(*c)) {
+            write!(self.0, "{}\\u{:04x}", &text[start..index], u32::from(c))?;
+            start = index + c.len_utf8();
+        }
+        self.0.write_str(&text[start..])
+    }
+}
+
 impl io::Write for Pieces<'_, '_> {
     fn write(&mut self, piece: &[u8]) -> io::Result<usize> {
         // Between two calls there is always a whole character.
         let text = std::str::from_utf8(piece).map_err(io::Error::other)?;
-        self.0.write_str(text).map_err(io::Error::other)?;
+        self.write_escaped(text).map_err(io::Error::other)?;
         Ok(piece.len())
     }
 

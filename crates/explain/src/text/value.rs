@@ -1,5 +1,7 @@
 use std::borrow::Cow;
 
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
+
 use crate::words::count;
 use crate::{Node, Value};
 
@@ -68,17 +70,17 @@ pub(crate) fn printable(text: &str) -> String {
 }
 
 fn push_printable(c: char, out: &mut String) {
-    if c.is_control() || turns(c) {
+    if needs_escape(c) {
         out.extend(c.escape_default());
     } else {
         out.push(c);
     }
 }
 
-/// Whether a character breaks the line, or has what follows it run the other way, so that a line seems
-/// to say what it does not.
-fn turns(c: char) -> bool {
-    matches!(c, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+/// Whether a character could control a terminal, break a line or reorder the text around it.
+pub(crate) fn needs_escape(c: char) -> bool {
+    c.is_control()
+        || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// Bytes for people: as text where they are one.
@@ -109,19 +111,7 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
 
 /// A UUID as Kafka writes it: base64 with `-` and `_`, without padding.
 pub(crate) fn base64_url(bytes: &[u8]) -> String {
-    const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for chunk in bytes.chunks(3) {
-        let mut group = [0; 4];
-        group[1..=chunk.len()].copy_from_slice(chunk);
-        let bits = u32::from_be_bytes(group);
-        for digit in 0..=chunk.len() {
-            text.push(char::from(
-                LETTERS[(bits >> (18 - 6 * digit)) as usize & 63],
-            ));
-        }
-    }
-    text
+    BASE64_URL_SAFE_NO_PAD.encode(bytes)
 }
 
 #[cfg(test)]
