@@ -7,6 +7,7 @@ mod elect;
 mod explain;
 mod explain_documented;
 mod explain_flags;
+mod explain_inputs;
 mod explain_logs;
 mod explain_serve;
 mod full_disk;

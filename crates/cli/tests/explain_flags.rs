@@ -24,7 +24,7 @@ async fn flags_that_would_change_nothing_are_refused() {
             "error: --from-offset is for logs\n",
         ),
         (
-            "--hex 00 --type TopicRecord".to_owned(),
+            "--hex 00 --as frames --type TopicRecord".to_owned(),
             "error: --type is for logs\n  cause: --hex is taken for frames\n",
         ),
         (

@@ -27,6 +27,7 @@ use core::net::SocketAddr;
 use std::collections::BTreeMap;
 
 pub(crate) use head::RequestHead;
+pub(crate) use packet::sniff_tcp;
 pub(crate) use tokens::Tokens;
 
 pub use conversation::{Carries, Totals};

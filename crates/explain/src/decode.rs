@@ -5,7 +5,7 @@ use klamm_protocol::ApiVersion;
 use klamm_schema::Schema;
 
 use crate::capture::{RequestHead, Tokens};
-use crate::node::{Node, Part, Place, Role, Severity, Subject, Tree, Value};
+use crate::node::{Node, Part, Place, Problem, Role, Severity, Subject, Tree, Value};
 use crate::walk::{Context, Halt, Opening, Options, Walk, node};
 use crate::words::{are, bytes, does};
 use crate::{Contents, Direction};
@@ -177,6 +177,35 @@ impl Walk {
     }
 }
 
+/// Turns a header and body into a frame by prepending their size.
+pub fn with_size(message: &[u8]) -> Bytes {
+    let size = i32::try_from(message.len()).unwrap_or(i32::MAX);
+    [&size.to_be_bytes()[..], message].concat().into()
+}
+
+/// Whether the bytes are exactly one valid header and body, and not a sequence of whole frames.
+fn lacks_size(bytes: &Bytes, response_to: Option<ApiVersion>, options: &Options) -> bool {
+    let is_whole = |frame: StreamFrame| {
+        frame.bytes.split_first_chunk().is_some_and(|(size, rest)| {
+            !rest.is_empty() && u32::from_be_bytes(*size) as usize == rest.len()
+        })
+    };
+    if Frames::new(bytes.clone()).all(is_whole) {
+        return false;
+    }
+    let root = node("message", "message", Role::Group, Part::Frame);
+    let mut is_valid = false;
+    let tree = whole(bytes.clone(), root, options, |walk, subject, out| {
+        match response_to {
+            Some(api) => walk.response(api, subject, out)?,
+            None => walk.request(subject, out)?,
+        }
+        is_valid = walk.left() == 0;
+        Ok(())
+    });
+    is_valid && tree.is_sound()
+}
+
 /// A stream of frames, explained one after the other, each with where it starts: requests, or responses
 /// to an API and version. Tokens of SASL without headers are told from them.
 #[derive(Clone, Debug)]
@@ -186,13 +215,28 @@ pub struct Stream {
     is_single: bool,
     tokens: Tokens,
     options: Options,
+    /// A notice about a missing size prefix, added to the first tree.
+    notice: Option<&'static str>,
 }
 
 impl Stream {
     /// Requests, unless they are responses to the API and version in `answered`.
     pub fn new(bytes: Bytes, answered: Option<ApiVersion>, options: &Options) -> Self {
+        let (bytes, notice) = match (lacks_size(&bytes, answered, options), answered) {
+            (false, _) => (bytes, None),
+            (true, None) => (
+                with_size(&bytes),
+                Some("the input has no size prefix; these 4 bytes were added"),
+            ),
+            // A truncated response can look the same, with its size in place of the correlation ID.
+            (true, Some(_)) => (
+                bytes,
+                Some("the input may have no size prefix; if so, use --no-size"),
+            ),
+        };
         let frames = Frames::new(bytes);
         Self {
+            notice,
             is_single: frames.clone().nth(1).is_none(),
             frames,
             answered,
@@ -236,7 +280,16 @@ impl Iterator for Stream {
 
     fn next(&mut self) -> Option<Self::Item> {
         let frame = self.frames.next()?;
-        Some((frame.offset, self.explain(frame.bytes)))
+        let mut tree = self.explain(frame.bytes);
+        tree.problems
+            .extend(self.notice.take().map(|notice| Problem {
+                severity: Severity::Notice,
+                offset: 0,
+                region: None,
+                path: "size".to_owned(),
+                what: notice.to_owned(),
+            }));
+        Some((frame.offset, tree))
     }
 }
 

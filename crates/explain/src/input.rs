@@ -1,10 +1,15 @@
 //! Bytes in the forms in which people have them.
 
+mod dump;
 mod form;
+mod literal;
+mod notation;
+mod packets;
 
 use thiserror::Error;
 
 pub use form::{Form, START_BYTES, base_offset};
+pub use notation::{ParseError, Parsed, is_text, parse, parse_or_base64};
 
 /// Why a text is no bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]

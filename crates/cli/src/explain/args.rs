@@ -173,6 +173,10 @@ pub(crate) struct ExplainArgs {
     #[arg(long, help_heading = "Bytes", requires = "api")]
     pub(crate) body_only: bool,
 
+    /// The input is one header and body without the 4-byte size prefix.
+    #[arg(long, help_heading = "Bytes", conflicts_with_all = ["body_only", "form"])]
+    pub(crate) no_size: bool,
+
     /// Show passwords, tokens and keys, which are left out otherwise.
     #[arg(long, help_heading = "Bytes")]
     pub(crate) show_secrets: bool,

@@ -8,6 +8,7 @@ use klamm_explain::input::Form;
 use crate::errors::Problem;
 
 use super::args::Format;
+use super::input::Source;
 use super::run::Explain;
 
 impl Explain<'_> {
@@ -24,6 +25,7 @@ impl Explain<'_> {
             ("--tree", args.tree),
             ("--api", args.api.is_some()),
             ("--body-only", args.body_only),
+            ("--no-size", args.no_size),
             ("--show-secrets", args.show_secrets),
         ];
         let flags = given(&flags)
@@ -38,8 +40,32 @@ impl Explain<'_> {
         }
     }
 
+    /// Determines the input format and checks the flags against it. Flags override any guess from
+    /// the content.
+    pub(super) fn input_form(&self, source: &Source) -> Result<Form, Problem> {
+        let args = self.args;
+        let names_message =
+            args.request || args.response || args.api.is_some() || args.version.is_some();
+        let form = match (args.form, source.form()) {
+            (Some(form), _) => form,
+            _ if args.body_only || args.no_size => Form::Frames,
+            (_, Form::Log) if names_message && !source.has_log_name() => Form::Frames,
+            (_, Form::Frames) if !names_message && self.for_logs().is_some() => Form::Log,
+            (_, detected) => detected,
+        };
+        if source.is_packets && form != Form::Pcap {
+            return Err(Problem::misuse(format!(
+                "{} is a dump of several network packets",
+                source.name()
+            ))
+            .next("remove --as, --body-only and --no-size, or pass a single packet"));
+        }
+        self.fits(source.name(), form)?;
+        Ok(form)
+    }
+
     /// Refuses flags that say nothing of bytes of this form.
-    pub(super) fn fits(&self, name: &str, form: Form) -> Result<(), Problem> {
+    fn fits(&self, name: &str, form: Form) -> Result<(), Problem> {
         let for_captures = self.args.capture.first_given();
         let for_logs = self.for_logs();
         let wrong = match form {

@@ -15,10 +15,7 @@ impl Explain<'_> {
         let args = self.args;
         let options = self.options();
         let api = self.announced()?;
-        let bytes = Bytes::from(source.read_all()?);
-        if bytes.is_empty() {
-            return Err(no_bytes().into());
-        }
+        let bytes = self.read_frames(source)?;
         if args.body_only {
             let Some(api) = api else {
                 return Ok(Exit::Done);
@@ -36,6 +33,15 @@ impl Explain<'_> {
             }
         }
         Ok(exit)
+    }
+
+    /// Reads the whole input, and adds the size prefix for `--no-size`.
+    pub(super) fn read_frames(&self, source: Source) -> Result<Bytes, Problem> {
+        match source.read_all()? {
+            bytes if bytes.is_empty() => Err(no_bytes()),
+            bytes if self.args.no_size => Ok(decode::with_size(&bytes)),
+            bytes => Ok(bytes.into()),
+        }
     }
 
     /// Which way a body goes.

@@ -2,10 +2,11 @@ use std::fs::File;
 use std::io::{self, Cursor, Read};
 use std::path::{Path, PathBuf};
 
-use klamm_explain::input::{self, Form, START_BYTES};
+use klamm_explain::input::{self, Form, Parsed, START_BYTES};
 
 use crate::errors::Problem;
 use crate::input::{limited, too_long};
+use crate::output::Output;
 
 use super::args::ExplainArgs;
 
@@ -26,39 +27,86 @@ pub(super) struct Source {
     start: Cursor<Vec<u8>>,
     rest: Box<dyn Read + Send>,
     length: Option<u64>,
+    /// Whether the bytes are a capture that was built from a hex dump of packets.
+    pub(super) is_packets: bool,
 }
 
-/// Opens what the flags name.
-pub(super) fn open(args: &ExplainArgs) -> Result<Input, Problem> {
+/// Opens the input of `--hex`, `--base64` or `--file`.
+pub(super) fn open(args: &ExplainArgs, out: &Output) -> Result<Input, Problem> {
     if let Some(text) = &args.hex {
-        let text = text_of("--hex", text)?;
-        let bytes = input::hex(&text).map_err(|error| {
-            Problem::misuse("--hex is not hexadecimal")
+        let parsed = input::parse(&flag_text("--hex", text)?).map_err(|error| {
+            Problem::misuse("invalid --hex input")
                 .because(error.to_string())
-                .next("give two digits a byte; for the bytes themselves there is --file")
+                .next("pass hex digits, a hex dump or a byte array; use --file for binary data")
         })?;
-        return Source::new("--hex", None, Cursor::new(bytes)).map(Input::Source);
+        return Source::parsed("--hex", None, parsed).map(Input::Source);
     }
     if let Some(text) = &args.base64 {
-        let text = text_of("--base64", text)?;
-        let bytes = input::base64(&text).map_err(|error| {
-            Problem::misuse("--base64 is not base64")
+        let bytes = input::base64(&flag_text("--base64", text)?).map_err(|error| {
+            Problem::misuse("invalid --base64 input")
                 .because(error.to_string())
-                .next("give base64 alone, without what is around it")
+                .next("pass only the base64 text, without quotes or labels")
         })?;
         return Source::new("--base64", None, Cursor::new(bytes)).map(Input::Source);
     }
-    let path = args.file.as_deref().unwrap_or(Path::new("-"));
-    if path == Path::new("-") {
-        return Source::new("standard input", None, io::stdin()).map(Input::Source);
+    let source = match args.file.as_deref().filter(|path| *path != Path::new("-")) {
+        None => Source::stdin()?,
+        Some(path) if path.is_dir() => return Ok(Input::Directory(path.to_owned())),
+        Some(path) => Source::file(path)?,
+    };
+    if source.is_text() && !source.has_log_name() && args.form != Some(Form::Text) {
+        return parse_file(source, args, out).map(Input::Source);
     }
-    if path.is_dir() {
-        return Ok(Input::Directory(path.to_owned()));
+    Ok(Input::Source(source))
+}
+
+/// Parses a file that contains hex, base64 or another notation for bytes.
+fn parse_file(source: Source, args: &ExplainArgs, out: &Output) -> Result<Source, Problem> {
+    let (name, path) = (source.name.clone(), source.path.clone());
+    let bytes = source.read_all()?;
+    match parse_text_file(&bytes) {
+        Ok(parsed) => Source::parsed(&name, path.as_deref(), parsed),
+        Err(error) if args.form.is_some() || args.body_only || args.no_size => {
+            out.warn(&format!(
+                "decoding {name} as binary; parsing it as text failed: {error}"
+            ));
+            Source::new(&name, path.as_deref(), Cursor::new(bytes))
+        }
+        Err(error) => Err(Problem::failure(format!(
+            "{name} is text, but not valid hex, base64 or a byte array"
+        ))
+        .because(error)
+        .next("correct the text, or use --as to decode the file as binary")),
     }
-    Source::file(path).map(Input::Source)
+}
+
+/// Parses the content of a text file in any supported encoding and notation.
+pub(super) fn parse_text_file(bytes: &[u8]) -> Result<Parsed, String> {
+    let text = klamm_config::decode_text(bytes).map_err(|error| error.to_string())?;
+    input::parse_or_base64(&text).map_err(|error| error.to_string())
 }
 
 impl Source {
+    fn stdin() -> Result<Self, Problem> {
+        Self::new("standard input", None, io::stdin())
+    }
+
+    fn parsed(name: &str, path: Option<&Path>, parsed: Parsed) -> Result<Self, Problem> {
+        Ok(Self {
+            is_packets: parsed.is_packets,
+            ..Self::new(name, path, Cursor::new(parsed.bytes))?
+        })
+    }
+
+    fn is_text(&self) -> bool {
+        input::is_text(self.start.get_ref())
+    }
+
+    /// Whether the file has one of the names that Kafka uses in log directories.
+    pub(super) fn has_log_name(&self) -> bool {
+        Form::tell(&[], self.file_name().as_deref()) != Form::Frames
+    }
+
     /// Opens a file.
     pub(super) fn file(path: &Path) -> Result<Self, Problem> {
         let name = path.display().to_string();
@@ -95,6 +143,7 @@ impl Source {
             start: Cursor::new(start),
             rest: Box::new(from),
             length: None,
+            is_packets: false,
         })
     }
 
@@ -146,16 +195,20 @@ impl Read for Source {
     }
 }
 
-fn text_of(flag: &str, text: &str) -> Result<String, Problem> {
-    if text != "-" {
-        return Ok(text.to_owned());
+/// The value of a flag, or standard input if the value is `-`.
+fn flag_text(flag: &str, value: &str) -> Result<String, Problem> {
+    if value != "-" {
+        return Ok(value.trim_start_matches('\u{feff}').to_owned());
     }
-    let bytes =
-        limited(io::stdin(), MOST_BYTES).map_err(|error| unreadable("standard input", &error))?;
-    String::from_utf8(bytes).map_err(|_| {
-        Problem::misuse(format!("{flag} -: standard input is no text"))
-            .next("for bytes as they are there is --file -")
-    })
+    let not_text = || {
+        Problem::misuse(format!("{flag} -: standard input is not text"))
+            .next("use --file - for binary data")
+    };
+    let source = Source::stdin()?;
+    if !source.is_text() && source.start.get_ref().contains(&0) {
+        return Err(not_text());
+    }
+    crate::input::text(source.read_all()?).map_err(|error| not_text().because(error.to_string()))
 }
 
 pub(super) fn unreadable(name: &str, error: &io::Error) -> Problem {
@@ -185,6 +238,7 @@ mod tests {
             start: Cursor::default(),
             rest: Box::new(Unread),
             length: Some(MOST_BYTES + 1),
+            is_packets: false,
         };
         assert!(source.read_all().is_err());
     }

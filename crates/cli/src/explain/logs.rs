@@ -101,6 +101,7 @@ impl Explain<'_> {
             ("--api", args.api.is_some()),
             ("--version", args.version.is_some()),
             ("--body-only", args.body_only),
+            ("--no-size", args.no_size),
         ];
         if let Some((flag, _)) = for_frames.iter().find(|(_, is_set)| *is_set) {
             return Err(Problem::misuse(format!("{flag} does not go with a log"))

@@ -209,12 +209,11 @@ impl Explain<'_> {
 
     fn decoded_page(&self) -> Result<Exit, End> {
         let args = self.args;
-        let source = match input::open(args)? {
+        let source = match input::open(args, self.out)? {
             Input::Directory(path) => return self.directory(&path),
             Input::Source(source) => source,
         };
-        let form = args.form.unwrap_or(source.form());
-        self.fits(source.name(), form)?;
+        let form = self.input_form(&source)?;
         let api = match form {
             Form::Frames => self.announced()?,
             _ => None,
@@ -227,11 +226,11 @@ impl Explain<'_> {
             body: args.body_only.then_some(self.body_direction()),
             options: self.options(),
         };
-        let bytes = source.read_all()?;
-        if bytes.is_empty() && form == Form::Frames {
-            return Err(no_bytes().into());
-        }
-        let decoded = html::decoded_page(bytes.into(), &ask);
+        let bytes = match form {
+            Form::Frames => self.read_frames(source)?,
+            _ => source.read_all()?.into(),
+        };
+        let decoded = html::decoded_page(bytes, &ask);
         self.out.results(&decoded.html)?;
         Ok(if decoded.is_sound {
             Exit::Done
@@ -253,12 +252,11 @@ impl Explain<'_> {
 
     /// Explains the bytes that the flags name, by what they are.
     fn decode(&self) -> Result<Exit, End> {
-        let source = match input::open(self.args)? {
+        let source = match input::open(self.args, self.out)? {
             Input::Directory(path) => return self.directory(&path),
             Input::Source(source) => source,
         };
-        let form = self.args.form.unwrap_or(source.form());
-        self.fits(source.name(), form)?;
+        let form = self.input_form(&source)?;
         match form {
             Form::Frames => self.frames(source),
             Form::Pcap | Form::Pcapng => self.capture(source),

@@ -2,6 +2,7 @@
 
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use super::Time;
 use super::file::Packet;
 
 /// What a packet is to someone who looks for TCP.
@@ -38,6 +39,28 @@ pub(super) struct Segment<'a> {
 /// Reads the headers of a packet.
 pub(super) fn parse<'a>(packet: &Packet<'a>) -> Parsed<'a> {
     link(packet).unwrap_or(Parsed::Cut)
+}
+
+/// Returns the link type and the payload if `data` is exactly one TCP packet.
+pub(crate) fn sniff_tcp(data: &[u8]) -> Option<(u32, &[u8])> {
+    // Ethernet pads shorter frames to this length.
+    const MIN_ETHERNET_BYTES: usize = 60;
+    // Raw IP, Ethernet, Linux cooked v1 and v2, BSD loopback.
+    [101, 1, 113, 276, 0].into_iter().find_map(|link_type| {
+        // With no packet length, the segment length comes from the IP header and can be checked.
+        let packet = Packet {
+            time: Time::default(),
+            link_type,
+            data,
+            length: u32::MAX,
+        };
+        let Parsed::Tcp(segment) = parse(&packet) else {
+            return None;
+        };
+        let is_exact = segment.len as usize == segment.data.len()
+            && (data.ends_with(segment.data) || data.len() == MIN_ETHERNET_BYTES);
+        is_exact.then_some((link_type, segment.data))
+    })
 }
 
 /// Bytes of a layer: what was captured, and how many there were.

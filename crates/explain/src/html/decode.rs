@@ -53,7 +53,7 @@ pub fn problem(what: &str, cause: &str, next: &str) -> String {
 
 fn form(html: &mut Html) {
     html.element("label", &[("class", "wide")], |html| {
-        html.leaf("span", &[], "Hexadecimal digits or base64");
+        html.leaf("span", &[], "Hex, hex dump, byte array or base64");
         let attributes = [
             ("name", "text"),
             ("rows", "5"),
@@ -65,8 +65,12 @@ fn form(html: &mut Html) {
     });
     html.element("div", &[("class", "choices")], |html| {
         let kinds = [
-            ("request", "requests"),
+            ("request", "requests, or detect"),
             ("response", "a response"),
+            (
+                "response-no-size",
+                "a response without size prefix (--no-size)",
+            ),
             ("request-body", "a request's body"),
             ("response-body", "a response's body"),
         ];

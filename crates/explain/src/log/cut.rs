@@ -76,7 +76,7 @@ impl Cutter {
         match &mut self.stopped {
             Some(stopped) => {
                 stopped.len += bytes.len() as u64;
-                stopped.only_zeros &= bytes.iter().all(|byte| *byte == 0);
+                stopped.only_zeros &= is_zeroed(bytes);
             }
             None => self.bytes.extend_from_slice(bytes),
         }
@@ -101,7 +101,7 @@ impl Cutter {
                     why,
                     at: self.at,
                     len: rest.len() as u64,
-                    only_zeros: rest.iter().all(|byte| *byte == 0),
+                    only_zeros: is_zeroed(&rest),
                 });
                 None
             }
@@ -133,7 +133,7 @@ impl Cutter {
             return None;
         }
         let (at, len) = (self.at, left as u64);
-        if self.bytes.iter().all(|byte| *byte == 0) {
+        if is_zeroed(&self.bytes) {
             return Some(Tail::Zeros { at, len });
         }
         let needed = batch_len(&self.bytes).ok().flatten();
@@ -141,6 +141,14 @@ impl Cutter {
         let piece = Piece { at, bytes };
         Some(Tail::Cut { piece, needed })
     }
+}
+
+/// Compares whole blocks, because a preallocated segment can end in a gigabyte of zeros.
+fn is_zeroed(bytes: &[u8]) -> bool {
+    static ZEROS: [u8; 4096] = [0; 4096];
+    bytes
+        .chunks(ZEROS.len())
+        .all(|block| ZEROS.starts_with(block))
 }
 
 /// How long the batch is that starts here; `None` if more bytes are needed to tell.

@@ -4,6 +4,7 @@
 //! - `captures`: pcap and pcapng files, made packet by packet and recorded from real clients
 //! - `model`: random instances of every message: the tree covers the bytes and has their values
 //! - `hostile`: cut and changed frames, limits
+//! - `notations`: hex dumps and byte arrays
 //! - `pages`: the pages for a browser; `markup` reads them
 //! - `logs`: segments batch by batch, coordinators' records, bytes of consumers
 //! - `records`: batches, compressed or not, control records, messages of the older formats
@@ -19,6 +20,7 @@ mod hostile;
 mod logs;
 mod markup;
 mod model;
+mod notations;
 mod pages;
 mod records;
 mod secrets;

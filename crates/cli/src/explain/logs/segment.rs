@@ -3,11 +3,15 @@ use std::io::Read;
 use klamm_explain::log::{Batch, Cutter, Filter, Piece, Tail};
 use klamm_explain::{Contents, decode, json, text};
 
+use crate::errors::Problem;
 use crate::exit::Exit;
 use crate::explain::args::Format;
 use crate::explain::input::{Source, unreadable};
 use crate::explain::run::{End, Explain};
 
+/// The maximum length of the data after the last batch. Kafka's segments are smaller than this, even
+/// when preallocated, so only an input such as `/dev/zero` exceeds it.
+const MAX_TAIL_BYTES: u64 = 2 << 30;
 /// How many bytes are read at once.
 const CHUNK_BYTES: usize = 1 << 20;
 /// How much text is kept before it is written.
@@ -34,7 +38,7 @@ impl Explain<'_> {
         }
         let mut cutter = Cutter::default();
         let mut chunk = vec![0; CHUNK_BYTES];
-        let mut size = 0;
+        let (mut size, mut tail_size) = (0, 0);
         loop {
             let read = source.read(&mut chunk);
             let read = read.map_err(|error| unreadable(source.name(), &error))?;
@@ -42,6 +46,18 @@ impl Explain<'_> {
                 break;
             }
             size += read as u64;
+            if cutter.has_stopped() {
+                tail_size += read as u64;
+            }
+            if tail_size > MAX_TAIL_BYTES {
+                shown.write_if(0)?;
+                return Err(
+                    Problem::failure(format!("{} is not a log segment", source.name()))
+                        .because("it contains more than 2 GiB of data that is not a record batch")
+                        .next("check the path passed to --file")
+                        .into(),
+                );
+            }
             cutter.feed(&chunk[..read]);
             while let Some(piece) = cutter.next_batch() {
                 let at = piece.at;

@@ -1,8 +1,11 @@
 use klamm_explain::html::{Ask, problem};
-use klamm_explain::input::{self, Form, InputError};
-use klamm_explain::{Contents, Direction, Options, find_api, is_readable};
+use klamm_explain::input::{self, Form, Parsed, START_BYTES};
+use klamm_explain::{Contents, Direction, Options, decode, find_api, is_readable};
 use klamm_protocol::{ApiVersion, Bytes};
 
+use crate::explain::input::parse_text_file;
+
+const ANY_NOTATION: &str = "hex, base64 or a byte array";
 /// The most names and values that a form may have.
 const MOST_PAIRS: usize = 32;
 
@@ -13,11 +16,13 @@ pub(super) struct Pairs(Vec<(String, String)>);
 impl Pairs {
     /// Reads `name=value&…`, with `+` for blanks and `%41` for bytes.
     pub(super) fn parse(text: &str) -> Self {
-        let pairs = text.split('&').take(MOST_PAIRS).map(|pair| {
-            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            (unescaped(name), unescaped(value))
-        });
-        Self(pairs.collect())
+        let pairs = form_urlencoded::parse(text.as_bytes());
+        Self(
+            pairs
+                .take(MOST_PAIRS)
+                .map(|(name, value)| (name.into(), value.into()))
+                .collect(),
+        )
     }
 
     /// The value of a name; none where it is blank.
@@ -26,24 +31,6 @@ impl Pairs {
         let value = found.map(|(_, value)| value.trim());
         value.filter(|value| !value.is_empty())
     }
-}
-
-fn unescaped(text: &str) -> String {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let [first, after @ ..] = rest {
-        let digit = |at: usize| char::from(*after.get(at)?).to_digit(16);
-        rest = after;
-        match (first, digit(0), digit(1)) {
-            (b'%', Some(high), Some(low)) => {
-                bytes.push((high << 4 | low) as u8);
-                rest = &after[2..];
-            }
-            (b'+', ..) => bytes.push(b' '),
-            (byte, ..) => bytes.push(*byte),
-        }
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
 }
 
 /// Bytes, and what was said of them.
@@ -59,23 +46,46 @@ impl Asked {
     pub(super) fn of_form(body: &[u8], query: Pairs) -> Result<Self, String> {
         let mut pairs = Pairs::parse(&String::from_utf8_lossy(body));
         pairs.0.extend(query.0);
-        let text = pairs.value("text").unwrap_or_default();
+        let text = pairs
+            .value("text")
+            .unwrap_or_default()
+            .trim_start_matches('\u{feff}');
         if text.is_empty() {
             return Err(nothing());
         }
-        let bytes = match pairs.value("digits") {
-            Some("hex") => input::hex(text).map_err(|error| no_digits("hexadecimal", error)),
-            Some("base64") => input::base64(text).map_err(|error| no_digits("base64", error)),
-            _ => input::hex(text).or_else(|error| {
-                input::base64(text).map_err(|_| no_digits("hexadecimal, nor base64", error))
-            }),
+        let parsed = match pairs.value("digits") {
+            Some("base64") => {
+                let bytes = input::base64(text).map_err(|error| invalid_text("base64", error))?;
+                return Self::new(bytes.into(), &pairs);
+            }
+            Some("hex") => input::parse(text).map_err(|error| invalid_text("hex", error)),
+            _ => input::parse_or_base64(text).map_err(|error| invalid_text(ANY_NOTATION, error)),
         };
-        Self::new(bytes?.into(), &pairs)
+        Self::from_parsed(parsed?, &pairs)
     }
 
-    /// What a file is, according to the query.
+    /// Reads an uploaded file, whose options are in the query string.
     pub(super) fn of_file(bytes: Bytes, query: Pairs) -> Result<Self, String> {
+        let start = &bytes[..bytes.len().min(START_BYTES)];
+        if input::is_text(start) && Form::tell(start, query.value("name")) == Form::Frames {
+            let parsed =
+                parse_text_file(&bytes).map_err(|error| invalid_text(ANY_NOTATION, error))?;
+            return Self::from_parsed(parsed, &query);
+        }
         Self::new(bytes, &query)
+    }
+
+    fn from_parsed(parsed: Parsed, pairs: &Pairs) -> Result<Self, String> {
+        let request = Self::new(parsed.bytes.into(), pairs)?;
+        if parsed.is_packets && request.ask.form != Some(Form::Pcap) {
+            let next = "Let klamm detect the input type, or paste a single packet.";
+            return Err(problem(
+                "The text is a dump of several network packets",
+                "",
+                next,
+            ));
+        }
+        Ok(request)
     }
 
     fn new(bytes: Bytes, pairs: &Pairs) -> Result<Self, String> {
@@ -94,10 +104,23 @@ impl Asked {
             "request-body" => Some(api(pairs, Direction::Request)?),
             _ => Some(api(pairs, Direction::Response)?),
         };
+        let lacks_size = kind == "response-no-size";
+        // The user's choices override any guess from the content, but not a log file's name.
+        let form = match Form::tell(&bytes, name) {
+            form if Form::tell(&[], name) != Form::Frames => form,
+            _ if body.is_some() || lacks_size => Form::Frames,
+            Form::Log if api.is_some() => Form::Frames,
+            Form::Frames if api.is_none() && pairs.value("topic").is_some() => Form::Log,
+            form => form,
+        };
         Ok(Self {
-            bytes,
+            bytes: if lacks_size && form == Form::Frames {
+                decode::with_size(&bytes)
+            } else {
+                bytes
+            },
             ask: Ask {
-                form: None,
+                form: Some(form),
                 contents: pairs.value("topic").map(Contents::of_topic),
                 name: name.map(str::to_owned),
                 api,
@@ -141,11 +164,11 @@ fn nothing() -> String {
     problem("There are no bytes", "", "Paste some, or choose a file.")
 }
 
-fn no_digits(form: &str, error: InputError) -> String {
+fn invalid_text(notation: &str, error: impl ToString) -> String {
     problem(
-        &format!("The text is not {form}"),
+        &format!("The text is not valid {notation}"),
         &error.to_string(),
-        "Give the digits alone, without what is around them; a file may be dropped as it is.",
+        "Correct the text, or drop a binary file on this page.",
     )
 }
 
@@ -164,12 +187,34 @@ mod tests {
     }
 
     #[test]
+    fn dumps_are_parsed_when_pasted_or_uploaded() {
+        let pasted = Asked::of_form(b"text=0000:+00c8++..", Pairs::default());
+        let uploaded = Asked::of_file("\u{feff}[0, -56]".into(), Pairs::parse("name=a.txt"));
+        for request in [pasted, uploaded] {
+            assert_eq!(request.unwrap().bytes[..], [0, 200]);
+        }
+    }
+
+    #[test]
+    fn choices_override_content_detection() {
+        for (query, form, len) in [
+            ("kind=request", Form::Log, 61),
+            ("kind=response-body&api=43", Form::Frames, 61),
+            ("kind=response-no-size&api=43", Form::Frames, 65),
+        ] {
+            let batch = Bytes::from_static(&klamm_explain::EMPTY_BATCH);
+            let request = Asked::of_file(batch, Pairs::parse(query)).unwrap();
+            assert_eq!((request.ask.form, request.bytes.len()), (Some(form), len));
+        }
+    }
+
+    #[test]
     fn what_cannot_be_read_is_said() {
         let of = |text: &str| Asked::of_form(text.as_bytes(), Pairs::default());
         for (text, said) in [
             ("text=", "There are no bytes"),
-            ("text=0g&digits=hex", "not hexadecimal"),
-            ("text=0g!", "not hexadecimal, nor base64"),
+            ("text=0g&digits=hex", "not valid hex"),
+            ("text=0g!", "not valid hex, base64"),
             ("text=<b>&digits=base64", "&#39;&lt;&#39; at character 1"),
             ("text=00&kind=response", "The API is missing"),
             ("text=00&kind=response&api=<i>", "&quot;&lt;i&gt;&quot;"),

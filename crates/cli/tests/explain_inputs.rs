@@ -1,0 +1,72 @@
+use crate::explain_flags::log_of;
+use crate::support::{file, klamm, klamm_with_input};
+
+const DUMP: &str = "0000   00 00 00 0a 00 12 00 00\n0008   00 00 00 07 00 00\n";
+
+#[tokio::test]
+async fn text_files_are_parsed_in_every_encoding() {
+    let expected = klamm("explain --hex 0000000a00120000000000070000").await;
+    let with_bom = format!("\u{feff}{DUMP}");
+    assert_eq!(
+        klamm_with_input("explain --hex -", &with_bom).await.stdout,
+        expected.stdout
+    );
+    let path = file("explain-dump.txt", "");
+    for text in [DUMP, &with_bom, "AAAACgASAAAAAAAHAAA=\n"] {
+        for bytes in [
+            text.as_bytes().to_vec(),
+            text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        ] {
+            std::fs::write(&path, bytes).expect("the file is writable");
+            let finished = klamm(&format!("explain --file {}", path.display())).await;
+            assert_eq!(
+                (finished.code, &finished.stdout),
+                (Some(0), &expected.stdout),
+                "{finished}"
+            );
+        }
+    }
+    let gap = klamm_with_input("explain --file -", &DUMP.replace("0008", "0010")).await;
+    assert!(
+        gap.code == Some(1) && gap.stderr.contains("line 2"),
+        "{gap}"
+    );
+}
+
+#[tokio::test]
+async fn flags_override_content_detection() {
+    // This body starts like a record batch.
+    let body = format!("00000000000000000010{}", "00".repeat(16));
+    // A batch beyond offset 2^32 starts like a frame.
+    let batch = format!("00000001{}", &log_of(1)[8..]);
+    let heartbeat = "--response --api Heartbeat --version 0 --hex 000000c80000";
+    for (flags, code, expected) in [
+        (
+            format!("--response --api SyncGroup --version 1 --body-only --hex {body}"),
+            0,
+            "SyncGroupResponse v1: 26 bytes",
+        ),
+        (format!("--topic orders --hex {batch}"), 0, "batch"),
+        (heartbeat.to_owned(), 1, "use --no-size"),
+        (
+            format!("{heartbeat} --no-size"),
+            0,
+            "HeartbeatResponse v0, correlation id 200",
+        ),
+    ] {
+        for output in ["text", "html"] {
+            let finished = klamm(&format!("explain {flags} --output {output}")).await;
+            assert_eq!(finished.code, Some(code), "{finished}");
+            assert!(finished.stdout.contains(expected), "{finished}");
+        }
+    }
+}
+
+#[cfg(unix)]
+#[tokio::test]
+async fn endless_log_is_rejected() {
+    let finished = klamm("explain --file /dev/zero --as log").await;
+    assert_eq!(finished.code, Some(1), "{finished}");
+    assert!(finished.stderr.contains("more than 2 GiB"), "{finished}");
+}
