@@ -1,6 +1,5 @@
-//! `klamm explain`: messages of Kafka's protocol, byte by byte. What they are is
-//! [`klamm_explain`]'s to say; here, flags become a question to it, and [`input`] reads what people
-//! have.
+//! The `klamm explain` command. This module handles flags, input and output; [`klamm_explain`] does
+//! the decoding and formatting.
 
 mod args;
 mod captures;

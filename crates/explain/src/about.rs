@@ -1,6 +1,6 @@
-//! What messages, fields and error codes mean, in klamm's own words.
+//! Descriptions of messages, fields and error codes.
 //!
-//! The texts are in `crates/explain/about`; its README says which row a field gets.
+//! The texts are in `crates/explain/about`, whose README explains the lookup rules.
 
 mod formats;
 
@@ -15,7 +15,7 @@ const STRUCTS: &str = include_str!("../about/structs.tsv");
 const MESSAGES: &str = include_str!("../about/messages.tsv");
 const ERRORS: &str = include_str!("../about/errors.tsv");
 
-/// What is known of a place; `None` if nothing is.
+/// Looks up the description of a message, struct or field.
 pub fn find(place: Place) -> Option<&'static str> {
     match place {
         Place::Message(name) => message(name),
@@ -45,7 +45,7 @@ fn structure(message: &str, name: &str) -> Option<&'static str> {
         .or_else(|| table.find(name))
 }
 
-/// What a message is for, by the name of its schema.
+/// Looks up a message's description by schema name.
 pub fn message(name: &str) -> Option<&'static str> {
     static TABLE: OnceLock<Table> = OnceLock::new();
     let table = TABLE.get_or_init(|| Table::parse(MESSAGES));
@@ -57,16 +57,16 @@ pub fn message(name: &str) -> Option<&'static str> {
         .or_else(|| table.find(api?))
 }
 
-/// What is known of an error code besides its name.
+/// The description of an error code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ErrorText {
-    /// What it means.
+    /// The meaning of the error.
     pub meaning: &'static str,
-    /// What to do about it; empty if there is nothing.
+    /// The recommended action, or an empty string.
     pub next_step: &'static str,
 }
 
-/// What an error code means.
+/// Looks up the description of an error code.
 pub fn error(code: ErrorCode) -> Option<ErrorText> {
     let code = code.0.to_string();
     let row = ERRORS
@@ -79,7 +79,7 @@ pub fn error(code: ErrorCode) -> Option<ErrorText> {
     })
 }
 
-/// Texts by key.
+/// Descriptions, indexed by key.
 struct Table(Vec<(&'static str, &'static str)>);
 
 impl Table {

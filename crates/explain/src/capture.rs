@@ -1,13 +1,13 @@
-//! Captures of network traffic: pcap and pcapng files become messages.
+//! Extracts Kafka messages from pcap and pcapng files.
 //!
-//! [`Capture`] takes a file in pieces and says what it finds as [`Event`]s: the messages of every
-//! connection that speaks Kafka's protocol, responses with what they answer, and what is missing.
-//! [`Capture::finish`] sums up. What is kept in memory does not grow with the file: packets that wait
-//! for others, messages whose bytes are asked for, and what is counted of each connection are limited.
+//! [`Capture`] consumes a file in chunks and emits [`Event`]s for messages and for missing data.
+//! [`Capture::finish`] returns the summary. Data passes through these layers: file blocks, packets,
+//! TCP streams, frames, request/response pairs. Every layer has limits, so memory use does not
+//! depend on the file size. Summaries use a fast scanner instead of the full decoder.
 //!
-//! The formats and the protocols below Kafka's are read here, in some 500 lines, rather than by
-//! crates: those want a whole block or packet in memory at once, do not say where a file is broken,
-//! or do not know what captures of this machine have (all interfaces, segments that the card cuts up).
+//! The file formats and network headers are parsed here because the available crates need whole
+//! blocks in memory, do not report where a file is corrupt, or lack support for Linux cooked
+//! captures or segmentation offload.
 
 mod connection;
 mod conversation;
@@ -43,59 +43,59 @@ use packet::{Parsed, Segment};
 use shared::Shared;
 use tcp::Side;
 
-/// The most connections that are told apart.
+/// The maximum number of tracked connections.
 const MAX_CONNECTIONS: usize = 50_000;
-/// The most bytes of all connections together that wait for bytes that are missing.
+/// The limit for out-of-order data buffered across all connections.
 const MAX_HELD_BYTES: usize = 128 << 20;
 
-/// A time, in nanoseconds since 1970.
+/// A timestamp in nanoseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Time(pub u64);
 
 impl Time {
-    /// The nanoseconds since an earlier time; 0 where it is later.
+    /// The nanoseconds elapsed since `earlier`, saturating at 0.
     pub fn since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
 }
 
-/// What is found in a capture.
+/// An event emitted while reading a capture.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The first packet came at this time.
+    /// The timestamp of the first packet.
     Start(Time),
-    /// A message is complete.
+    /// A complete message.
     Message(Message),
-    /// Something is missing, broken, or worth knowing.
+    /// An anomaly, such as missing or malformed data.
     Finding(Finding),
 }
 
-/// What is wanted of a capture.
+/// Options for reading a capture.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Options {
-    /// Only connections with this port at one end, which is taken for the server's.
+    /// If set, only connections to this server port are read.
     pub port: Option<u16>,
-    /// The messages that are wanted.
+    /// Selects the messages to emit.
     pub filter: Filter,
-    /// Whether messages come with their bytes.
+    /// Whether emitted messages include their raw bytes.
     pub keeps_bytes: bool,
 }
 
-/// A capture that is being read: [`Capture::push`] takes its bytes, [`Capture::finish`] ends it.
+/// A streaming capture reader. Call [`Capture::push`] for each chunk, then [`Capture::finish`].
 #[derive(Debug)]
 pub struct Capture {
     file: File,
     rest: Rest,
 }
 
-/// All but the file, so that packets may be views on the file's bytes.
+/// Connection state, separate from the file reader so that packets can borrow the reader's buffer.
 #[derive(Debug)]
 struct Rest {
     port: Option<u16>,
     connections: Vec<Connection>,
-    /// The last connection between two ends, the lesser one first.
+    /// The latest connection for each sorted pair of addresses.
     latest: BTreeMap<(SocketAddr, SocketAddr), usize>,
-    /// Where the last segment belonged.
+    /// Caches the connection of the previous segment.
     last: Option<((SocketAddr, SocketAddr), usize)>,
     shared: Shared,
     packets: Packets,
@@ -103,7 +103,7 @@ struct Rest {
 }
 
 impl Capture {
-    /// A capture of which nothing was read yet.
+    /// Creates a reader at the start of a file.
     pub fn new(options: Options) -> Self {
         Self {
             file: File::default(),
@@ -119,20 +119,20 @@ impl Capture {
         }
     }
 
-    /// Takes the next bytes of the file. After an error there is nothing more to be read from it.
+    /// Consumes the next chunk of the file. Reading cannot continue after an error.
     pub fn push(&mut self, bytes: &[u8], mut sink: impl FnMut(Event)) -> Result<(), FileError> {
         self.take(bytes, &mut sink)
     }
 
-    /// What all of the file goes through is compiled here, for speed, whoever calls it.
+    /// Not generic, so that the hot path is compiled with this crate's optimisation level.
     fn take(&mut self, bytes: &[u8], sink: &mut dyn FnMut(Event)) -> Result<(), FileError> {
         let rest = &mut self.rest;
         self.file
             .push(bytes, &mut |packet| rest.packet(&packet, sink))
     }
 
-    /// Ends the capture: hands out what waits, and sums up. `is_whole` says whether all of the file
-    /// was taken, so that its end can be judged.
+    /// Flushes buffered data and returns the summary. Set `is_whole` if the entire file was pushed,
+    /// to check it for truncation.
     pub fn finish(
         self,
         is_whole: bool,
@@ -210,7 +210,7 @@ impl Rest {
         self.held_bytes = self.held_bytes - before + connection.held_bytes();
     }
 
-    /// A new connection; the one before it between the same ends is over.
+    /// Opens a connection and finishes the previous one between the same addresses.
     fn open(
         &mut self,
         ends: (SocketAddr, SocketAddr),

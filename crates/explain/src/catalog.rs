@@ -6,17 +6,17 @@ use thiserror::Error;
 
 use crate::RecordType;
 
-/// Which way a message goes.
+/// Whether a message is a request or a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Direction {
-    /// From a client, or from a broker that acts as one.
+    /// Sent by a client, or by a broker acting as one.
     Request,
-    /// The answer.
+    /// Sent by the server.
     Response,
 }
 
 impl Direction {
-    /// Both, in the order of a conversation.
+    /// Request, then response.
     pub const BOTH: [Self; 2] = [Self::Request, Self::Response];
 
     /// `request` or `response`.
@@ -27,7 +27,7 @@ impl Direction {
         }
     }
 
-    /// The schema of the header that goes with it.
+    /// The header schema for this direction.
     pub fn header_schema(self) -> &'static Schema {
         let name = match self {
             Self::Request => "RequestHeader",
@@ -36,9 +36,9 @@ impl Direction {
         schema(name).expect("headers have schemas")
     }
 
-    /// The version of the header that goes with a version of a message.
+    /// The header version used by a message version.
     ///
-    /// A version beyond the latest one counts as flexible, as it does in Apache Kafka, if the latest is.
+    /// As in Apache Kafka, a future version uses the same header as the latest known one.
     pub fn header_version(self, key: ApiKey, version: i16) -> i16 {
         if let Some(removed) = RemovedApi::find(key) {
             let is_flexible = i16::from(version >= removed.first_flexible);
@@ -60,8 +60,8 @@ impl Direction {
     }
 }
 
-/// Whether a message of this API and version may be read. Servers answer ApiVersions in version 0
-/// where they do not know the request's (KIP-511), so that its responses may have any.
+/// Whether this API and version can be decoded. Any ApiVersions response qualifies, because servers
+/// fall back to version 0 for an unsupported request version (KIP-511).
 pub fn is_readable(api: ApiVersion, direction: Direction) -> bool {
     let answers_any = direction == Direction::Response && api.key == ApiKey::API_VERSIONS;
     api.key.coded_versions().contains(api.version) || (answers_any && api.version >= 0)
@@ -98,17 +98,17 @@ pub(crate) fn is_removed(api: ApiVersion) -> bool {
     }
 }
 
-/// No API is called that.
+/// The error for an unknown API name or key.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("there is no API {name:?}")]
 pub struct UnknownApi {
-    /// What was asked for.
+    /// The name that was looked up.
     pub name: String,
-    /// Names that are close to it, the closest first.
+    /// Similar names, closest first.
     pub similar: Vec<&'static str>,
 }
 
-/// The schema with this name, such as `ElectLeadersRequest`. It is parsed when it is first asked for.
+/// Looks up a schema by name, such as `ElectLeadersRequest`. Schemas are parsed on first use.
 pub fn schema(name: &str) -> Option<&'static Schema> {
     static PARSED: OnceLock<Box<[OnceLock<Schema>]>> = OnceLock::new();
     let index = schemas::ALL
@@ -129,13 +129,13 @@ pub fn message_schema(key: ApiKey, direction: Direction) -> Option<&'static Sche
     schema(&format!("{}{suffix}", key.name()?))
 }
 
-/// Every API that has a valid version, in the order of the keys.
+/// All APIs that have a supported version, ordered by key.
 pub fn apis() -> impl Iterator<Item = ApiKey> {
     ApiKey::all().filter(|key| !key.coded_versions().is_empty())
 }
 
-/// The API with a name such as `ElectLeaders`, in any case, with `Request` or `Response` at its end or
-/// not, or with a key such as `43`.
+/// Finds an API by key (`43`) or case-insensitive name (`ElectLeaders`), with an optional `Request`
+/// or `Response` suffix.
 pub fn find_api(text: &str) -> Result<ApiKey, UnknownApi> {
     if let Ok(key) = text.parse::<i16>()
         && ApiKey(key).name().is_some()

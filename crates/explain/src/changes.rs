@@ -1,4 +1,4 @@
-//! What differs between two versions of a message.
+//! Compares two versions of a message.
 
 use klamm_protocol::{ApiKey, ApiVersion};
 use klamm_schema::{Field, Schema, Struct};
@@ -6,48 +6,48 @@ use klamm_schema::{Field, Schema, Struct};
 use crate::words::bytes;
 use crate::{Direction, NoSuchVersion, message_schema, smallest_frame};
 
-/// What differs between two versions of a request or response.
+/// The differences between two versions of a request or response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Changes {
-    /// Which way the message goes.
+    /// Whether the message is a request or a response.
     pub direction: Direction,
     /// The message's name.
     pub message: &'static str,
-    /// The two versions.
+    /// The two versions being compared.
     pub versions: (i16, i16),
-    /// The versions of their headers.
+    /// The header version of each.
     pub header_versions: (i16, i16),
     /// Whether lengths are compact and structs end with tagged fields.
     pub flexible: (bool, bool),
     /// The sizes of their smallest instances, in bytes.
     pub sizes: (usize, usize),
-    /// The fields that one of them has, or has otherwise, in the order of the schema.
+    /// The added, removed and changed fields, in schema order.
     pub fields: Vec<FieldChange>,
 }
 
-/// A field that differs.
+/// A field that differs between two versions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FieldChange {
-    /// The names of the fields that lead to it, with dots between them.
+    /// The dot-separated path to the field.
     pub path: String,
-    /// Its type.
+    /// The field's type.
     pub ty: String,
-    /// How it is in the first version; `None` if it is not there.
+    /// The field's properties in the first version; `None` if absent.
     pub from: Option<Traits>,
-    /// How it is in the second version; `None` if it is not there.
+    /// The field's properties in the second version; `None` if absent.
     pub to: Option<Traits>,
 }
 
-/// What may differ about a field.
+/// The properties of a field that can vary by version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Traits {
-    /// Whether it may be null.
+    /// Whether the field is nullable.
     pub nullable: bool,
     /// Its tag, if it is a tagged field.
     pub tag: Option<u32>,
 }
 
-/// What became of something from one version to another.
+/// The kind of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sign {
     Added,
@@ -57,7 +57,7 @@ pub(crate) enum Sign {
 }
 
 impl Sign {
-    /// The sign in front of a line.
+    /// The marker that starts a diff line.
     pub(crate) fn symbol(self) -> char {
         match self {
             Self::Added => '+',
@@ -68,7 +68,7 @@ impl Sign {
     }
 }
 
-/// A difference in words, or that there is none.
+/// One line of a human-readable diff.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Change {
     pub(crate) sign: Sign,
@@ -100,7 +100,7 @@ pub fn changes(
     })
 }
 
-/// What differs between two versions of a request or response, in words.
+/// Describes the differences between two versions of a request or response.
 pub(crate) fn between(
     key: ApiKey,
     direction: Direction,
@@ -127,7 +127,7 @@ pub(crate) fn between(
     Ok(lines)
 }
 
-/// What differs in the fields of a message, and in how they are encoded, in words.
+/// Describes the differences in a message's fields and their encoding.
 pub(crate) fn of_fields(schema: &Schema, versions: (i16, i16)) -> Vec<Change> {
     in_words(flexible(schema, versions), &fields(schema, versions))
 }

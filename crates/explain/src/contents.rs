@@ -1,4 +1,4 @@
-//! What Apache Kafka keeps in the records of its own topics.
+//! The record formats of Kafka's internal topics.
 
 use std::sync::OnceLock;
 
@@ -7,27 +7,27 @@ use klamm_schema::{Kind, Schema};
 
 use crate::catalog::schema;
 
-/// What the keys and values of records are.
+/// The format of a topic's keys and values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Contents {
-    /// Whatever the topic's users agree on.
+    /// Application data, which is not decoded.
     #[default]
     Opaque,
     /// Records of the metadata log: a frame version, a type, a version, and a message.
     Metadata,
-    /// Offsets, members and assignments of groups: a type and a message as the key, a version and a
-    /// message as the value.
+    /// Group offsets, members and assignments. The key is a type and a message; the value is a
+    /// version and a message.
     Groups,
-    /// The states of transactional ids, in the same form.
+    /// Transaction state, framed like [`Contents::Groups`].
     Transactions,
-    /// The states of share partitions, in the same form.
+    /// Share partition state, framed like [`Contents::Groups`].
     ShareStates,
-    /// Segments in remote storage (KIP-405): a type, a version, and a message.
+    /// Remote segment metadata (KIP-405): a type, a version and a message.
     RemoteLog,
 }
 
 impl Contents {
-    /// Each with the topic that holds it.
+    /// Each internal format and its topic name.
     pub const TOPICS: [(Self, &'static str); 5] = [
         (Self::Metadata, "__cluster_metadata"),
         (Self::Groups, "__consumer_offsets"),
@@ -36,20 +36,20 @@ impl Contents {
         (Self::RemoteLog, "__remote_log_metadata"),
     ];
 
-    /// What a topic holds.
+    /// The record format of a topic.
     pub fn of_topic(topic: &str) -> Self {
         let mut topics = Self::TOPICS.iter();
         let known = topics.find(|(_, name)| *name == topic);
         known.map_or(Self::Opaque, |(contents, _)| *contents)
     }
 
-    /// What the directory of a partition holds, such as `__consumer_offsets-12`.
+    /// The record format for a partition directory name, such as `__consumer_offsets-12`.
     pub fn of_directory(name: &str) -> Self {
         name.rsplit_once('-')
             .map_or(Self::Opaque, |(topic, _)| Self::of_topic(topic))
     }
 
-    /// The topic that holds it; none for [`Contents::Opaque`].
+    /// The topic that uses this format; `None` for [`Contents::Opaque`].
     pub fn topic(self) -> Option<&'static str> {
         let mut topics = Self::TOPICS.iter();
         topics
@@ -57,40 +57,40 @@ impl Contents {
             .map(|(_, name)| *name)
     }
 
-    /// The types of its records, in the order of their codes.
+    /// The record types of this format, ordered by type code.
     pub fn record_types(self) -> impl Iterator<Item = &'static RecordType> {
         all().iter().filter(move |kind| kind.contents == self)
     }
 
-    /// The type with a code.
+    /// Looks up a record type by code.
     pub fn record_type(self, code: i64) -> Option<&'static RecordType> {
         self.record_types()
             .find(|kind| i64::from(kind.code) == code)
     }
 }
 
-/// A type of record in one of Apache Kafka's own topics.
+/// A record type of one of Kafka's internal topics.
 #[derive(Clone, Copy, Debug)]
 pub struct RecordType {
-    /// Where it occurs.
+    /// The topic format that this type belongs to.
     pub contents: Contents,
-    /// Its number there.
+    /// The type code within that topic.
     pub code: i16,
     /// Its name, such as `TopicRecord` or `OffsetCommit`.
     pub name: &'static str,
-    /// The schema of its key, where keys have one.
+    /// The key schema, if records of this type have a key.
     pub key: Option<&'static Schema>,
     /// The schema of its value.
     pub value: &'static Schema,
 }
 
 impl RecordType {
-    /// Every type of every topic, the metadata log's first.
+    /// All record types, starting with those of the metadata log.
     pub fn all() -> impl Iterator<Item = &'static Self> {
         all().iter()
     }
 
-    /// The type with this name, in any case; `Key` or `Value` may follow it.
+    /// Finds a type by case-insensitive name, with an optional `Key` or `Value` suffix.
     pub fn find(name: &str) -> Option<&'static Self> {
         let is_it = |known: &str| known.eq_ignore_ascii_case(name);
         Self::all().find(|kind| {
@@ -101,7 +101,7 @@ impl RecordType {
     }
 }
 
-/// The folder of the schemas, and what they describe.
+/// Maps schema directories to topic formats.
 const FOLDERS: [(&str, Contents); 5] = [
     ("metadata", Contents::Metadata),
     ("group-coordinator", Contents::Groups),

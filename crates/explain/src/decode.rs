@@ -1,4 +1,4 @@
-//! Bytes become trees.
+//! Decodes frames, messages and record batches into [`Tree`]s.
 
 use bytes::Bytes;
 use klamm_protocol::ApiVersion;
@@ -10,23 +10,23 @@ use crate::walk::{Context, Halt, Opening, Options, Walk, node};
 use crate::words::{are, bytes, does};
 use crate::{Contents, Direction};
 
-/// Bytes of the length in front of a frame.
+/// The length of the size prefix.
 const SIZE: usize = 4;
 
-/// Explains a request: size, header and body.
+/// Decodes a request frame: size, header and body.
 pub fn request(frame: Bytes, options: &Options) -> Tree {
     sized(frame, "request", options, |walk, subject, out| {
         walk.request(subject, out)
     })
 }
 
-/// Explains a response to a request of this API and version: size, header and body.
+/// Decodes a response frame of the given API and version.
 pub fn response(frame: Bytes, api: ApiVersion, options: &Options) -> Tree {
     response_with(frame, api, None, options)
 }
 
-/// Explains a response as [`response`] does; where it is that to an Envelope, what is inside is the
-/// response to `inner`, which [`Subject::inner`] names of the request.
+/// Like [`response`], but also decodes the response embedded in an Envelope. Take `inner` from the
+/// request's [`Subject::inner`].
 pub fn response_with(
     frame: Bytes,
     api: ApiVersion,
@@ -39,14 +39,14 @@ pub fn response_with(
     })
 }
 
-/// Explains a response to a request that is not known: its size and correlation id.
+/// Decodes only the size and correlation ID of a response whose request is unknown.
 pub fn unmatched_response(frame: Bytes, options: &Options) -> Tree {
     sized(frame, "response", options, |walk, subject, out| {
         walk.unmatched_response(subject, out)
     })
 }
 
-/// Explains a token of SASL without a header, as it follows SaslHandshake v0 (KIP-43).
+/// Decodes a raw SASL token, which follows SaslHandshake v0 without a header (KIP-43).
 pub fn token(frame: Bytes, direction: Direction, options: &Options) -> Tree {
     sized(frame, direction.name(), options, |walk, subject, out| {
         subject.direction = Some(direction);
@@ -54,7 +54,7 @@ pub fn token(frame: Bytes, direction: Direction, options: &Options) -> Tree {
     })
 }
 
-/// Explains a body without size and header.
+/// Decodes a body without size prefix or header.
 pub fn body(bytes: Bytes, api: ApiVersion, direction: Direction, options: &Options) -> Tree {
     whole(
         bytes,
@@ -64,7 +64,7 @@ pub fn body(bytes: Bytes, api: ApiVersion, direction: Direction, options: &Optio
     )
 }
 
-/// Explains a message of any schema, such as a record of the metadata log or a coordinator's key.
+/// Decodes a message of any schema, such as a metadata record or a coordinator key.
 pub fn message(bytes: Bytes, schema: &'static Schema, version: i16, options: &Options) -> Tree {
     let root = node(
         "message",
@@ -84,7 +84,7 @@ pub fn message(bytes: Bytes, schema: &'static Schema, version: i16, options: &Op
     })
 }
 
-/// Explains record batches: a records field, or the bytes of a log segment.
+/// Decodes record batches from a records field or log segment.
 pub fn records(bytes: Bytes, contents: Contents, options: &Options) -> Tree {
     let root = node("records", "records", Role::Group, Part::Body);
     whole(bytes, root, options, |walk, _, out| {
@@ -93,7 +93,7 @@ pub fn records(bytes: Bytes, contents: Contents, options: &Options) -> Tree {
     })
 }
 
-/// Explains the key or the value of a record.
+/// Decodes the key or value of a record.
 pub(crate) fn opened(bytes: Bytes, opening: Opening, options: &Options) -> Tree {
     let root = node("message", "message", Role::Group, Part::Body);
     whole(bytes, root, options, |walk, subject, out| {
@@ -206,8 +206,8 @@ fn lacks_size(bytes: &Bytes, response_to: Option<ApiVersion>, options: &Options)
     is_valid && tree.is_sound()
 }
 
-/// A stream of frames, explained one after the other, each with where it starts: requests, or responses
-/// to an API and version. Tokens of SASL without headers are told from them.
+/// An iterator that decodes consecutive frames and yields each tree with its offset. It recognises
+/// raw SASL tokens, and adds the size prefix to a single request that lacks one.
 #[derive(Clone, Debug)]
 pub struct Stream {
     frames: Frames,
@@ -220,7 +220,7 @@ pub struct Stream {
 }
 
 impl Stream {
-    /// Requests, unless they are responses to the API and version in `answered`.
+    /// Decodes `bytes` as requests, or as responses of the API and version in `answered`.
     pub fn new(bytes: Bytes, answered: Option<ApiVersion>, options: &Options) -> Self {
         let (bytes, notice) = match (lacks_size(&bytes, answered, options), answered) {
             (false, _) => (bytes, None),
@@ -250,7 +250,7 @@ impl Stream {
         self.is_single
     }
 
-    /// How many frames are left.
+    /// Counts the remaining frames.
     pub fn left(self) -> usize {
         self.frames.count()
     }
@@ -293,17 +293,17 @@ impl Iterator for Stream {
     }
 }
 
-/// A frame of a stream.
+/// An undecoded frame from a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamFrame {
-    /// Where it starts in the stream, in bytes.
+    /// The byte offset in the stream.
     pub offset: usize,
-    /// Its bytes, with the size. The last one of a stream may miss some.
+    /// The frame, including its size prefix. The last frame may be truncated.
     pub bytes: Bytes,
 }
 
-/// Splits a stream into frames by their sizes. A size that is negative, or larger than what is left,
-/// takes all of the rest.
+/// Splits a stream into frames. A frame with a negative or excessive size extends to the end of the
+/// stream.
 #[derive(Clone, Debug)]
 pub struct Frames {
     stream: Bytes,
@@ -311,7 +311,7 @@ pub struct Frames {
 }
 
 impl Frames {
-    /// The frames of a stream.
+    /// Creates an iterator over the frames of `stream`.
     pub fn new(stream: Bytes) -> Self {
         Self { stream, at: 0 }
     }

@@ -3,23 +3,22 @@ use klamm_schema::{Default, Field, Schema, Struct};
 use crate::about;
 use crate::node::Place;
 
-/// A field of a message, as a version has it.
+/// A row of the schema table for one message version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FieldRow {
-    /// How many structs it is in, other than the message.
+    /// The nesting depth; 0 for top-level fields.
     pub(crate) depth: usize,
     pub(crate) name: &'static str,
     pub(crate) ty: String,
-    /// The versions that have it.
+    /// The versions that include the field.
     pub(crate) versions: String,
-    /// What else is to be known: its tag, whether it may be null, and the like.
+    /// Other properties, such as tag, nullability and default.
     pub(crate) notes: String,
-    /// What it means.
+    /// The field's description.
     pub(crate) about: &'static str,
 }
 
-/// The fields of a message in a version in the order of the wire, with those of its structs below
-/// them.
+/// Lists the fields of a message version depth-first, in wire order.
 pub(crate) fn fields(schema: &'static Schema, version: i16) -> Vec<FieldRow> {
     let mut rows = Vec::new();
     add(schema, version, &schema.root, 0, &mut rows);

@@ -1,8 +1,9 @@
-//! Pages for a browser: of every API, of records and errors, and of bytes that were decoded.
+//! HTML rendering of the protocol reference and of decoded data.
 //!
-//! [`Site`] has them all, with links that work from the file system; [`api_page`] and
-//! [`decoded_page`] are whole in one file. All text is escaped by construction: by [`Html`], which
-//! other pages of klamm are made with as well.
+//! [`Site`] renders all pages with relative links, so they work without a server. [`api_page`] and
+//! [`decoded_page`] are self-contained. A page shows one version and embeds the others in
+//! compressed form. Its script links bytes to fields using the offsets in the visible tables. All
+//! text is escaped by [`Html`], which klamm's other pages also use.
 
 mod api;
 mod assets;
@@ -34,7 +35,7 @@ pub use table::table;
 
 use crate::Part;
 
-/// The class of what belongs to a part.
+/// The CSS class of a message part.
 fn part_class(part: Part) -> &'static str {
     match part {
         Part::Frame => "f",

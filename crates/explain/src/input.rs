@@ -1,4 +1,4 @@
-//! Bytes in the forms in which people have them.
+//! Input handling: textual notations for bytes, and format detection.
 
 mod dump;
 mod form;
@@ -11,17 +11,17 @@ use thiserror::Error;
 pub use form::{Form, START_BYTES, base_offset};
 pub use notation::{ParseError, Parsed, is_text, parse, parse_or_base64};
 
-/// Why a text is no bytes.
+/// An error in hexadecimal or base64 text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum InputError {
-    /// A character that cannot be there.
+    /// An invalid character.
     #[error("{character:?} at character {at} is no {form}")]
     Character {
-        /// What it should be.
+        /// The kind of character that was expected.
         form: &'static str,
-        /// The character.
+        /// The character found.
         character: char,
-        /// Its place, from 1.
+        /// The character position, starting at 1.
         at: usize,
     },
     /// The text ends within a byte.
@@ -29,8 +29,8 @@ pub enum InputError {
     Cut,
 }
 
-/// Reads hexadecimal digits. Blanks, line ends, `:`, `-`, `,` and `0x` or `\x` before a byte may stand
-/// between them, and the offsets and the text of a hex dump may not.
+/// Parses plain hexadecimal digits. Whitespace, `:`, `-`, `,`, `0x` and `\x` are allowed between
+/// bytes. Use [`parse`] for hex dumps with offsets.
 pub fn hex(text: &str) -> Result<Vec<u8>, InputError> {
     let mut bytes = Vec::with_capacity(text.len() / 2);
     let mut high: Option<u8> = None;
@@ -67,7 +67,7 @@ pub fn hex(text: &str) -> Result<Vec<u8>, InputError> {
     }
 }
 
-/// Reads base64, with `+` and `/` or `-` and `_`, padded or not, with blanks and line ends or not.
+/// Parses standard or URL-safe base64. Padding is optional and whitespace is ignored.
 pub fn base64(text: &str) -> Result<Vec<u8>, InputError> {
     let mut bytes = Vec::with_capacity(text.len() / 4 * 3);
     let (mut bits, mut count) = (0u32, 0);

@@ -1,4 +1,4 @@
-//! Trees and tables as JSON; `docs/explain.md` describes it.
+//! JSON output. `docs/explain.md` documents the keys.
 
 mod bytes;
 mod capture;
@@ -46,9 +46,8 @@ pub fn smallest(api: ApiVersion, direction: Direction) -> Result<String, NoSuchV
     }))
 }
 
-/// Decoded bytes, as one JSON object on one line, with the values of header and body. `place` is where
-/// they start in a stream of frames. What is written has several times as many bytes as the tree, and
-/// is never in memory as a whole unless the caller keeps it.
+/// Formats a tree as one JSON line, including header and body values. `place` is the frame's offset
+/// in its stream. The output is several times larger than the input, so it is streamed.
 pub fn decoded(tree: &Tree, place: Option<usize>) -> impl fmt::Display + '_ {
     Line(Message {
         tree,
@@ -167,7 +166,7 @@ impl Serialize for RegionJson<'_> {
     }
 }
 
-/// A node's value: bytes in hexadecimal.
+/// Serialises a node's value, with byte arrays as hex.
 struct ValueJson<'a>(&'a Value);
 
 impl Serialize for ValueJson<'_> {
@@ -180,7 +179,7 @@ impl Serialize for ValueJson<'_> {
     }
 }
 
-/// A value that is no bytes and has no children. A float that is not finite is null.
+/// Serialises a scalar value. Non-finite floats become null.
 fn plain<S: Serializer>(value: &Value, serializer: S) -> Result<S::Ok, S::Error> {
     match value {
         Value::Bool(value) => value.serialize(serializer),
@@ -195,7 +194,7 @@ fn plain<S: Serializer>(value: &Value, serializer: S) -> Result<S::Ok, S::Error>
     }
 }
 
-/// The fields among nodes, in the form of Kafka's own converters and in the order of the wire.
+/// Serialises field nodes in wire order, in the format of Kafka's JSON converters.
 struct Fields<'a>(&'a [Node]);
 
 impl Serialize for Fields<'_> {
@@ -209,7 +208,7 @@ impl Serialize for Fields<'_> {
 fn add_fields<M: SerializeMap>(nodes: &[Node], map: &mut M) -> Result<(), M::Error> {
     for node in nodes {
         match node.role {
-            // Sections of tagged fields, and the fields in them.
+            // Flatten tagged fields into the enclosing object.
             Role::Group => add_fields(&node.children, map)?,
             Role::Field => {
                 let name = camel_case(&node.name);
@@ -226,7 +225,7 @@ fn add_fields<M: SerializeMap>(nodes: &[Node], map: &mut M) -> Result<(), M::Err
     Ok(())
 }
 
-/// The value of a field or of an element.
+/// Serialises the value of a field or array element.
 struct FieldJson<'a>(&'a Node);
 
 impl Serialize for FieldJson<'_> {

@@ -1,11 +1,13 @@
-//! Every Kafka message, byte by byte.
+//! Explains Kafka messages, captures and logs byte by byte.
 //!
-//! [`decode`] walks bytes along the schemas, which are parsed when they are first asked for, and gives
-//! a [`Tree`] whose nodes cover the bytes without a gap. Broken bytes give a tree too, of what could be
-//! read, and the [`Problem`]s that were found. [`smallest_frame`] makes an instance of any message.
+//! [`decode`] interprets the message schemas, which are parsed on first use, and returns a [`Tree`]
+//! whose nodes cover every input byte. Malformed input yields a partial tree and a list of
+//! [`Problem`]s. The [`text`], [`json`] and [`html`] modules render trees. [`smallest_frame`]
+//! generates an example of any message.
 //!
-//! The walk shares nothing with the code that `klamm-protocol` generates but the schemas; tests hold
-//! the two to each other. It opens no file and no socket and reads no clock: bytes in, values out.
+//! The decoder shares only the schemas with the generated code in `klamm-protocol`; property tests
+//! compare the two on random messages. Other tests use logs and captures recorded from Apache
+//! Kafka. This crate performs no I/O and reads no clock.
 
 pub mod about;
 pub mod capture;

@@ -1,8 +1,9 @@
-//! Log segments, batch by batch.
+//! Streaming access to log segments and indexes.
 //!
-//! [`Cutter`] takes the bytes of a segment in pieces of any size and gives whole batches, so that no
-//! more than one batch is in memory. [`Batch`] says what is in one, [`Entry`] what is in a record;
-//! [`decode::records`](crate::decode::records) explains the same batch byte by byte.
+//! [`Cutter`] splits a segment into batches, holding one in memory at a time. [`Batch`] and
+//! [`Entry`] expose headers and records, and [`decode::records`](crate::decode::records) gives the
+//! full field tree. A truncated batch is decoded as far as possible, and a checksum mismatch is
+//! reported without stopping.
 
 mod batch;
 mod cut;

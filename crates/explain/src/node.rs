@@ -7,27 +7,27 @@ use klamm_protocol::{ApiVersion, SmallString};
 use crate::Direction;
 use crate::about;
 
-/// What bytes belong to; a layout has a colour for each.
+/// The section of a message that a byte belongs to. Each has its own colour in hex dumps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Part {
-    /// The length in front of a frame.
+    /// The size prefix.
     Frame,
     /// The header of a request or response.
     Header,
     /// The body: fields of a message.
     Body,
-    /// The fields of a record batch, or of a message of the older formats.
+    /// The header of a record batch, or a legacy message (magic 0 or 1).
     Batch,
     /// A record.
     Record,
     /// A section of tagged fields.
     Tagged,
-    /// Bytes that could not be read, or that follow the end.
+    /// Undecodable or trailing bytes.
     Unread,
 }
 
 impl Part {
-    /// Every part, in the order in which a frame has them.
+    /// All parts, in wire order.
     pub const ALL: [Self; 7] = [
         Self::Frame,
         Self::Header,
@@ -38,7 +38,7 @@ impl Part {
         Self::Unread,
     ];
 
-    /// The name in texts and in JSON.
+    /// The name used in text and JSON output.
     pub fn name(self) -> &'static str {
         match self {
             Self::Frame => "frame",
@@ -52,7 +52,7 @@ impl Part {
     }
 }
 
-/// What a node is to the nodes around it.
+/// The structural role of a node in the tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
     /// A frame, header or body, a section of tagged fields, or one tagged field with tag and size.
@@ -61,18 +61,18 @@ pub enum Role {
     Field,
     /// An element of an array, a batch, or a record.
     Element,
-    /// A length, count, marker, tag or size: how the next node is encoded, not a value of its own.
+    /// Framing for the next node: a length, count, null marker, tag or size.
     Prefix,
-    /// The bytes of a tagged field that the schema does not know.
+    /// The data of a tagged field that is not in the schema.
     Unknown,
-    /// Bytes that were not read.
+    /// Bytes that were not decoded.
     Rest,
 }
 
 /// A node's value.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
-    /// None: its children are what there is.
+    /// No value of its own; see the node's children.
     None,
     /// Null.
     Null,
@@ -86,18 +86,18 @@ pub enum Value {
     Uuid([u8; 16]),
     /// A `string`.
     Text(SmallString),
-    /// Bytes, without what their length is encoded in.
+    /// A byte array, without its length prefix.
     Bytes(Bytes),
-    /// Bytes that the children explain: records, or a message inside of a message.
+    /// Records or an embedded message, decoded in the node's children.
     Opened(Bytes),
-    /// How many elements an array has, as it says itself.
+    /// The declared element count of an array.
     Count(usize),
-    /// A secret of so many bytes.
+    /// A masked secret with this length in bytes.
     Hidden(usize),
 }
 
-/// Where a description is to be found. Names are those of schemas, or of formats that have none, such
-/// as `RecordBatch`.
+/// The lookup key for a description. Names refer to schemas, or to formats without one, such as
+/// `RecordBatch`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
     /// A message as a whole.
@@ -113,59 +113,58 @@ pub enum Place {
     Field {
         /// The message's name, such as `ElectLeadersRequest`.
         message: &'static str,
-        /// The struct's name; the message's for its own fields.
+        /// The enclosing struct's name, or the message name for a top-level field.
         owner: &'static str,
         /// The field's name.
         name: &'static str,
     },
 }
 
-/// A run of bytes with a meaning.
+/// A decoded byte range.
 ///
-/// The children of a node lie side by side and cover it; nodes without children cover their region
-/// without a gap.
+/// A node's children cover it exactly and in order, so the leaves cover their region without gaps.
 #[derive(Clone, Debug)]
 pub struct Node {
-    /// The field's name in the schema, `[0]` for an element, or a word for what no schema names.
+    /// The schema field name, an index such as `[0]`, or a label such as `size`.
     pub name: Cow<'static, str>,
-    /// The type in the schema's words.
+    /// The type, as written in the schema.
     pub ty: Cow<'static, str>,
-    /// What it is to the nodes around it.
+    /// The node's structural role.
     pub role: Role,
-    /// What its bytes belong to.
+    /// The message section that contains the node.
     pub part: Part,
     /// The value.
     pub value: Value,
     /// How the value, or its length, is encoded.
     pub encoding: &'static str,
-    /// Where it starts, in bytes from the start of its region.
+    /// The byte offset within the region.
     pub offset: usize,
-    /// How many bytes it takes.
+    /// The length in bytes, including any prefix.
     pub len: usize,
-    /// How many of them, at the front, say how long the value is.
+    /// The size of the length prefix in bytes.
     pub prefix: usize,
-    /// What the value says: the name of an error code, a date, what attributes stand for.
+    /// An interpretation of the value, such as an error name, a date or attribute flags.
     pub note: Option<Cow<'static, str>>,
-    /// Where its description is.
+    /// The lookup key for the description.
     pub place: Option<Place>,
-    /// The nodes that it is made of.
+    /// The child nodes, in wire order.
     pub children: Vec<Node>,
-    /// What is in compressed bytes.
+    /// The decompressed content, if the node is compressed.
     pub inside: Option<Box<Region>>,
 }
 
 impl Node {
-    /// What it means, in klamm's words; empty where nothing is known.
+    /// The node's description, or an empty string.
     pub fn about(&self) -> &'static str {
         self.place.and_then(about::find).unwrap_or_default()
     }
 
-    /// Where it ends, in bytes from the start of its region.
+    /// The exclusive end offset within the region.
     pub fn end(&self) -> usize {
         self.offset + self.len
     }
 
-    /// Calls `visit` for the node, those below it, and those inside of compressed ones, with the depth.
+    /// Visits this node and all descendants with their depth, including decompressed regions.
     pub fn visit<'a>(&'a self, depth: usize, visit: &mut dyn FnMut(usize, &'a Node)) {
         visit(depth, self);
         for child in &self.children {
@@ -176,8 +175,8 @@ impl Node {
         }
     }
 
-    /// Calls `visit` for each node without children, in the order of the bytes. Nodes inside of
-    /// compressed ones count in another region and are left out.
+    /// Visits the leaves in byte order, excluding decompressed regions, which have their own
+    /// offsets.
     pub fn leaves<'a>(&'a self, visit: &mut dyn FnMut(&'a Node)) {
         if self.children.is_empty() {
             visit(self);
@@ -188,30 +187,30 @@ impl Node {
     }
 }
 
-/// Bytes with offsets of their own: what compressed records become.
+/// Decompressed data, whose offsets start at 0.
 #[derive(Clone, Debug)]
 pub struct Region {
-    /// What it is, such as `decompressed with zstd`.
+    /// A label, such as `decompressed with zstd`.
     pub what: String,
-    /// The bytes.
+    /// The decompressed bytes.
     pub bytes: Bytes,
     /// Nodes that cover the bytes.
     pub nodes: Vec<Node>,
 }
 
-/// How bad a problem is.
+/// The severity of a [`Problem`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Severity {
-    /// Worth knowing: bytes left over, a batch that a Fetch response cuts off.
+    /// Informational, such as trailing bytes or a partial batch at the end of a Fetch response.
     Notice,
-    /// The bytes break the protocol, but what follows could be read.
+    /// A protocol violation after which decoding continued.
     Broken,
-    /// Reading stopped here.
+    /// Decoding could not continue.
     Stopped,
 }
 
 impl Severity {
-    /// The name in texts and in JSON.
+    /// The name used in text and JSON output.
     pub fn name(self) -> &'static str {
         match self {
             Self::Notice => "notice",
@@ -221,18 +220,18 @@ impl Severity {
     }
 }
 
-/// Something about bytes that is not as it should be.
+/// An error or notice from the decoder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// How bad it is.
+    /// The severity.
     pub severity: Severity,
-    /// Where, in bytes from the start of the region.
+    /// The byte offset within the region.
     pub offset: usize,
-    /// What the region is, if it is not the frame itself.
+    /// The label of the decompressed region; `None` for the frame itself.
     pub region: Option<String>,
-    /// The path of names to the node.
+    /// The dot-separated path to the field.
     pub path: String,
-    /// What is wrong.
+    /// A description of the problem.
     pub what: String,
 }
 
@@ -249,16 +248,16 @@ impl fmt::Display for Problem {
     }
 }
 
-/// What a tree explains.
+/// Identifies the message that a tree represents.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Subject {
-    /// The name of the message's schema, such as `ElectLeadersRequest`, as far as it is known.
+    /// The schema name, such as `ElectLeadersRequest`, if known.
     pub message: Option<&'static str>,
-    /// The version of a message that is no request or response.
+    /// The version of a message other than a request or response.
     pub message_version: Option<i16>,
-    /// The API and the version, of requests and responses.
+    /// The API and version of a request or response.
     pub api: Option<ApiVersion>,
-    /// Which way it goes.
+    /// Whether the message is a request or a response.
     pub direction: Option<Direction>,
     /// The version of the header, if there is one.
     pub header_version: Option<i16>,
@@ -268,34 +267,34 @@ pub struct Subject {
     pub inner: Option<ApiVersion>,
 }
 
-/// Bytes, explained.
+/// The result of decoding: a tree of fields and any problems.
 #[derive(Clone, Debug)]
 pub struct Tree {
-    /// What they are.
+    /// The message type and version.
     pub subject: Subject,
-    /// The bytes that offsets of `root` count in.
+    /// The input, which node offsets refer to.
     pub bytes: Bytes,
-    /// All of the bytes.
+    /// The node that covers the whole input.
     pub root: Node,
-    /// What is wrong with them, in the order in which it was found.
+    /// The problems, in the order found.
     pub problems: Vec<Problem>,
 }
 
 impl Tree {
-    /// Whether all bytes were read and are as they should be. Notices do not count.
+    /// Whether the input decoded without errors. Notices are not errors.
     pub fn is_sound(&self) -> bool {
         let mut problems = self.problems.iter();
         problems.all(|problem| problem.severity == Severity::Notice)
     }
 
-    /// The ranges of bytes of `root` that are secrets, in order: layouts and hex leave them out.
+    /// The sorted byte ranges that contain secrets and must be masked in output.
     pub fn hidden(&self) -> Vec<std::ops::Range<usize>> {
         hidden([&self.root])
     }
 }
 
 impl Region {
-    /// The ranges of its bytes that are secrets, in order.
+    /// The sorted byte ranges of this region that contain secrets.
     pub fn hidden(&self) -> Vec<std::ops::Range<usize>> {
         hidden(&self.nodes)
     }
@@ -317,7 +316,7 @@ fn hidden<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Vec<std::ops::Range<
 mod tests {
     use super::*;
 
-    /// What the limit on nodes is reckoned with; names and notes come on top.
+    /// The node limit assumes this size, excluding heap-allocated names and notes.
     #[test]
     fn a_node_takes_no_more_than_the_limits_say() {
         assert!(size_of::<Node>() <= 320, "{}", size_of::<Node>());

@@ -1,4 +1,4 @@
-//! Which fields hold passwords, tokens and keys.
+//! Identifies fields that contain passwords, tokens or keys.
 
 use klamm_schema::{Field, Struct};
 
@@ -24,7 +24,7 @@ const SECRETS: &[(&str, &str, &str)] = &[
         "DescribedDelegationToken",
         "Hmac",
     ),
-    // Which response is inside is known only from its request.
+    // The embedded response could be any type, including one with secrets.
     ("EnvelopeResponse", "EnvelopeResponse", "ResponseData"),
     (
         "ExpireDelegationTokenRequest",
@@ -63,7 +63,7 @@ const SECRETS: &[(&str, &str, &str)] = &[
     ),
 ];
 
-/// Messages with values of configs, some of which are passwords.
+/// Messages that contain configuration values, which may be passwords.
 const CONFIGS: &[&str] = &[
     "AlterConfigsRequest",
     "ConfigRecord",
@@ -73,27 +73,26 @@ const CONFIGS: &[&str] = &[
     "IncrementalAlterConfigsRequest",
 ];
 
-/// Whether a message has a field that may be a secret, so that bytes of it that cannot be read may be
-/// one too.
+/// Whether a message can contain secrets. If so, its undecodable bytes are masked too.
 pub(crate) fn has_any(message: &str) -> bool {
     SECRETS.iter().any(|(known, ..)| *known == message)
         || CONFIGS.contains(&message)
         || message == "EnvelopeRequest"
 }
 
-/// Whether a field is a secret. `name` is the last config's name.
+/// Whether a field is a secret. `name` is the most recently decoded configuration key.
 pub(crate) fn is_secret(message: &str, owner: &Struct, field: &Field, name: Option<&str>) -> bool {
     let is_config = field.name == "Value" && CONFIGS.contains(&message);
     (is_config && name.is_some_and(is_secret_config))
         || SECRETS.contains(&(message, owner.name.as_str(), field.name.as_str()))
 }
 
-/// Whether a field is the name of a config.
+/// Whether a field contains a configuration key.
 pub(crate) fn names_config(field: &Field) -> bool {
     field.name == "Name"
 }
 
-/// Whether a config of this name is of Kafka's type `password`, or one that a plugin made up.
+/// Whether a configuration key has Kafka's `password` type or looks like a plugin's secret.
 fn is_secret_config(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     [
@@ -135,7 +134,7 @@ mod tests {
 
     #[test]
     fn passwords_are_told_from_other_configs() {
-        // Every one of type `password` in Apache Kafka 4.4.0.
+        // All keys of type `password` in Apache Kafka 4.4.0.
         for name in [
             "delegation.token.secret.key",
             "listener.name.x.plain.sasl.jaas.config",

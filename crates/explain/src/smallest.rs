@@ -10,10 +10,10 @@ use crate::catalog::message_schema;
 
 pub use record::{SmallestRecord, smallest_record};
 
-/// A batch of magic 2 without records: what the smallest instance has in a records field.
+/// An empty magic 2 batch, used for records fields in smallest instances.
 ///
-/// Base offset 0, length 49, partition leader epoch -1, CRC-32C, attributes 0, last offset delta 0,
-/// and -1 for both timestamps and all that is said of a producer.
+/// It has base offset 0, length 49, a valid CRC-32C, attributes 0 and last offset delta 0. The
+/// leader epoch, timestamps and producer fields are -1.
 pub const EMPTY_BATCH: [u8; 61] = [
     0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 49, 0xff, 0xff, 0xff, 0xff, 2, 0x38, 0x30, 0xa8, 0xfa, 0, 0,
     0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff,
@@ -21,21 +21,21 @@ pub const EMPTY_BATCH: [u8; 61] = [
     0, 0, 0, 0,
 ];
 
-/// An API does not have the version.
+/// The error for an unsupported API version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("there is no {api}")]
 pub struct NoSuchVersion {
-    /// What was asked for.
+    /// The requested API and version.
     pub api: ApiVersion,
 }
 
-/// A type of record does not have the version.
+/// The error for an unsupported record version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("{name} has no version {version}")]
 pub struct NoSuchRecord {
     /// The name of the type.
     pub name: &'static str,
-    /// The version.
+    /// The requested version.
     pub version: i16,
 }
 
@@ -50,7 +50,7 @@ pub fn smallest_frame(api: ApiVersion, direction: Direction) -> Result<Bytes, No
     let header_version = direction.header_version(api.key, api.version);
     let mut header: StructValue = smallest(header_schema, header_version);
     if direction == Direction::Request {
-        // The first two fields say which request it is.
+        // The header starts with the API key and version.
         let said = [api.key.0, api.version].map(|number| Value::Int(number.into()));
         header.fields.splice(..said.len(), said);
     }

@@ -1,4 +1,4 @@
-//! Texts for people.
+//! Human-readable text output.
 
 mod capture;
 mod changes;
@@ -35,12 +35,12 @@ pub(crate) use value::{base64_url, bytes_shown, hex, needs_escape, printable, sh
 
 use crate::Part;
 
-/// What the place that a text goes to can show.
+/// The capabilities of the output terminal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Look {
-    /// Whether it understands colours.
+    /// Whether to use ANSI colours.
     pub colour: bool,
-    /// How many columns it has; `None` where lines may be of any length.
+    /// The terminal width in columns; `None` for unlimited.
     pub width: Option<usize>,
 }
 
@@ -70,7 +70,7 @@ impl Look {
     }
 }
 
-/// The colour of a part, as a terminal's code.
+/// The ANSI colour code of a message part.
 fn colour(part: Part) -> &'static str {
     match part {
         Part::Frame => "33",
@@ -83,7 +83,7 @@ fn colour(part: Part) -> &'static str {
     }
 }
 
-/// Breaks a text at blanks into lines of at most `width` columns.
+/// Wraps text at whitespace into lines of at most `width` columns. Longer words are not split.
 fn wrap(text: &str, width: usize) -> Vec<String> {
     let mut lines = Vec::new();
     let mut line = String::new();

@@ -1,9 +1,8 @@
-/// A time in milliseconds since 1970 as `2026-11-29T20:15:00.000Z`; none outside of the years 1 to
-/// 9999.
+/// Formats epoch milliseconds as `2026-11-29T20:15:00.000Z`; `None` outside the years 1 to 9999.
 pub(crate) fn utc(millis: i64) -> Option<String> {
     const DAY: i64 = 86_400_000;
     let (days, rest) = (millis.div_euclid(DAY), millis.rem_euclid(DAY));
-    // Years that begin in March, so that a leap day is the last day of its year.
+    // Start years in March, so that the leap day comes last.
     let shifted = days.checked_add(719_468)?;
     let (era, day) = (shifted.div_euclid(146_097), shifted.rem_euclid(146_097));
     let year_of_era = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;

@@ -1,7 +1,8 @@
-//! The walk over bytes, led by a schema.
+//! The schema-driven decoder.
 //!
-//! Every reading function appends nodes that cover what it read and nothing else. A [`Halt`] ends the
-//! innermost [`Walk::window`], a run of bytes whose length is known, so that the walk goes on after it.
+//! Each decoding function appends nodes that cover exactly the bytes it consumed. A [`Halt`] aborts
+//! only the innermost [`Walk::window`], a range of known length. The rest of that window becomes an
+//! unread node, and decoding resumes after it.
 
 mod batch;
 mod fields;
@@ -27,21 +28,20 @@ pub use options::{Limits, Options};
 
 pub(crate) use opened::{Opening, coordinator_type, key_opening, value_opening};
 
-/// How deep messages may be inside of messages: an Envelope in a frame, a control record's value in
-/// a batch, and records in what was decompressed.
+/// The nesting limit for embedded data: Envelope contents, record values and decompressed records.
 const MAX_NESTING: usize = 3;
 
-/// Why reading cannot go on where it is.
+/// An error that aborts the current window.
 #[derive(Debug)]
 pub(crate) struct Halt {
     offset: usize,
     path: String,
     what: String,
-    /// Whether it ends the whole walk, since a limit is reached.
+    /// Whether a resource limit was reached, which aborts all decoding.
     is_limit: bool,
 }
 
-/// A message's schema in a version, and what its bytes belong to.
+/// The schema, version and message part being decoded.
 #[derive(Clone, Copy)]
 pub(crate) struct Context {
     pub(crate) schema: &'static Schema,
@@ -59,7 +59,7 @@ impl Context {
     }
 }
 
-/// A part of a path, for problems.
+/// A component of the field path in error messages.
 #[derive(Clone, Copy)]
 enum Name {
     Field(&'static str),
@@ -68,30 +68,30 @@ enum Name {
 
 pub(crate) struct Walk {
     bytes: Bytes,
-    /// Where the next byte to read is.
+    /// The read position.
     at: usize,
     /// Where the innermost window ends.
     end: usize,
-    /// What the bytes are, if they are not the frame's own.
+    /// The label of the current decompressed region, if any.
     region: Option<String>,
     path: Vec<Name>,
     options: Options,
     nodes_left: usize,
     decompressed_left: usize,
     nesting: usize,
-    /// Whether bytes that are not read may hold secrets.
+    /// Whether undecoded bytes may contain secrets.
     sensitive: bool,
-    /// The text of the last field called `Name` or the like, which says whether a config is a secret.
+    /// The last configuration key decoded, which determines whether its value is masked.
     last_name: Option<klamm_protocol::SmallString>,
-    /// What records hold.
+    /// The format of record keys and values.
     contents: Contents,
-    /// Whether the last group that was named is one of consumers.
+    /// Whether the last protocol type decoded was `consumer`.
     of_consumers: bool,
-    /// The request inside of an Envelope, once it was read; what to read its response as.
+    /// The API embedded in an Envelope: found in a request, or supplied for a response.
     inner: Option<ApiVersion>,
-    /// The name and the version of the outermost message that says its version itself.
+    /// The name and version of the outermost version-prefixed message.
     message: Option<(&'static str, i16)>,
-    /// Whether a batch is being read whose end is missing, so that more problems say nothing new.
+    /// Suppresses follow-on errors while a truncated batch is decoded.
     quiet: bool,
     problems: Vec<Problem>,
 }
@@ -128,27 +128,27 @@ impl Walk {
         self.end - self.at
     }
 
-    /// Marks bytes that will not be read as possible secrets.
+    /// Marks undecoded bytes as possible secrets.
     pub(crate) fn set_sensitive(&mut self) {
         self.sensitive = true;
     }
 
-    /// Takes the keys and values of records for these.
+    /// Sets the format of record keys and values.
     pub(crate) fn set_contents(&mut self, contents: Contents) {
         self.contents = contents;
     }
 
-    /// Takes what is inside of an Envelope for the answer to this request.
+    /// Sets the API of the response embedded in an Envelope.
     pub(crate) fn set_inner(&mut self, inner: Option<ApiVersion>) {
         self.inner = inner;
     }
 
-    /// The outermost message that says its version itself.
+    /// The name and version of the outermost version-prefixed message.
     pub(crate) fn message_found(&self) -> Option<(&'static str, i16)> {
         self.message
     }
 
-    /// The request inside of an Envelope.
+    /// The API of the request embedded in an Envelope.
     pub(crate) fn inner(&self) -> Option<ApiVersion> {
         self.inner
     }
@@ -203,7 +203,7 @@ impl Walk {
         }
     }
 
-    /// Reads the size in front of a frame.
+    /// Reads a frame's size prefix.
     pub(crate) fn read_size(&mut self) -> Result<i64, Halt> {
         self.named("size", |walk| walk.integer(4))
     }
@@ -226,20 +226,20 @@ impl Walk {
         format!("{} {}", bytes(left), are(left))
     }
 
-    /// Adds a node, if there may be one more.
+    /// Appends a node, or halts at the node limit.
     pub(crate) fn push(&mut self, out: &mut Vec<Node>, node: Node) -> Result<(), Halt> {
         self.spend_node(node.offset)?;
         out.push(node);
         Ok(())
     }
 
-    /// Makes sure that there may be one more node, which starts at `offset`.
+    /// Counts a node that starts at `offset` against the node limit.
     fn spend_node(&mut self, offset: usize) -> Result<(), Halt> {
         if let Some(left) = self.nodes_left.checked_sub(1) {
             self.nodes_left = left;
             return Ok(());
         }
-        // The node's bytes become part of what is not read.
+        // Rewind, so that the node's bytes are reported as unread.
         self.at = offset;
         let limit = self.options.limits.nodes;
         Err(Halt {
@@ -253,7 +253,7 @@ impl Walk {
         })
     }
 
-    /// Adds a node whose children `body` reads; it covers what they cover, also where reading halts.
+    /// Appends a node that spans the children decoded by `body`, even if `body` halts.
     pub(crate) fn group(
         &mut self,
         out: &mut Vec<Node>,
@@ -266,15 +266,15 @@ impl Walk {
         let result = body(self, &mut children);
         node.len = self.at - node.offset;
         node.children = children;
-        // What could not be read at all has nothing to show.
+        // Omit a group that failed before its first child.
         if result.is_ok() || !node.children.is_empty() {
             out.push(node);
         }
         result
     }
 
-    /// Lets `body` read the next `len` bytes and no more, and covers what it left of them.
-    /// The caller has made sure that there are as many.
+    /// Restricts `body` to the next `len` bytes and adds an unread node for any remainder. The
+    /// caller must check that `len` bytes are available.
     pub(crate) fn window(
         &mut self,
         out: &mut Vec<Node>,
@@ -307,14 +307,14 @@ impl Walk {
         result
     }
 
-    /// Whether bytes that are not read are left out, since they may hold secrets: the metadata log
-    /// has credentials and passwords in configs.
+    /// Whether to mask undecoded bytes. This includes the metadata log, which stores credentials
+    /// and passwords.
     fn hides_unread(&self) -> bool {
         let may_hold = self.sensitive || self.contents == Contents::Metadata;
         may_hold && !self.options.show_secrets
     }
 
-    /// Covers what the window has left.
+    /// Adds an unread node for the rest of the window.
     pub(crate) fn rest(&mut self, out: &mut Vec<Node>) {
         let left = self.left();
         if left == 0 {
@@ -334,7 +334,7 @@ impl Walk {
         });
     }
 
-    /// Ends the walk: covers every byte that is left, and keeps why it was left.
+    /// Records the final error, if any, and adds an unread node for the remaining input.
     pub(crate) fn finish(&mut self, result: Result<(), Halt>, out: &mut Vec<Node>) {
         if let Err(halt) = result {
             self.stopped(halt);
@@ -343,7 +343,7 @@ impl Walk {
         self.rest(out);
     }
 
-    /// Reads with a name on the path.
+    /// Runs `body` with `name` appended to the field path.
     fn named<T>(&mut self, name: &'static str, body: impl FnOnce(&mut Self) -> T) -> T {
         self.path.push(Name::Field(name));
         let result = body(self);
@@ -359,7 +359,7 @@ impl Walk {
     }
 }
 
-/// A node of no bytes.
+/// Creates an empty node.
 pub(crate) fn node(
     name: impl Into<Cow<'static, str>>,
     ty: impl Into<Cow<'static, str>>,

@@ -1,4 +1,4 @@
-//! Numbers with their nouns.
+//! Singular and plural forms for messages.
 
 use std::fmt::Display;
 
@@ -19,12 +19,12 @@ pub(crate) fn bytes<N: Display + PartialEq + From<u8>>(len: N) -> String {
     count(len, "byte")
 }
 
-/// What so many are said to be: `is` of one, else `are`.
+/// Returns `is` for a count of one, otherwise `are`.
 pub(crate) fn are<N: PartialEq + From<u8>>(count: N) -> &'static str {
     if count == N::from(1) { "is" } else { "are" }
 }
 
-/// The ending of what so many do: `s` of one, else nothing.
+/// The verb suffix for a count: `s` for one, otherwise empty.
 pub(crate) fn does<N: PartialEq + From<u8>>(count: N) -> &'static str {
     if count == N::from(1) { "s" } else { "" }
 }

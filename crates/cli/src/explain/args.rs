@@ -8,12 +8,11 @@ use klamm_explain::input::Form;
 
 pub(crate) use capture::CaptureArgs;
 
-/// Explain messages of the Kafka protocol, byte by byte.
+/// Explain Kafka protocol messages, byte by byte.
 ///
-/// Shows the smallest instance of any request or response: its bytes, what each of them is for, how
-/// it is encoded and what it means. Decodes requests and responses from hex, base64, a file or
-/// standard input in the same form; of broken ones, all that can be read. Reads captures of network
-/// traffic (pcap, pcapng).
+/// Shows the smallest instance of any request or response, with the encoding and meaning of each
+/// field. Also decodes requests, responses, packet captures (pcap, pcapng) and log files from hex,
+/// base64, a file or standard input. Malformed input is decoded as far as possible.
 #[derive(Clone, Debug, Args)]
 #[command(
     arg_required_else_help = true,
@@ -55,12 +54,11 @@ Exit status:
 Formats of --output json: docs/explain.md"
 )]
 pub(crate) struct ExplainArgs {
-    /// An API: its name, such as ElectLeaders, or its key, such as 43; or a type of record, such as
-    /// TopicRecord.
+    /// API name (ElectLeaders), API key (43) or record type (TopicRecord).
     #[arg(value_name = "NAME")]
     pub(crate) name: Option<String>,
 
-    /// Every API in every version.
+    /// Show every version of every API.
     #[arg(long)]
     pub(crate) all: bool,
 
@@ -68,7 +66,7 @@ pub(crate) struct ExplainArgs {
     #[arg(long)]
     pub(crate) list: bool,
 
-    /// With --list: the types of records in Apache Kafka's own topics instead.
+    /// With --list: list the record types of Kafka's internal topics instead.
     #[arg(long, requires = "list")]
     pub(crate) records: bool,
 
@@ -76,19 +74,19 @@ pub(crate) struct ExplainArgs {
     #[arg(long)]
     pub(crate) errors: bool,
 
-    /// Explain an error: its code, such as 84, or its name.
+    /// Explain an error, given its code (such as 84) or name.
     #[arg(long, value_name = "ERROR", allow_negative_numbers = true)]
     pub(crate) error: Option<String>,
 
-    /// Write pages for a browser to a folder: all of this, with search.
+    /// Write a searchable HTML protocol reference to this directory.
     #[arg(long, value_name = "DIR", conflicts_with_all = ["request", "response", "output"])]
     pub(crate) site: Option<PathBuf>,
 
-    /// Serve the pages on this machine, with one that decodes bytes, captures and logs.
+    /// Serve the HTML reference and an interactive decoder on 127.0.0.1.
     #[arg(long, conflicts_with_all = ["request", "response", "output"])]
     pub(crate) serve: bool,
 
-    /// The version; the latest stable one without it.
+    /// API or record version; defaults to the latest stable version.
     #[arg(
         long,
         value_name = "N",
@@ -96,15 +94,15 @@ pub(crate) struct ExplainArgs {
     )]
     pub(crate) version: Option<i16>,
 
-    /// Only the request; the bytes are a request, which is what they are taken for.
+    /// Show only requests, or decode the input as requests (the default).
     #[arg(long, conflicts_with_all = ["response", "list", "errors", "error"])]
     pub(crate) request: bool,
 
-    /// Only the response; the bytes are a response, to what --api and --version say.
+    /// Show only responses, or decode the input as responses of --api and --version.
     #[arg(long, conflicts_with_all = ["list", "errors", "error"])]
     pub(crate) response: bool,
 
-    /// What changed between two versions.
+    /// Show the differences between two versions.
     #[arg(
         long,
         num_args = 2,
@@ -113,11 +111,11 @@ pub(crate) struct ExplainArgs {
     )]
     pub(crate) diff: Option<Vec<i16>>,
 
-    /// Decode hexadecimal digits; - reads them from standard input.
+    /// Decode hex digits, a hex dump or a byte array; - reads standard input.
     #[arg(long, value_name = "HEX", help_heading = "Bytes")]
     pub(crate) hex: Option<String>,
 
-    /// Decode base64; - reads it from standard input.
+    /// Decode base64; - reads standard input.
     #[arg(
         long,
         value_name = "BASE64",
@@ -126,11 +124,11 @@ pub(crate) struct ExplainArgs {
     )]
     pub(crate) base64: Option<String>,
 
-    /// Decode the bytes of a file; - is standard input.
+    /// Decode a file (binary, hex or base64) or a log directory; - reads standard input.
     #[arg(long, value_name = "FILE", help_heading = "Bytes")]
     pub(crate) file: Option<PathBuf>,
 
-    /// What the bytes are, where it cannot be told from how they begin and from the file's name.
+    /// Input format; by default it is detected from the content and file name.
     #[arg(
         long = "as",
         value_name = "FORM",
@@ -139,20 +137,20 @@ pub(crate) struct ExplainArgs {
     )]
     pub(crate) form: Option<Form>,
 
-    /// Show what a log or a capture holds byte by byte, instead of a line each.
+    /// Show every field of each batch or captured message, instead of one-line summaries.
     #[arg(long, help_heading = "Bytes")]
     pub(crate) tree: bool,
 
-    /// Records from this offset on.
+    /// First record offset to show.
     #[arg(long, value_name = "OFFSET", help_heading = "Logs")]
     pub(crate) from_offset: Option<i64>,
 
-    /// Records up to this offset.
+    /// Last record offset to show.
     #[arg(long, value_name = "OFFSET", help_heading = "Logs")]
     pub(crate) to_offset: Option<i64>,
 
-    /// Records of this type, such as TopicRecord, OffsetCommit, COMMIT, control or data; may be
-    /// repeated.
+    /// Show only records of this type, such as TopicRecord, OffsetCommit, COMMIT, control or data;
+    /// repeatable.
     #[arg(
         long = "type",
         value_name = "TYPE",
@@ -161,15 +159,15 @@ pub(crate) struct ExplainArgs {
     )]
     pub(crate) types: Vec<String>,
 
-    /// The topic that the log is of, where its directory's name does not say it.
+    /// Topic of the log; by default it is taken from the directory name.
     #[arg(long, value_name = "TOPIC", help_heading = "Logs")]
     pub(crate) topic: Option<String>,
 
-    /// The API of a response, or of a body; of a capture, the API whose messages are shown.
+    /// API of the response or body to decode; for a capture, show only this API.
     #[arg(long, value_name = "API", help_heading = "Bytes")]
     pub(crate) api: Option<String>,
 
-    /// The bytes are a body alone, without size and header.
+    /// The input is a message body without size prefix or header.
     #[arg(long, help_heading = "Bytes", requires = "api")]
     pub(crate) body_only: bool,
 
@@ -177,11 +175,11 @@ pub(crate) struct ExplainArgs {
     #[arg(long, help_heading = "Bytes", conflicts_with_all = ["body_only", "form"])]
     pub(crate) no_size: bool,
 
-    /// Show passwords, tokens and keys, which are left out otherwise.
+    /// Show passwords, tokens and keys instead of masking them.
     #[arg(long, help_heading = "Bytes")]
     pub(crate) show_secrets: bool,
 
-    /// The form of the results.
+    /// Output format.
     #[arg(long, value_name = "FORMAT", default_value = "text")]
     pub(crate) output: Format,
 
@@ -190,25 +188,25 @@ pub(crate) struct ExplainArgs {
 }
 
 impl ExplainArgs {
-    /// Whether bytes are given.
+    /// Whether there is input to decode.
     pub(crate) fn has_bytes(&self) -> bool {
         self.hex.is_some() || self.base64.is_some() || self.file.is_some()
     }
 }
 
-/// The form of results.
+/// The output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// Text for people.
+    /// Human-readable text.
     #[default]
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
-    /// A page for a browser.
+    /// A self-contained HTML page.
     Html,
 }
 
-/// Takes a form by its name.
+/// Parses the value of `--as`.
 fn form_parser() -> impl TypedValueParser<Value = Form> {
     let name_of = |name: String| {
         let mut forms = Form::ALL.into_iter();

@@ -16,18 +16,18 @@ use chunks::Chunks;
 use progress::Progress;
 use shown::Shown;
 
-/// Why no more of a capture is read.
+/// The reason why reading a capture stopped.
 enum Outcome {
-    /// All of it was read.
+    /// The end of the input was reached.
     Read,
-    /// What it shows has nowhere to go.
+    /// Standard output is closed or failed.
     Unwanted,
     Broken(FileError),
     Interrupted(Interrupted),
 }
 
 impl Explain<'_> {
-    /// Explains a capture: what its connections carry, or its messages.
+    /// Prints the connection summary or the messages of a capture.
     pub(super) fn capture(&self, source: Source) -> Result<Exit, End> {
         let filter = self.filter()?;
         let mut shown = Shown::new(self, filter.clone());
@@ -38,7 +38,7 @@ impl Explain<'_> {
         });
         let name = source.name().to_owned();
         let progress = Progress::new(self.out, source.length(), shown.lists());
-        // Signals are listened to between two chunks: what was read so far is summed up.
+        // Check for signals between chunks, so that an interrupted run still prints its summary.
         let outcome = block_on(async {
             let mut interrupt = Interrupt::new();
             let mut chunks = Chunks::of(source);
@@ -63,7 +63,7 @@ impl Explain<'_> {
         let outcome = outcome?;
         let is_read = matches!(outcome, Outcome::Read);
         let (summary, end) = capture.finish(is_read, |event| shown.event(event));
-        // What is no capture has nothing to sum up.
+        // Print no summary if the input is not a capture.
         if let (Outcome::Broken(error), _) | (_, Err(error)) = (&outcome, &end)
             && *error == FileError::NoCapture
         {
@@ -85,7 +85,7 @@ impl Explain<'_> {
         Err(problem.into())
     }
 
-    /// The messages that the flags name.
+    /// Builds the message filter from the flags.
     fn filter(&self) -> Result<Filter, Problem> {
         let args = self.args;
         for (is_given, flag) in [

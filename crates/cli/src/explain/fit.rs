@@ -1,5 +1,4 @@
-//! Whether the flags fit what the bytes are. A flag that would change nothing is refused: who gives
-//! it expects something of it.
+//! Validates the flags against the input format. A flag that would have no effect is an error.
 
 use std::path::Path;
 
@@ -12,13 +11,13 @@ use super::input::Source;
 use super::run::Explain;
 
 impl Explain<'_> {
-    /// Refuses flags that are for bytes where none are given.
+    /// Rejects decoding flags if there is no input to decode.
     pub(super) fn fits_subject(&self) -> Result<(), Problem> {
         let args = self.args;
         if args.has_bytes() {
             return Ok(());
         }
-        // --serve takes bytes, too, and a port to listen on.
+        // These two flags also apply to --serve.
         let of_served = ["--port", "--show-secrets"];
         let flags = [
             ("--as", args.form.is_some()),
@@ -64,7 +63,7 @@ impl Explain<'_> {
         Ok(form)
     }
 
-    /// Refuses flags that say nothing of bytes of this form.
+    /// Rejects flags that do not apply to this input format.
     fn fits(&self, name: &str, form: Form) -> Result<(), Problem> {
         let for_captures = self.args.capture.first_given();
         let for_logs = self.for_logs();
@@ -83,7 +82,7 @@ impl Explain<'_> {
         }
     }
 
-    /// Refuses flags that say nothing of a directory.
+    /// Rejects flags that do not apply to a directory.
     pub(super) fn fits_directory(&self, path: &Path) -> Result<(), Problem> {
         let name = path.display();
         let next = "leave it out, or give one of its files";
@@ -103,7 +102,7 @@ impl Explain<'_> {
         }
     }
 
-    /// Refuses flags that choose, if the result is a page for a browser.
+    /// Rejects filters if the output is HTML.
     fn fits_page(&self, form: Form) -> Result<(), Problem> {
         let args = self.args;
         if args.output != Format::Html {
@@ -128,7 +127,7 @@ impl Explain<'_> {
         }
     }
 
-    /// The first of the flags for logs alone that is given.
+    /// The first log-only flag that is set.
     fn for_logs(&self) -> Option<&'static str> {
         self.given_for_logs().next()
     }
@@ -144,7 +143,7 @@ impl Explain<'_> {
     }
 }
 
-/// What flags are for, and the forms of it.
+/// An input category and its `--as` values, for error messages.
 const CAPTURES: (&str, &str) = ("captures", "pcap or pcapng");
 const LOGS: (&str, &str) = ("logs", "log or snapshot");
 

@@ -10,7 +10,7 @@ use super::input::Source;
 use super::run::{End, Explain, api, no_bytes, no_version, version};
 
 impl Explain<'_> {
-    /// Explains frames, one after the other, or a body.
+    /// Decodes and prints a sequence of frames, or a single body.
     pub(super) fn frames(&self, source: Source) -> Result<Exit, End> {
         let args = self.args;
         let options = self.options();
@@ -44,7 +44,7 @@ impl Explain<'_> {
         }
     }
 
-    /// Which way a body goes.
+    /// Whether a bare body is a request or a response.
     pub(super) fn body_direction(&self) -> Direction {
         if self.args.response {
             Direction::Response
@@ -53,7 +53,7 @@ impl Explain<'_> {
         }
     }
 
-    /// The API and version that the flags name, for bytes that do not say it themselves.
+    /// The API and version from the flags, for responses and bodies, which do not contain them.
     pub(super) fn announced(&self) -> Result<Option<ApiVersion>, Problem> {
         let args = self.args;
         let Some(name) = &args.api else {
@@ -83,7 +83,7 @@ impl Explain<'_> {
         Ok(Some(api))
     }
 
-    /// Shows what was decoded. Broken bytes are a failure, though they are shown.
+    /// Prints a decoded tree. Malformed input is printed too, but yields a failure exit code.
     pub(super) fn show(&self, tree: &Tree, place: Option<usize>) -> Result<Exit, End> {
         match self.args.output {
             Format::Json => self.out.results(&json::decoded(tree, place))?,

@@ -10,17 +10,17 @@ use crate::output::Output;
 
 use super::args::ExplainArgs;
 
-/// The most bytes that are read at once: more than ten of the largest requests that a broker takes
-/// by default.
+/// The limit for input that is loaded into memory: over ten times a broker's default maximum
+/// request size.
 const MOST_BYTES: u64 = 1 << 30;
 
-/// What the flags name.
+/// The input selected on the command line.
 pub(super) enum Input {
     Directory(PathBuf),
     Source(Source),
 }
 
-/// Bytes of which the start is read.
+/// An input stream whose first bytes are buffered for format detection.
 pub(super) struct Source {
     name: String,
     path: Option<PathBuf>,
@@ -122,7 +122,7 @@ impl Source {
         })
     }
 
-    /// How many bytes there are, if that is known.
+    /// The input size in bytes, if known.
     pub(super) fn length(&self) -> Option<u64> {
         self.length
     }
@@ -147,38 +147,38 @@ impl Source {
         })
     }
 
-    /// What to call it.
+    /// The name to use in messages.
     pub(super) fn name(&self) -> &str {
         &self.name
     }
 
-    /// What its bytes are.
+    /// The format detected from the content and file name.
     pub(super) fn form(&self) -> Form {
         Form::tell(self.start.get_ref(), self.file_name().as_deref())
     }
 
-    /// The name of its file.
+    /// The file name without its directory.
     pub(super) fn file_name(&self) -> Option<String> {
         let name = self.path.as_deref()?.file_name()?;
         Some(name.to_string_lossy().into_owned())
     }
 
-    /// The name of the directory that it is in.
+    /// The name of the file's parent directory.
     pub(super) fn directory(&self) -> Option<String> {
         let path = self.path.as_deref()?.canonicalize().ok()?;
         Some(path.parent()?.file_name()?.to_string_lossy().into_owned())
     }
 
-    /// All of its bytes.
+    /// Reads the whole input, up to the size limit.
     pub(super) fn read_all(self) -> Result<Vec<u8>, Problem> {
         let name = self.name.clone();
         self.read_at_most(MOST_BYTES)
             .map_err(|error| unreadable(&name, &error))
     }
 
-    /// All of its bytes, unless there are more.
+    /// Reads the whole input, or fails if it exceeds `most` bytes.
     pub(super) fn read_at_most(self, most: u64) -> io::Result<Vec<u8>> {
-        // What says its length is not read first, and refused then.
+        // Reject an oversized file without reading it.
         if self.length.is_some_and(|length| length > most) {
             return Err(too_long(most));
         }
@@ -221,7 +221,7 @@ pub(super) fn unreadable(name: &str, error: &io::Error) -> Problem {
 mod tests {
     use super::*;
 
-    /// Bytes that nobody is to read.
+    /// A reader that panics when used.
     struct Unread;
 
     impl Read for Unread {

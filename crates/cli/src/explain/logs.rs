@@ -1,4 +1,4 @@
-//! Files of log directories.
+//! Prints log directories and the files in them.
 
 mod directory;
 mod other;
@@ -19,7 +19,7 @@ use super::input::Source;
 use super::run::{End, Explain};
 
 impl Explain<'_> {
-    /// Explains a log directory, file by file.
+    /// Prints every recognised file in a log directory.
     pub(super) fn directory(&self, path: &Path) -> Result<Exit, End> {
         self.fits_directory(path)?;
         let filter = self.log_filter()?;
@@ -59,7 +59,7 @@ impl Explain<'_> {
         Ok(exit)
     }
 
-    /// Explains a file of a log directory.
+    /// Prints a single file from a log directory.
     pub(super) fn log_file(&self, source: Source, form: Form) -> Result<Exit, End> {
         let filter = self.log_filter()?;
         self.file_of_log(source, form, &filter)
@@ -80,7 +80,7 @@ impl Explain<'_> {
         }
     }
 
-    /// What the records of a file hold: as the flags say, or the directory's name.
+    /// Determines the record format from `--topic`, the file type or the directory name.
     pub(super) fn contents(&self, source: &Source, form: Form) -> Contents {
         match &self.args.topic {
             Some(topic) => Contents::of_topic(topic),
@@ -92,7 +92,7 @@ impl Explain<'_> {
         }
     }
 
-    /// Which records the flags ask for.
+    /// Builds the record filter from the flags.
     fn log_filter(&self) -> Result<Filter, Problem> {
         let args = self.args;
         let for_frames = [

@@ -22,9 +22,9 @@ pub(crate) fn run(args: &ExplainArgs, out: &Output) -> Result<Exit, Problem> {
     }
 }
 
-/// Why it ends early.
+/// The reason for an early exit.
 pub(super) enum End {
-    /// The reader of the results went away.
+    /// Standard output was closed.
     Closed,
     Problem(Problem),
 }
@@ -131,7 +131,7 @@ impl Explain<'_> {
         Ok(self.out.results(&text)?)
     }
 
-    /// The page of a type of record.
+    /// Prints the reference page of a record type.
     fn record(&self, kind: &'static RecordType) -> Result<(), End> {
         let args = self.args;
         if args.diff.is_some() || args.request || args.response {
@@ -183,7 +183,7 @@ impl Explain<'_> {
         Ok(self.out.results(&text)?)
     }
 
-    /// A page for a browser with all that it needs in it.
+    /// Prints a self-contained HTML page.
     fn html(&self) -> Result<Exit, End> {
         let args = self.args;
         if args.has_bytes() {
@@ -250,7 +250,7 @@ impl Explain<'_> {
         Ok(self.out.results(&text)?)
     }
 
-    /// Explains the bytes that the flags name, by what they are.
+    /// Opens the input and dispatches on its format.
     fn decode(&self) -> Result<Exit, End> {
         let source = match input::open(self.args, self.out)? {
             Input::Directory(path) => return self.directory(&path),
@@ -289,7 +289,7 @@ pub(super) fn api(name: &str) -> Result<ApiKey, Problem> {
     })
 }
 
-/// The version asked for, or the latest that is stable.
+/// The requested version, or the latest stable one.
 pub(super) fn version(key: ApiKey, version: Option<i16>) -> Result<i16, Problem> {
     let latest = key.stable_versions().max;
     match version {

@@ -1,8 +1,7 @@
-//! `klamm explain --serve`: the pages on this machine, and one that decodes.
+//! `klamm explain --serve`: a local HTTP server for the protocol reference and the decoder.
 //!
-//! Only this machine is listened on, and only to pages that it served itself: a name that an attacker
-//! points at 127.0.0.1 is refused, and so is a form on another page. What is there to be had is in
-//! this program, so that no path leads to a file.
+//! It listens only on loopback, checks `Host` to prevent DNS rebinding, and rejects cross-origin
+//! form posts. All content is compiled in, so no request path reaches the file system.
 
 mod answer;
 mod asked;
@@ -29,7 +28,7 @@ use crate::output::WriteError;
 use super::run::{End, Explain};
 use answer::Server;
 
-/// What browsers may take.
+/// Connection limits and timeouts.
 const LIMITS: HttpLimits = HttpLimits {
     connections: 64,
     head_time: Duration::from_secs(10),
@@ -38,7 +37,7 @@ const LIMITS: HttpLimits = HttpLimits {
 };
 
 impl Explain<'_> {
-    /// Serves until it is told to end.
+    /// Serves requests until SIGINT or SIGTERM.
     pub(super) fn serve(&self) -> Result<Exit, End> {
         let (port, show_secrets) = (self.args.capture.port.unwrap_or(0), self.args.show_secrets);
         let bound = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, port));
@@ -58,10 +57,11 @@ impl Explain<'_> {
                 Problem::failure("the system gives klamm no event loop").because(error.to_string())
             })?;
             let server = Arc::new(Server::new(address.port(), show_secrets));
-            // Said once signals are listened to: whoever reads the address may send one.
+            // Print the address only after installing the signal handlers: a script may signal at
+            // once.
             let served = async {
                 self.out.results(&format!("http://{address}/\n"))?;
-                // A signal ends the connections with the process.
+                // There is no graceful shutdown: connections close when the process exits.
                 let (_open, closing) = watch::channel(false);
                 let never: Infallible = http::accept(listener, server, LIMITS, closing).await;
                 match never {}

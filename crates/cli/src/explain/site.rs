@@ -8,22 +8,22 @@ use klamm_explain::html::Site;
 use crate::errors::Problem;
 use crate::input::{limited, text};
 
-/// The list of what klamm wrote to a folder: what may be replaced, and removed.
+/// The manifest of generated files. Only these may be replaced or removed.
 const LIST: &str = ".klamm-site";
-/// What the list says to whoever opens it, before the paths of the files, a line each.
+/// The manifest's first line. One path per line follows.
 const LIST_HEAD: &str = "# klamm explain --site wrote these files; it replaces and removes them.\n";
-/// The longest list that is read.
+/// The size limit for the manifest.
 const MOST_LIST_BYTES: u64 = 1 << 20;
 
-/// Writes the pages below a folder and says how many. The folder is made if it is not there; one that
-/// has anything else is left alone. What an earlier run wrote and this one does not is removed.
+/// Writes the site and returns the number of pages. Creates the directory if needed, refuses one
+/// that klamm did not generate, and removes obsolete pages.
 pub(super) fn write(folder: &Path) -> Result<usize, Problem> {
     let before = claim(folder)?;
     let site = Site { served: false };
     let (pages, assets): (Vec<_>, _) = (site.pages().collect(), site.assets());
     let mut paths: BTreeSet<String> = pages.iter().map(|page| page.path()).collect();
     paths.extend(assets.iter().map(|asset| asset.path.to_owned()));
-    // Whoever is ended in between leaves a list of all that there may be.
+    // List old and new files first, so that an interrupted run leaves a complete manifest.
     store(folder, LIST, &list(before.union(&paths)))?;
     let count = pages.len();
     for page in pages {
@@ -44,7 +44,7 @@ fn list<'a>(paths: impl Iterator<Item = &'a String>) -> String {
     LIST_HEAD.to_owned() + &lines.collect::<String>()
 }
 
-/// Makes sure that the folder is klamm's, and gives what an earlier run wrote to it.
+/// Checks that the directory is empty or has a manifest, and returns the files in the manifest.
 fn claim(folder: &Path) -> Result<BTreeSet<String>, Problem> {
     let name = folder.display();
     let trouble = |error: io::Error| {
@@ -71,13 +71,13 @@ fn claim(folder: &Path) -> Result<BTreeSet<String>, Problem> {
     Ok(BTreeSet::new())
 }
 
-/// Whether a line of the list is a path that stays within the folder.
+/// Whether a manifest entry stays inside the site directory.
 fn is_below(line: &str) -> bool {
     let is_plain = |part| matches!(part, Component::Normal(_));
     !line.is_empty() && !line.starts_with('#') && Path::new(line).components().all(is_plain)
 }
 
-/// Removes a file, and the folders that it leaves empty. What a link leads to is not klamm's.
+/// Removes a file and any directories left empty, without following symbolic links.
 fn remove(folder: &Path, path: &str) -> Result<(), Problem> {
     let file = folder.join(path);
     let parent = file.parent().unwrap_or(folder);
@@ -101,7 +101,7 @@ fn remove(folder: &Path, path: &str) -> Result<(), Problem> {
             );
         }
     }
-    // One that is not empty stays.
+    // Non-empty directories are kept.
     for parent in Path::new(path).ancestors().skip(1) {
         if parent.as_os_str().is_empty() || fs::remove_dir(folder.join(parent)).is_err() {
             break;
@@ -139,7 +139,7 @@ mod tests {
         let count = write(&site).unwrap();
         assert!(count > 91);
         let there = |path: &str| site.join(path).exists();
-        // As a release would have left it that knows more pages, with a list that somebody changed.
+        // Simulate extra pages from another release, and a manually edited manifest.
         let other = root.join("other.html");
         fs::write(&other, "mine").unwrap();
         let list = fs::read_to_string(site.join(LIST)).unwrap();
@@ -177,7 +177,7 @@ mod tests {
         fs::remove_dir_all(&root).unwrap();
     }
 
-    /// A folder that was put behind a link after klamm wrote to it is somebody else's.
+    /// Files must not be deleted through a directory that was replaced by a symbolic link.
     #[cfg(unix)]
     #[test]
     fn what_a_link_leads_to_stays() {

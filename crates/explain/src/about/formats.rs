@@ -1,6 +1,6 @@
-//! Fields of what no schema describes: frames, batches, records.
+//! Field descriptions for formats that have no schema: frames, batches and records.
 
-/// Format, field and text; the format's own text without a field.
+/// Rows of format, field and description. An empty field name describes the format itself.
 const FIELDS: &[(&str, &str, &str)] = &[
     (
         "RecordBatch v2",

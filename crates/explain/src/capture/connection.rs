@@ -7,16 +7,16 @@ use super::summary::ConnectionSummary;
 use super::tcp::{Flow, Missing, Receive, Side};
 use super::{Event, Finding, Time};
 
-/// How many findings of a connection its summary has.
+/// The maximum number of findings in a connection's summary.
 const MAX_FINDINGS: usize = 20;
 
-/// A TCP connection and what is said in it.
+/// A TCP connection and its Kafka protocol state.
 #[derive(Debug)]
 pub(super) struct Connection {
     ends: (SocketAddr, SocketAddr),
     flow: Flow,
     conversation: Conversation,
-    /// Bytes that each side sent, as far as they are in the capture.
+    /// The number of captured bytes from each side.
     bytes: [u64; 2],
     first: Time,
     last: Time,
@@ -89,7 +89,7 @@ impl Connection {
         });
     }
 
-    /// No more packets come.
+    /// Flushes the connection after its last packet.
     pub(super) fn finish(&mut self, time: Time, shared: &mut Shared, sink: &mut dyn FnMut(Event)) {
         if std::mem::replace(&mut self.is_finished, true) {
             return;
@@ -128,7 +128,7 @@ impl Connection {
 
     pub(super) fn into_summary(self) -> ConnectionSummary {
         let conversation = self.conversation;
-        // Without anything else, the side with the greater port is the one that connected.
+        // Without other evidence, assume that the higher port is the client's.
         let (a, b) = self.ends;
         let guess = if a.port() >= b.port() {
             Side::A
@@ -141,7 +141,7 @@ impl Connection {
             Side::A => (a, b, bytes_a, bytes_b),
             Side::B => (b, a, bytes_b, bytes_a),
         };
-        // What began like a request but never became one was none.
+        // A connection counts as Kafka only if a message was completed.
         let carries = match conversation.carries {
             Carries::Kafka if conversation.messages == 0 => Carries::Unknown,
             carries => carries,

@@ -1,5 +1,4 @@
-//! What the two sides of a connection say: frames, requests with their responses, and whether it is
-//! Kafka at all.
+//! Per-connection protocol detection, framing, and matching of responses to requests.
 
 mod frames;
 mod guesses;
@@ -18,28 +17,28 @@ use super::tcp::{Missing, Side};
 use super::{Event, Finding, Time, Tokens, What};
 use guesses::Guess;
 
-/// The most requests of a connection that wait for their responses.
+/// The maximum number of in-flight requests tracked per connection.
 const MAX_WAITING: usize = 10_000;
-/// The most client ids of a connection that are told apart.
+/// The maximum number of distinct client IDs recorded per connection.
 const MAX_CLIENT_IDS: usize = 16;
-/// After so many bytes without a request a connection is not Kafka's.
+/// A connection is classified as non-Kafka after this many bytes without a request.
 const MAX_UNDECIDED_BYTES: u64 = 4 << 20;
 
-/// What a connection carries.
+/// The protocol detected on a connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Carries {
-    /// Nothing yet, or too little to say.
+    /// There is not enough data to decide.
     #[default]
     Unknown,
-    /// Kafka's protocol.
+    /// The Kafka protocol in plaintext.
     Kafka,
-    /// TLS, whatever is inside of it.
+    /// TLS, whose content is not decoded.
     Tls,
-    /// Something else.
+    /// Any other protocol.
     Other,
 }
 
-/// The conversation of a connection.
+/// The Kafka protocol state of one connection.
 #[derive(Debug, Default)]
 pub(super) struct Conversation {
     /// The connection's number.
@@ -53,68 +52,68 @@ pub(super) struct Conversation {
     undecided: u64,
     pub(super) client_ids: Vec<SmallString>,
     pub(super) software: Option<(SmallString, SmallString)>,
-    /// How many messages are complete.
+    /// The number of complete messages.
     pub(super) messages: u64,
     pub(super) counts: Counts,
     pub(super) totals: Totals,
 }
 
-/// What is counted of a connection besides its messages.
+/// Per-connection counts of missing, unmatched and malformed data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
     /// Bytes that are not in the capture.
     pub lost_bytes: u64,
-    /// Bytes that were cut off when they were captured.
+    /// Bytes truncated by the snap length.
     pub cut_bytes: u64,
-    /// Bytes that were passed over to where the next message begins.
+    /// Bytes skipped while searching for the next message.
     pub skipped_bytes: u64,
     /// Requests without a response.
     pub unanswered: u64,
     /// Responses without a request.
     pub unmatched: u64,
-    /// Messages that do not have the form of their schema.
+    /// Messages that do not match their schema.
     pub malformed: u64,
 }
 
-/// What one side sends.
+/// The framing state of one direction.
 #[derive(Debug, Default)]
 struct Incoming {
     /// The first bytes of a frame whose kind is not known yet.
     head: [u8; head::REQUEST],
     head_len: usize,
-    /// When they came.
+    /// The arrival time of the first byte of `head`.
     head_time: Time,
     frame: Option<Frame>,
     scan: Scan,
-    /// Whether it is unknown where the next frame begins, and how many bytes were passed over.
+    /// The number of bytes skipped since the frame boundary was lost; `None` while in sync.
     lost: Option<u64>,
-    /// Where that is so, the responses that may have begun.
+    /// Candidate responses, tracked while the frame boundary is lost.
     guesses: Vec<Guess>,
 }
 
 #[derive(Debug)]
 struct Frame {
-    /// Bytes that have not come yet.
+    /// The number of bytes still expected.
     left: u64,
     message: Message,
     plan: Option<usize>,
     kept: Option<Kept>,
 }
 
-/// A request that waits for its response.
+/// An in-flight request.
 #[derive(Debug)]
 struct Waiting {
-    /// `None` for a SASL token.
+    /// The API and correlation ID; `None` for a SASL token.
     head: Option<(ApiVersion, i32)>,
     sent: Time,
     number: u64,
     client_id: Option<SmallString>,
-    /// The request inside of an Envelope.
+    /// The request embedded in an Envelope.
     inner: Option<ApiVersion>,
 }
 
 impl Frame {
-    /// The next bytes of it are not there.
+    /// Records a gap of `len` bytes in this frame.
     fn missing(&mut self, len: u64) {
         self.message.missing += len;
         self.left -= len;
@@ -125,7 +124,7 @@ impl Frame {
 }
 
 impl Conversation {
-    /// A conversation whose first bytes are in the capture, or not.
+    /// Creates the state. `is_whole` is true if the capture includes the start of the connection.
     pub(super) fn new(id: usize, client: Option<Side>, is_whole: bool) -> Self {
         let mut new = Self {
             id,
@@ -144,7 +143,7 @@ impl Conversation {
         &mut self.incoming[side as usize]
     }
 
-    /// Takes the next bytes of a side.
+    /// Consumes the next in-order bytes from one side.
     pub(super) fn bytes(
         &mut self,
         from: Side,
@@ -156,7 +155,7 @@ impl Conversation {
         if self.carries == Carries::Unknown {
             self.look_for_kafka(from, data);
             if self.carries == Carries::Unknown && self.client.is_some_and(|side| side != from) {
-                // What a server says before its client has spoken answers nothing.
+                // Data that the server sends before any request cannot be matched.
                 self.incoming(from).lost = Some(0);
                 return;
             }
@@ -183,7 +182,7 @@ impl Conversation {
         }
     }
 
-    /// The next bytes of a side are not there.
+    /// Handles a gap in one side's stream.
     pub(super) fn missing(
         &mut self,
         from: Side,
@@ -205,7 +204,7 @@ impl Conversation {
         }
         let incoming = self.incoming(from);
         let Some(frame) = &mut incoming.frame else {
-            // The size is gone, or the beginning of one.
+            // The gap includes part of a size prefix, so the frame boundary is lost.
             incoming.lost.get_or_insert(0);
             incoming.head_len = 0;
             self.missing_in_guesses(from, len, shared);
@@ -222,7 +221,7 @@ impl Conversation {
         }
     }
 
-    /// Nothing more comes.
+    /// Reports incomplete frames and unanswered requests at the end of the connection.
     pub(super) fn finish(&mut self, time: Time, sink: &mut dyn FnMut(Event)) {
         for side in Side::BOTH {
             self.finish_guesses(side, time, sink);
@@ -245,7 +244,7 @@ impl Conversation {
         self.unanswered(self.waiting.len(), sink);
     }
 
-    /// Decides whether it is Kafka's protocol, as far as these bytes tell.
+    /// Tries to detect the protocol from these bytes.
     fn look_for_kafka(&mut self, from: Side, data: &[u8]) {
         self.undecided += data.len() as u64;
         let is_client = self.client.is_none_or(|client| client == from);
@@ -268,7 +267,7 @@ impl Conversation {
         }
     }
 
-    /// A frame does not begin where one has to.
+    /// Starts resynchronising after an invalid frame header.
     fn lose_track(&mut self, from: Side, len: usize) {
         self.incoming(from).lost = Some(len as u64);
     }

@@ -1,4 +1,4 @@
-//! pcap and pcapng files: bytes in, packets out.
+//! A streaming reader for pcap and pcapng files.
 
 mod pcap;
 mod pcapng;
@@ -10,54 +10,54 @@ use pcapng::Pcapng;
 
 use super::Time;
 
-/// The longest packet or block that is taken for one. Captures of whole packets have up to 256 KiB.
+/// The size limit for a packet or block. Real packets are at most 256 KiB.
 const MAX_BLOCK_BYTES: usize = 16 << 20;
 
-/// Why a capture cannot be read any further.
+/// A fatal error in a capture file.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum FileError {
-    /// It does not begin as a capture does.
+    /// The file has no pcap or pcapng magic number.
     #[error("it is neither a pcap nor a pcapng file")]
     NoCapture,
-    /// Bytes make no sense.
+    /// The file is corrupt.
     #[error("byte {offset}: {what}")]
     Broken {
-        /// Where, in bytes from the start.
+        /// The byte offset in the file.
         offset: u64,
-        /// What is wrong.
+        /// A description of the corruption.
         what: String,
     },
-    /// It ends where more has to follow.
+    /// The file is truncated.
     #[error("it ends within the packet or block at byte {offset}: {there} of {needed} bytes")]
     Cut {
-        /// Where the packet or block starts, in bytes from the start.
+        /// The byte offset of the incomplete packet or block.
         offset: u64,
-        /// How many bytes of it are there.
+        /// The number of bytes present.
         there: usize,
-        /// How many it has, as far as is known.
+        /// The minimum number of bytes expected.
         needed: usize,
     },
 }
 
-/// A packet as the capture has it.
+/// A captured packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Packet<'a> {
     pub(super) time: Time,
-    /// What the data begins with: a number of the registry of link types.
+    /// The pcap `LINKTYPE_` value, which identifies the link-layer header.
     pub(super) link_type: u32,
     pub(super) data: &'a [u8],
-    /// How long the packet was before it was cut to the snap length.
+    /// The packet length before truncation to the snap length.
     pub(super) length: u32,
 }
 
-/// Takes a file in pieces of any size. No more is kept than one packet that is not complete.
+/// Consumes a file in chunks of any size, buffering at most one incomplete packet.
 #[derive(Debug, Default)]
 pub(super) struct File {
     format: Option<Format>,
     kept: Vec<u8>,
-    /// Where the first byte that is not read yet is.
+    /// The file offset of the next unparsed byte.
     offset: u64,
-    /// Packets that the capturing program says it dropped.
+    /// The number of dropped packets reported by the capture tool.
     pub(super) dropped: u64,
 }
 
@@ -67,7 +67,7 @@ enum Format {
     Pcapng(Pcapng),
 }
 
-/// What a block turned out to be.
+/// The content of a parsed block.
 enum Block<'a> {
     Packet(Packet<'a>),
     Dropped(u64),
@@ -75,7 +75,7 @@ enum Block<'a> {
 }
 
 impl File {
-    /// Takes the next bytes. After an error there are no more packets.
+    /// Consumes the next chunk. No packets are emitted after an error.
     pub(super) fn push(
         &mut self,
         mut input: &[u8],
@@ -111,7 +111,7 @@ impl File {
         }
     }
 
-    /// Says whether the file ends where it may.
+    /// Checks that the file ends on a block boundary.
     pub(super) fn finish(&self) -> Result<(), FileError> {
         let there = self.kept.len();
         if self.format.is_some() && there == 0 {
@@ -127,8 +127,8 @@ impl File {
         }
     }
 
-    /// How many bytes the block at the front takes, as far as can be said: once there are as many, it
-    /// is exact.
+    /// A lower bound for the length of the next block. It is exact once that many bytes are
+    /// available.
     fn needed(&self, bytes: &[u8]) -> Result<usize, FileError> {
         let needed = match &self.format {
             Some(Format::Pcap(pcap)) => pcap.needed(bytes),
@@ -149,7 +149,7 @@ impl File {
         }
     }
 
-    /// Reads one block, of which all bytes are there.
+    /// Parses one complete block.
     fn block(
         &mut self,
         block: &[u8],
@@ -184,7 +184,7 @@ impl File {
     }
 }
 
-/// The order of the bytes of a number.
+/// The byte order of a file or section.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Endian {
     #[default]
@@ -193,7 +193,7 @@ enum Endian {
 }
 
 impl Endian {
-    /// The numbers at `at`, or 0 beyond the end, which callers have excluded.
+    /// Reads an integer at `at`, or 0 if out of bounds. Callers check the length first.
     fn u16(self, bytes: &[u8], at: usize) -> u16 {
         let number = bytes.get(at..).and_then(<[u8]>::first_chunk).copied();
         match self {

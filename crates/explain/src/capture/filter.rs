@@ -6,29 +6,30 @@ use super::Time;
 use super::message::Message;
 use crate::Direction;
 
-/// Which messages of a capture are wanted; what is `None` or empty does not matter.
+/// Selects messages from a capture. A criterion that is `None` or empty matches everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Filter {
-    /// Of one of these APIs.
+    /// The APIs to match.
     pub apis: Vec<ApiKey>,
     /// Only requests, or only responses.
     pub direction: Option<Direction>,
-    /// Of this connection.
+    /// The connection number to match.
     pub connection: Option<usize>,
-    /// With this client id.
+    /// The client ID to match.
     pub client_id: Option<String>,
-    /// With this correlation id.
+    /// The correlation ID to match.
     pub correlation_id: Option<i32>,
-    /// Responses with an error code other than 0, and messages that are not as they should be.
+    /// Match only error responses and malformed or incomplete messages.
     pub errors_only: bool,
-    /// With a number in this range.
+    /// The range of message numbers to match.
     pub numbers: Option<RangeInclusive<u64>>,
-    /// So many nanoseconds after the first packet.
+    /// The time range to match, in nanoseconds after the first packet.
     pub nanos: Option<RangeInclusive<u64>>,
 }
 
 impl Filter {
-    /// Whether a message that has begun may pass. `last` is the number of the last complete one.
+    /// Whether an incomplete message could still match. `last` is the latest message number
+    /// assigned.
     pub(super) fn may_pass(&self, message: &Message, last: u64) -> bool {
         let is_numbered = self
             .numbers
@@ -37,7 +38,7 @@ impl Filter {
         self.passes_head(message) && is_numbered
     }
 
-    /// Whether a complete message passes, in a capture that starts at `start`.
+    /// Whether a complete message matches. `start` is the time of the first packet.
     pub(super) fn passes(&self, message: &Message, start: Time) -> bool {
         let after = message.time.since(start);
         let is_wrong = !message.errors.is_empty() || message.fault.is_some() || message.missing > 0;

@@ -1,34 +1,34 @@
-//! The first bytes of frames: what tells Kafka from anything else.
+//! Heuristics that recognise Kafka frames by their first bytes.
 
 use klamm_protocol::{ApiKey, ApiVersion};
 
 use crate::catalog::is_removed;
 
-/// Bytes of a size.
+/// The length of the size prefix.
 pub(super) const SIZE: usize = 4;
-/// Bytes of a size, an API key, a version and a correlation id.
+/// The combined length of size prefix, API key, version and correlation ID.
 pub(crate) const REQUEST: usize = 12;
-/// Bytes of a size and a correlation id.
+/// The combined length of size prefix and correlation ID.
 pub(super) const RESPONSE: usize = 8;
 
-/// The largest size that is taken for one, in bytes.
+/// The largest plausible frame size.
 const MAX_FRAME_BYTES: u32 = 1 << 30;
-/// As [`MAX_FRAME_BYTES`], where nothing else says that a frame begins: brokers take 100 MiB.
+/// A stricter limit for protocol detection. Brokers accept 100 MiB by default.
 const MAX_LIKELY_BYTES: u32 = 128 << 20;
 /// A request's header has at least a key, a version, a correlation id and a null client id.
 const MIN_REQUEST_BYTES: u32 = 10;
 const MIN_RESPONSE_BYTES: u32 = 4;
 
-/// What a request begins with.
+/// The fixed-size fields at the start of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RequestHead {
-    /// Bytes after the size.
+    /// The frame size, excluding the prefix.
     pub(super) size: u32,
     pub(crate) api: ApiVersion,
     pub(super) correlation_id: i32,
 }
 
-/// What a response begins with.
+/// The fixed-size fields at the start of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ResponseHead {
     pub(super) size: u32,
@@ -48,7 +48,7 @@ impl RequestHead {
         }
     }
 
-    /// Whether it may be a request where one is due: also of an API or version that is too new.
+    /// A lenient check for known frame boundaries, which also accepts future APIs and versions.
     pub(super) fn is_possible(&self) -> bool {
         const MAX_KEY: i16 = 1000;
         const MAX_VERSION: i16 = 100;
@@ -57,10 +57,10 @@ impl RequestHead {
             && (0..=MAX_VERSION).contains(&self.api.version)
     }
 
-    /// Whether it is hardly anything else.
+    /// A strict check for protocol detection, which requires a known API and version.
     pub(crate) fn is_likely(&self) -> bool {
         let ApiVersion { key, version } = self.api;
-        // Clients of a later release begin with a later version of ApiVersions.
+        // Newer clients open the connection with a newer ApiVersions version.
         const LATER_VERSIONS: i16 = 20;
         (MIN_REQUEST_BYTES..=MAX_LIKELY_BYTES).contains(&self.size)
             && (is_removed(self.api)
@@ -83,12 +83,12 @@ impl ResponseHead {
     }
 }
 
-/// Where a request begins in bytes that may begin anywhere.
+/// Finds the offset of the first request in data that may start mid-frame.
 pub(super) fn find_request(bytes: &[u8]) -> Option<usize> {
     (0..bytes.len()).find(|at| begins_request(&bytes[*at..]))
 }
 
-/// Whether bytes begin with a request: its head is likely, and what follows goes with it.
+/// Whether the bytes start with a plausible request header, confirmed by the data after it.
 fn begins_request(bytes: &[u8]) -> bool {
     let Some((head, rest)) = bytes.split_first_chunk() else {
         return false;
@@ -104,8 +104,8 @@ fn begins_request(bytes: &[u8]) -> bool {
     if len < -1 || i64::from(len) + i64::from(MIN_REQUEST_BYTES) > i64::from(head.size) {
         return false;
     }
-    // Without a name the numbers alone would have to do: the next request has to be there, too, or
-    // the end.
+    // Without a client ID as evidence, the frame must end at another request or the end of the
+    // data.
     let id = &rest[..rest.len().min(len.max(0) as usize)];
     let is_name = std::str::from_utf8(id).is_ok_and(|id| !id.chars().any(char::is_control));
     let next = bytes.get(SIZE + head.size as usize..);

@@ -8,58 +8,59 @@ use crate::decode;
 use crate::words::{are, bytes, count, does};
 use crate::{Direction, Options, Tree};
 
-/// A request, a response or a token in a capture.
+/// A captured request, response or SASL token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
-    /// Its number, in the order in which messages are complete, from 1.
+    /// The message number, in order of completion, starting at 1.
     pub number: u64,
-    /// The number of its connection, from 1.
+    /// The connection number, starting at 1.
     pub connection: usize,
-    /// What it is.
+    /// The message kind and direction.
     pub kind: Kind,
-    /// When its first byte came.
+    /// The arrival time of the first byte.
     pub time: Time,
-    /// Its bytes, with the size.
+    /// The length in bytes, including the size prefix.
     pub size: u64,
-    /// The API and version, of a response from its request.
+    /// The API and version. A response inherits them from its request.
     pub api: Option<ApiVersion>,
     /// The correlation id.
     pub correlation_id: Option<i32>,
-    /// The client id, of a response from its request.
+    /// The client ID. A response inherits it from its request.
     pub client_id: Option<SmallString>,
-    /// Of an Envelope and of the response to it, the request that is inside.
+    /// For an Envelope request or response, the API of the embedded request.
     pub inner: Option<ApiVersion>,
-    /// Of a response, the number of its request.
+    /// For a response, the message number of its request.
     pub answers: Option<u64>,
-    /// Of a response, the nanoseconds from the request's last byte to its own first one.
+    /// For a response, the nanoseconds between the request's last byte and the response's first
+    /// byte.
     pub latency: Option<u64>,
-    /// Error codes other than 0, each with how often it occurs.
+    /// Non-zero error codes and their counts.
     pub errors: Vec<(i16, u32)>,
-    /// Bytes of it that are not in the capture.
+    /// The number of bytes missing from the capture.
     pub missing: u64,
-    /// How it differs from its schema.
+    /// The schema violation, if any.
     pub fault: Option<Fault>,
-    /// Its bytes, as many as are there before the first that is missing; `None` where nobody asked.
+    /// The raw bytes up to the first gap; `None` unless `keeps_bytes` is set.
     pub bytes: Option<Bytes>,
 }
 
-/// What a message is.
+/// The kind of a captured frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Kind {
     /// A request or response with its header.
     Message(Direction),
-    /// Bytes of SASL without a header, after SaslHandshake v0 (KIP-43).
+    /// A raw SASL token, which follows SaslHandshake v0 without a header (KIP-43).
     Token(Direction),
 }
 
-/// How a message differs from its schema.
+/// A schema violation in a captured message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Fault {
-    /// It ends before its last field.
+    /// The message ends before its last field.
     EndsEarly,
-    /// Bytes follow its last field.
+    /// The message has this many bytes after its last field.
     LeftOver(u64),
-    /// A length cannot be.
+    /// The message contains an invalid length.
     Broken,
 }
 
@@ -96,14 +97,14 @@ impl Message {
         }
     }
 
-    /// Which way it goes.
+    /// Whether the message is a request or a response.
     pub fn direction(&self) -> Direction {
         match self.kind {
             Kind::Message(direction) | Kind::Token(direction) => direction,
         }
     }
 
-    /// Its bytes, explained; `None` where they were not kept.
+    /// Decodes the message. Returns `None` if its bytes were not retained.
     pub fn explain(&self, options: &Options) -> Option<Tree> {
         let frame = self.bytes.clone()?;
         Some(match (self.kind, self.api) {
@@ -119,35 +120,35 @@ impl Message {
     }
 }
 
-/// Something about a connection that is not as it should be, or that is worth knowing.
+/// An anomaly on a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// The number of the connection, from 1.
+    /// The connection number, starting at 1.
     pub connection: usize,
-    /// Whether it is about what the client sends; `None` where it is unknown who that is.
+    /// Whether the client's stream is affected; `None` if the client side is unknown.
     pub is_from_client: Option<bool>,
-    /// When.
+    /// The capture time of the anomaly.
     pub time: Time,
-    /// What it is.
+    /// The kind of anomaly.
     pub what: What,
 }
 
-/// What a [`Finding`] is.
+/// The kind of a [`Finding`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum What {
-    /// Bytes are not in the capture.
+    /// Part of the stream is missing from the capture.
     Lost {
-        /// How many.
+        /// The number of missing bytes.
         bytes: u64,
     },
-    /// It was unknown where the next message begins, and bytes were passed over to find it.
+    /// Bytes were skipped to find the next message boundary.
     Skipped {
-        /// How many.
+        /// The number of skipped bytes.
         bytes: u64,
     },
     /// The capture ends within a message.
     Ends {
-        /// How many bytes of it are there.
+        /// The number of bytes captured of that message.
         bytes: u64,
     },
     /// A response whose request is not in the capture.
@@ -162,17 +163,17 @@ pub enum What {
         /// Its correlation id.
         correlation_id: i32,
     },
-    /// A message that does not have the form of its schema.
+    /// A message that does not match its schema.
     Malformed {
-        /// Its number.
+        /// The message number.
         number: u64,
-        /// How it differs.
+        /// The schema violation.
         fault: Fault,
     },
 }
 
 impl Finding {
-    /// Whether something is missing or broken, rather than worth knowing.
+    /// Whether the finding is an error (missing or malformed data) rather than a notice.
     pub fn is_bad(&self) -> bool {
         match self.what {
             What::Lost { .. } => true,

@@ -1,21 +1,21 @@
-//! From a packet to what TCP carries in it: link layers, IPv4, IPv6.
+//! Parses link-layer, IPv4, IPv6 and TCP headers.
 
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use super::Time;
 use super::file::Packet;
 
-/// What a packet is to someone who looks for TCP.
+/// The result of parsing a packet's headers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Parsed<'a> {
     Tcp(Segment<'a>),
-    /// A fragment of an IP packet. These are not put together.
+    /// An IP fragment. Fragments are not reassembled.
     Fragment,
-    /// The capture has too little of it to say what it is.
+    /// The packet is truncated within its headers.
     Cut,
-    /// Something else.
+    /// Not a TCP packet.
     Other,
-    /// A link layer that is not known.
+    /// An unsupported link type.
     UnknownLink,
 }
 
@@ -25,14 +25,14 @@ pub(super) struct Segment<'a> {
     pub(super) source: SocketAddr,
     pub(super) destination: SocketAddr,
     pub(super) sequence: u32,
-    /// The acknowledgment number, where there is one.
+    /// The acknowledgment number, if the ACK flag is set.
     pub(super) ack: Option<u32>,
     pub(super) syn: bool,
     pub(super) fin: bool,
     pub(super) reset: bool,
-    /// What was captured of its data.
+    /// The captured payload.
     pub(super) data: &'a [u8],
-    /// How long its data was. What the capture lacks of it was cut off at the end.
+    /// The payload length before truncation to the snap length.
     pub(super) len: u32,
 }
 
@@ -63,7 +63,7 @@ pub(crate) fn sniff_tcp(data: &[u8]) -> Option<(u32, &[u8])> {
     })
 }
 
-/// Bytes of a layer: what was captured, and how many there were.
+/// The captured bytes and original length of a protocol layer.
 #[derive(Clone, Copy)]
 struct Layer<'a> {
     data: &'a [u8],
@@ -78,7 +78,7 @@ impl<'a> Layer<'a> {
         })
     }
 
-    /// Only the first `len` bytes: what follows is padding.
+    /// Keeps the first `len` bytes and drops the padding after them.
     fn first(self, len: usize) -> Self {
         Self {
             data: &self.data[..len.min(self.data.len())],
@@ -103,18 +103,18 @@ impl<'a> Layer<'a> {
     }
 }
 
-/// `None` where the captured bytes end too early.
+/// Parses the link layer and those above it. Returns `None` if the headers are truncated.
 fn link<'a>(packet: &Packet<'a>) -> Option<Parsed<'a>> {
     let layer = Layer {
         data: packet.data,
         len: (packet.length as usize).max(packet.data.len()),
     };
     match packet.link_type {
-        // BSD loopback, in the byte order of the machine or of the network: only IP is told apart.
+        // BSD loopback. Its address family varies in byte order, so rely on the IP version instead.
         0 | 108 => ip(layer.after(4)?),
         1 => ethernet(layer.u16(12)?, layer.after(14)?),
         12 | 14 | 101 | 228 | 229 => ip(layer),
-        // Linux cooked captures, of all interfaces.
+        // Linux cooked captures (`tcpdump -i any`).
         113 => ethernet(layer.u16(14)?, layer.after(16)?),
         276 => ethernet(layer.u16(0)?, layer.after(20)?),
         _ => Some(Parsed::UnknownLink),
@@ -145,7 +145,7 @@ const TCP: u8 = 6;
 
 fn ipv4(layer: Layer<'_>) -> Option<Parsed<'_>> {
     let header = usize::from(layer.byte(0)? & 15) * 4;
-    // The card fills in the length of what it is to cut up, so that it is 0 in what was sent.
+    // With segmentation offload, outgoing packets are captured with a total length of 0.
     let total = match usize::from(layer.u16(2)?) {
         0 => layer.len,
         total => total,
@@ -168,7 +168,7 @@ fn ipv4(layer: Layer<'_>) -> Option<Parsed<'_>> {
 
 fn ipv6(layer: Layer<'_>) -> Option<Parsed<'_>> {
     const HEADER_BYTES: usize = 40;
-    // More would not fit into what any path lets pass.
+    // Real packets have far fewer extension headers.
     const MAX_EXTENSIONS: usize = 16;
     let payload = usize::from(layer.u16(4)?);
     let mut next = layer.byte(6)?;
@@ -209,7 +209,7 @@ fn tcp(layer: Layer<'_>, (source, destination): (IpAddr, IpAddr)) -> Option<Pars
     if header < 20 || header > layer.len {
         return Some(Parsed::Other);
     }
-    // Cut within the options: the data is missing, how long it was is known.
+    // If the TCP options are truncated, the payload is missing but its length is known.
     let data = layer.data.get(header..).unwrap_or_default();
     let is_set = |bit: u8| flags & bit != 0;
     Some(Parsed::Tcp(Segment {

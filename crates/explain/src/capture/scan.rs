@@ -1,9 +1,9 @@
-//! A pass over a message as its bytes come, which keeps only what a summary says: error codes, the
-//! client's id and software, whether a Produce request wants a response, and what is inside of an
-//! Envelope.
+//! An incremental scanner that extracts only the fields needed for summaries: error codes, client
+//! ID and software, Produce `acks`, and the API embedded in an Envelope.
 //!
-//! A [`Plan`] is made of a message's schema once. Texts, bytes and records are passed over without
-//! a look at them, so that a message costs what its fields cost, not what its records do.
+//! Each schema is compiled once into a [`Plan`]. Other strings, byte arrays and records are
+//! skipped, so the cost depends on the number of fields and not on the payload size. Input may be
+//! split anywhere, even within a field.
 
 mod plan;
 
@@ -12,12 +12,12 @@ use klamm_protocol::{ApiKey, ApiVersion, SmallString};
 pub(super) use plan::Plan;
 use plan::{Form, Op};
 
-/// How much of a text is kept.
+/// Extracted strings are truncated to this length.
 const MAX_TEXT_BYTES: usize = 255;
-/// How many different error codes of a message are kept.
+/// The maximum number of distinct error codes recorded per message.
 const MAX_CODES: usize = 32;
 
-/// A field that is kept.
+/// A field that the scanner extracts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kept {
     ErrorCode,
@@ -25,33 +25,33 @@ pub(super) enum Kept {
     ClientId,
     SoftwareName,
     SoftwareVersion,
-    /// The beginning of the request inside of an Envelope.
+    /// The start of the request embedded in an Envelope.
     Inner,
 }
 
-/// What a scan found.
+/// The values extracted from one message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Findings {
-    /// Error codes other than 0, and how often each occurs.
+    /// Non-zero error codes and their counts.
     pub(super) errors: Vec<(i16, u32)>,
     pub(super) acks: Option<i16>,
     pub(super) client_id: Option<SmallString>,
     pub(super) software_name: Option<SmallString>,
     pub(super) software_version: Option<SmallString>,
-    /// The request inside of an Envelope.
+    /// The request embedded in an Envelope.
     pub(super) inner: Option<ApiVersion>,
 }
 
-/// How far a scan is.
+/// The state of a scan.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Progress {
     #[default]
     Within,
-    /// The message has ended. Bytes may follow that do not belong to it.
+    /// All fields were read; `left_over` counts trailing bytes.
     Done { left_over: u64 },
-    /// Bytes that it needs are missing: nothing more can be said.
+    /// Scanning was abandoned because of a gap or an unknown version.
     Lost,
-    /// A length or number cannot be.
+    /// A length or varint is invalid.
     Broken,
 }
 
@@ -59,17 +59,16 @@ pub(super) enum Progress {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Scan {
     at: usize,
-    /// Loops over arrays that are under way: the first operation of an element, and how many more
-    /// elements there are.
+    /// The stack of open arrays: the element's first operation, and the remaining element count.
     loops: Vec<(usize, u64)>,
     /// Tagged fields that are left in the section.
     tags: u64,
-    /// Bytes to pass over.
+    /// The number of bytes left to skip.
     skip: u64,
-    /// Bytes of a text to keep, and which it is.
+    /// The string being extracted and its remaining length.
     text: Option<(Kept, u64)>,
     kept_text: Vec<u8>,
-    /// The beginning of a number whose end has not come yet.
+    /// The first bytes of an integer that is split across chunks.
     carry: [u8; 10],
     carried: usize,
     pub(super) progress: Progress,
@@ -77,7 +76,7 @@ pub(super) struct Scan {
 }
 
 impl Scan {
-    /// Begins a message.
+    /// Resets the scanner for a new message.
     pub(super) fn reset(&mut self) {
         let (loops, kept_text) = (
             std::mem::take(&mut self.loops),
@@ -92,7 +91,7 @@ impl Scan {
         self.kept_text.clear();
     }
 
-    /// Takes the next bytes of the message.
+    /// Consumes the next bytes of the message.
     pub(super) fn push(&mut self, plan: &Plan, mut input: &[u8]) {
         while self.progress == Progress::Within {
             if self.skip > 0 {
@@ -124,17 +123,17 @@ impl Scan {
         }
     }
 
-    /// The next `len` bytes are not there.
+    /// Handles a gap of `len` bytes.
     pub(super) fn missing(&mut self, len: u64) {
         match &mut self.progress {
-            // Within what is passed over, nothing is lost.
+            // A gap inside skipped data is harmless.
             Progress::Within if self.skip >= len => self.skip -= len,
             Progress::Done { left_over } => *left_over += len,
             progress => *progress = Progress::Lost,
         }
     }
 
-    /// Carries out operations; `false` if it needs more bytes for that.
+    /// Executes plan operations. Returns `false` if more input is needed.
     fn step(&mut self, plan: &Plan, input: &mut &[u8]) -> bool {
         if self.tags > 0 {
             return self.tag(input);
@@ -192,7 +191,7 @@ impl Scan {
                     let code = i16::from_be_bytes(bytes);
                     self.keep_number(Kept::ErrorCode, code);
                     if code == UNSUPPORTED_VERSION {
-                        // The rest has the form of version 0.
+                        // The rest of the response is encoded as version 0.
                         self.progress = Progress::Lost;
                     }
                 }
@@ -203,9 +202,9 @@ impl Scan {
         true
     }
 
-    /// Passes over one tagged field: its tag, its size, its bytes.
+    /// Skips one tagged field: tag, size and data.
     fn tag(&mut self, input: &mut &[u8]) -> bool {
-        // Both varints are read as one number, so that nothing of the tag has to be kept.
+        // Read both varints in one step, so that no state is needed between them.
         let Some((taken, size)) = self.peek(input, |bytes| {
             let (tag_len, _) = varint(bytes)?;
             let (len, size) = varint(&bytes[tag_len..])?;
@@ -231,7 +230,7 @@ impl Scan {
         Some(value)
     }
 
-    /// A length or a count; null counts as 0.
+    /// Reads a length or count, treating null as 0.
     fn length(&mut self, form: Form, input: &mut &[u8]) -> Option<u64> {
         let len = match form {
             Form::Compact => self.varint(input)?.cast_signed() - 1,
@@ -244,8 +243,8 @@ impl Scan {
         Some(u64::try_from(len).unwrap_or(0))
     }
 
-    /// Reads from what was carried over and the input. Where that is too little, the input is
-    /// carried over.
+    /// Reads from the carry buffer followed by the input. If that is too short, moves the input to
+    /// the carry buffer.
     fn peek<T>(&mut self, input: &mut &[u8], read: impl Fn(&[u8]) -> Option<T>) -> Option<T> {
         if self.carried == 0 {
             if let Some(value) = read(input) {
@@ -262,7 +261,7 @@ impl Scan {
         }
         let room = &mut self.carry[self.carried..];
         if input.len() >= room.len() {
-            // No number is as long as that.
+            // No valid integer is this long.
             self.progress = Progress::Broken;
             return None;
         }
@@ -272,7 +271,7 @@ impl Scan {
         None
     }
 
-    /// Takes what [`Scan::peek`] read.
+    /// Consumes the bytes that [`Scan::peek`] read.
     fn consume(&mut self, len: usize, input: &mut &[u8]) {
         let from_carry = std::mem::take(&mut self.carried).min(len);
         *input = &input[len - from_carry..];
@@ -316,7 +315,7 @@ impl Scan {
     }
 }
 
-/// An unsigned varint of at most 5 bytes: how many it takes, and its value.
+/// Reads an unsigned varint of at most 5 bytes, and returns its length and value.
 fn varint(bytes: &[u8]) -> Option<(usize, u64)> {
     let mut value = 0;
     for (index, byte) in bytes.iter().take(5).enumerate() {

@@ -1,4 +1,4 @@
-//! What the connections of a capture share.
+//! State shared by all connections of a capture.
 
 use std::collections::BTreeMap;
 
@@ -11,9 +11,9 @@ use super::{Event, Time};
 use crate::Direction;
 use crate::catalog::{is_readable, is_removed, message_schema};
 
-/// How much of one message is kept.
+/// The maximum number of bytes retained per message.
 const MAX_MESSAGE_BYTES: usize = 128 << 20;
-/// How much of all messages that are not complete yet is kept.
+/// The maximum number of bytes retained across all incomplete messages.
 const MAX_KEPT_BYTES: usize = 256 << 20;
 
 #[derive(Debug)]
@@ -23,7 +23,7 @@ pub(super) struct Shared {
     keeps_bytes: bool,
     kept_bytes: usize,
     number: u64,
-    /// When the first packet came.
+    /// The timestamp of the first packet.
     pub(super) start: Time,
 }
 
@@ -39,7 +39,7 @@ impl Shared {
         }
     }
 
-    /// How many messages are complete.
+    /// The number of complete messages.
     pub(super) fn messages(&self) -> u64 {
         self.number
     }
@@ -49,7 +49,7 @@ impl Shared {
         self.number
     }
 
-    /// A message begins, whose bytes may be worth keeping.
+    /// Returns a buffer for a new message if its bytes may be needed.
     pub(super) fn begin(&self, message: &Message) -> Option<Kept> {
         let is_kept = self.keeps_bytes && self.filter.may_pass(message, self.number);
         is_kept.then(Kept::default)
@@ -66,13 +66,13 @@ impl Shared {
         self.kept_bytes += data.len();
     }
 
-    /// The message is complete.
+    /// Takes a buffer's bytes and releases its share of the memory budget.
     pub(super) fn release(&mut self, kept: Kept) -> Vec<u8> {
         self.kept_bytes -= kept.bytes.len();
         kept.bytes
     }
 
-    /// It was none.
+    /// Discards the buffer of a rejected candidate.
     pub(super) fn forget(&mut self, kept: Option<Kept>) {
         kept.map(|kept| self.release(kept));
     }
@@ -84,15 +84,15 @@ impl Shared {
     }
 }
 
-/// The bytes of a message, as far as they are kept.
+/// The retained prefix of a message.
 #[derive(Debug, Default)]
 pub(super) struct Kept {
     bytes: Vec<u8>,
-    /// Whether the next byte is missing, or one too many.
+    /// Set after a gap or at the size limit; no more bytes are appended.
     pub(super) is_closed: bool,
 }
 
-/// Plans of the messages that occur, each made when it is first needed.
+/// A cache of lazily compiled scan plans.
 #[derive(Debug, Default)]
 pub(super) struct Plans {
     plans: Vec<Plan>,
@@ -104,13 +104,13 @@ impl Plans {
         &self.plans[index]
     }
 
-    /// The plan for a message with its header; `None` where its schema is not known.
+    /// The index of the plan for a header and body; `None` for an unknown API or version.
     pub(super) fn find(&mut self, api: ApiVersion, direction: Direction) -> Option<usize> {
         let key = (direction == Direction::Request, api.key.0, api.version);
         if let Some(known) = self.indices.get(&key) {
             return *known;
         }
-        // Versions come from the wire; what is remembered of unknown ones has to end somewhere.
+        // Versions come from untrusted input, so the cache must be bounded.
         const MAX_PLANS: usize = 10_000;
         if self.indices.len() >= MAX_PLANS {
             return None;

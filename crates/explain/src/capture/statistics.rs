@@ -1,4 +1,4 @@
-//! What is counted of a connection.
+//! Per-connection statistics.
 
 use std::collections::BTreeMap;
 
@@ -7,19 +7,19 @@ use klamm_protocol::ApiKey;
 /// Requests and responses of one API in a connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ApiCounts {
-    /// Requests.
+    /// The number of requests.
     pub requests: u64,
-    /// Their bytes, sizes included.
+    /// Total request bytes, including size prefixes.
     pub request_bytes: u64,
-    /// Responses.
+    /// The number of responses.
     pub responses: u64,
-    /// Their bytes, sizes included.
+    /// Total response bytes, including size prefixes.
     pub response_bytes: u64,
-    /// The versions that occur, the lowest and the highest.
+    /// The lowest and highest version seen.
     pub versions: Option<(i16, i16)>,
-    /// Error codes other than 0, and in how many places each occurs.
+    /// Non-zero error codes and their counts.
     pub errors: BTreeMap<i16, u64>,
-    /// How long the responses took.
+    /// The distribution of response latencies.
     pub latency: Latency,
 }
 
@@ -45,14 +45,13 @@ impl Counts {
         self.0.entry(key.0).or_default()
     }
 
-    /// Every API that occurs, in the order of the keys.
+    /// Iterates over the APIs seen, ordered by key.
     pub fn iter(&self) -> impl Iterator<Item = (ApiKey, &ApiCounts)> {
         self.0.iter().map(|(key, counts)| (ApiKey(*key), counts))
     }
 }
 
-/// How long things took, in nanoseconds: the shortest and the longest as they are, in between to
-/// within 2%.
+/// A latency histogram in nanoseconds. Minimum and maximum are exact; the median is within 2%.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Latency {
     buckets: BTreeMap<u16, u64>,
@@ -71,17 +70,17 @@ impl Latency {
         self.bounds = Some((min.min(nanos), max.max(nanos)));
     }
 
-    /// The shortest.
+    /// The minimum latency.
     pub fn min(&self) -> Option<u64> {
         self.bounds.map(|(min, _)| min)
     }
 
-    /// The longest.
+    /// The maximum latency.
     pub fn max(&self) -> Option<u64> {
         self.bounds.map(|(_, max)| max)
     }
 
-    /// The one in the middle.
+    /// The median latency.
     pub fn median(&self) -> Option<u64> {
         let (min, max) = self.bounds?;
         let mut left = self.count.div_ceil(2);
@@ -98,12 +97,12 @@ fn bucket(nanos: u64) -> u16 {
     if nanos < step {
         return nanos as u16;
     }
-    // The highest bit, and as many below it as tell the steps apart.
+    // Keep the highest set bit and enough lower bits to select a bucket.
     let shift = nanos.ilog2() - STEPS.ilog2();
     ((shift + 1) * STEPS + ((nanos >> shift) - step) as u32) as u16
 }
 
-/// A value in the middle of a bucket.
+/// The midpoint of a bucket.
 fn middle(bucket: u16) -> u64 {
     let bucket = u32::from(bucket);
     if bucket < STEPS {

@@ -7,62 +7,62 @@ use super::conversation::{Carries, Totals};
 use super::message::Finding;
 use super::statistics::Counts;
 
-/// What a capture has.
+/// Statistics for a whole capture.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
-    /// Its packets.
+    /// Packet counts.
     pub packets: Packets,
-    /// Messages of Kafka's protocol.
+    /// The number of Kafka messages.
     pub messages: u64,
-    /// Its connections, in the order in which they begin.
+    /// The connections, in order of first appearance.
     pub connections: Vec<ConnectionSummary>,
 }
 
-/// The packets of a capture.
+/// The packet counts and time range of a capture.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Packets {
-    /// All of them.
+    /// The total number of packets.
     pub all: u64,
-    /// Those of TCP.
+    /// TCP packets.
     pub tcp: u64,
-    /// Fragments of IP packets, which are not put together.
+    /// IP fragments, which are not reassembled.
     pub fragments: u64,
-    /// Those that are cut off before it is clear what they are.
+    /// Packets truncated within their headers.
     pub cut: u64,
-    /// Everything else.
+    /// Packets of other protocols.
     pub other: u64,
-    /// A link type that is not known, if there is one.
+    /// An unsupported link type, if one was seen.
     pub unknown_link: Option<u32>,
-    /// Those of other ports than the one that was asked for.
+    /// Packets excluded by the port filter.
     pub filtered: u64,
-    /// Those of connections beyond the limit.
+    /// Packets ignored because of the connection limit.
     pub too_many: u64,
-    /// Those that the capturing program says it dropped.
+    /// Packets that the capture tool reported as dropped.
     pub dropped: u64,
-    /// When the first one came.
+    /// The timestamp of the first packet.
     pub first: Option<Time>,
-    /// When the last one came.
+    /// The timestamp of the last packet.
     pub last: Option<Time>,
 }
 
-/// A TCP connection.
+/// Statistics for one TCP connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectionSummary {
-    /// Its number, from 1.
+    /// The connection number, starting at 1.
     pub number: usize,
-    /// The side that sends requests.
+    /// The client's address.
     pub client: SocketAddr,
-    /// The side that answers.
+    /// The server's address.
     pub server: SocketAddr,
-    /// What it carries.
+    /// The detected protocol.
     pub carries: Carries,
     /// Bytes that the client sent.
     pub client_bytes: u64,
     /// Bytes that the server sent.
     pub server_bytes: u64,
-    /// When its first packet came.
+    /// The timestamp of the first packet.
     pub first: Time,
-    /// When its last packet came.
+    /// The timestamp of the last packet.
     pub last: Time,
     /// The client ids in its requests, up to 16.
     pub client_ids: Vec<SmallString>,
@@ -70,20 +70,20 @@ pub struct ConnectionSummary {
     pub software: Option<(SmallString, SmallString)>,
     /// Messages by API.
     pub counts: Counts,
-    /// What is missing.
+    /// Counts of missing, unmatched and malformed data.
     pub totals: Totals,
-    /// Segments that brought nothing new.
+    /// The number of duplicate segments.
     pub repeated_segments: u64,
-    /// Segments whose numbers do not belong to the connection.
+    /// The number of segments with out-of-range sequence numbers.
     pub stray_segments: u64,
-    /// The first findings.
+    /// The first 20 findings.
     pub findings: Vec<Finding>,
-    /// How many more there are.
+    /// The number of findings omitted from `findings`.
     pub more_findings: u64,
 }
 
 impl Summary {
-    /// Whether nothing is missing or broken in what speaks Kafka's protocol.
+    /// Whether all Kafka connections are free of missing and malformed data.
     pub fn is_sound(&self) -> bool {
         let mut connections = self.connections.iter();
         connections.all(|connection| {

@@ -1,8 +1,8 @@
-//! The two byte streams of a TCP connection, put together from its segments.
+//! TCP stream reassembly.
 //!
-//! A segment is handed on when it is next in its stream and the other stream has reached what it
-//! acknowledges: a response never comes before its request, however the capture orders packets.
-//! What does not arrive is given up when too much waits behind it, or at the end.
+//! A segment is delivered when it is next in its stream and the data that it acknowledges has been
+//! delivered. A response therefore never precedes its request, whatever the packet order. A gap is
+//! reported as lost when the buffer limit or the end of the capture is reached.
 
 mod stream;
 
@@ -10,14 +10,13 @@ use super::Time;
 use super::packet::Segment;
 use stream::{Front, Held, Stream};
 
-/// How much may wait for what is missing, in a connection.
+/// The limit for out-of-order bytes buffered per connection.
 const MAX_HELD_BYTES: usize = 4 << 20;
-/// How many segments may.
+/// The limit for out-of-order segments buffered per connection.
 const MAX_HELD_SEGMENTS: usize = 4096;
-/// How many segments wait before a stream whose beginning is not in the capture begins with the
-/// first of them.
+/// Without a SYN, this many segments are buffered before the earliest becomes the stream's start.
 const SEGMENTS_TO_BEGIN: usize = 8;
-/// What is further ahead or behind than any window is no part of the connection.
+/// The maximum TCP window. Segments further from the current position are ignored.
 const MAX_DISTANCE: i64 = 1 << 30;
 
 /// One of the two ends of a connection.
@@ -38,33 +37,33 @@ impl Side {
     }
 }
 
-/// Why bytes of a stream are not there.
+/// The cause of a gap in a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Missing {
-    /// The capture has no packet with them.
+    /// The packets are missing from the capture.
     Lost,
-    /// They were cut off when they were captured.
+    /// The packet was truncated by the snap length.
     Cut,
 }
 
-/// Takes the streams of a connection, in order.
+/// A consumer of reassembled streams.
 pub(super) trait Receive {
-    /// The next bytes that one side sent.
+    /// Receives the next in-order bytes from one side.
     fn bytes(&mut self, from: Side, data: &[u8], time: Time);
-    /// The next bytes that one side sent are missing.
+    /// Receives a gap in one side's stream.
     fn missing(&mut self, from: Side, len: u64, why: Missing, time: Time);
 }
 
-/// A connection, from its first packet in the capture to its last.
+/// The reassembly state of one TCP connection.
 #[derive(Debug, Default)]
 pub(super) struct Flow {
     streams: [Stream; 2],
     held_bytes: usize,
     held_segments: usize,
     order: u64,
-    /// Segments that brought nothing new.
+    /// The number of duplicate segments.
     pub(super) repeated: u64,
-    /// Segments with numbers that do not belong to the connection.
+    /// The number of segments with out-of-range sequence numbers.
     pub(super) strays: u64,
 }
 
@@ -73,20 +72,20 @@ impl Flow {
         &mut self.streams[side as usize]
     }
 
-    /// Whether a segment with SYN begins another connection of the same two ends.
+    /// Whether a SYN opens a new connection between the same addresses.
     pub(super) fn is_another(&self, from: Side, segment: &Segment<'_>) -> bool {
         let stream = &self.streams[from as usize];
         let place = stream.place(segment.sequence.wrapping_add(1));
         match place.zip(stream.next) {
             _ if !segment.syn => false,
-            // It is late or comes again if it is where the stream began, or just before it.
+            // A SYN at or just before the stream's start is reordered or retransmitted.
             Some((place, _)) if stream.is_whole => place != stream.start,
             Some((place, _)) => !(stream.start - 65_536..=stream.start).contains(&place),
             None => false,
         }
     }
 
-    /// Takes a segment. `room` is how many more bytes may be held, of all connections.
+    /// Processes a segment. `room` is the remaining buffer budget across all connections.
     pub(super) fn segment(
         &mut self,
         from: Side,
@@ -101,7 +100,7 @@ impl Flow {
         let stream = self.stream(from);
         let mut sequence = segment.sequence;
         if segment.syn {
-            // SYN takes a number of its own.
+            // SYN consumes a sequence number.
             sequence = sequence.wrapping_add(1);
             let place = stream.place_or_anchor(sequence);
             if stream.next.is_none() {
@@ -114,11 +113,11 @@ impl Flow {
             stream.fin = Some(end);
         }
         if is_empty {
-            // What only acknowledges says how far its own side is.
+            // A pure ACK still reveals how much its sender has sent.
             if segment.ack.is_some() && !segment.fin {
                 stream.show(sequence);
             }
-            // A SYN may begin what waits.
+            // A late SYN can unblock buffered segments.
             if self.held_segments > 0 {
                 self.advance(receiver);
             }
@@ -168,12 +167,12 @@ impl Flow {
         }
     }
 
-    /// Bytes that wait for others.
+    /// The number of buffered out-of-order bytes.
     pub(super) fn held_bytes(&self) -> usize {
         self.held_bytes
     }
 
-    /// Hands on all that waits: no more segments come.
+    /// Delivers all buffered segments at the end of the connection.
     pub(super) fn finish(&mut self, time: Time, receiver: &mut impl Receive) {
         while self.held_segments > 0 {
             self.give_up(receiver);
@@ -181,7 +180,7 @@ impl Flow {
         for side in Side::BOTH {
             let stream = self.stream(side);
             let Some(next) = stream.next else { continue };
-            // FIN takes a number too, so that one byte more may be shown.
+            // FIN consumes a sequence number, so a difference of one is not a gap.
             let shown = stream.shown.filter(|shown| shown - next > 1);
             let end = stream.fin.or(shown).map_or(next, |end| end.max(next));
             if end > next && end - next <= MAX_DISTANCE {
@@ -218,7 +217,7 @@ impl Flow {
         self.held_segments -= 1;
     }
 
-    /// Begins the streams whose first byte is not in the capture with what there is.
+    /// Starts each stream that has no SYN at its earliest buffered segment.
     fn begin(&mut self) -> bool {
         let mut has_begun = false;
         for stream in &mut self.streams {
@@ -232,7 +231,7 @@ impl Flow {
         has_begun
     }
 
-    /// Hands on every segment that is next and need not wait.
+    /// Delivers every buffered segment that is ready.
     fn advance(&mut self, receiver: &mut impl Receive) {
         loop {
             let mut is_done = true;
@@ -276,7 +275,7 @@ impl Flow {
         true
     }
 
-    /// Hands on a segment without the bytes at its front that came before.
+    /// Delivers a segment, without any prefix that was already delivered.
     fn deliver(
         &mut self,
         side: Side,
@@ -302,7 +301,7 @@ impl Flow {
         }
     }
 
-    /// Stops to wait for one thing that is missing.
+    /// Declares one gap lost so that reassembly can continue.
     fn give_up(&mut self, receiver: &mut impl Receive) {
         if !self.begin() {
             self.skip(receiver);
@@ -329,7 +328,7 @@ impl Flow {
         let Some(earliest) = fronts.first().copied() else {
             return;
         };
-        // What is next but waits for the other stream says that bytes of that one are missing.
+        // An in-order segment that is blocked on its ACK indicates a gap in the other stream.
         let (blocked, waiting): (Vec<Front>, Vec<Front>) =
             fronts.iter().partition(|front| front.place <= front.next);
         match (blocked.as_slice(), waiting.first()) {
@@ -341,14 +340,14 @@ impl Flow {
                     .chain(front.map(|front| front.place))
                     .min();
                 let Stream { next, fin, .. } = *self.stream(other);
-                // What acknowledges a FIN goes one number past the last byte.
+                // The ACK of a FIN is one past the last data byte.
                 let until = until.map(|until| match fin {
                     Some(fin) if until == fin + 1 => fin,
                     _ => until,
                 });
                 if let Some((until, next)) = until.zip(next).filter(|(until, next)| until > next) {
                     if front.is_none() && fin.is_none() && until - next == 1 {
-                        // That is its FIN, which the capture lacks.
+                        // The missing sequence number is a FIN that was not captured.
                         self.stream(other).fin = Some(next);
                         return;
                     }
@@ -363,7 +362,7 @@ impl Flow {
             }
             _ => {}
         }
-        // Each waits for the other, as no two streams of one connection do.
+        // Both streams are blocked on each other, which valid TCP cannot cause.
         if let Some((place, held)) = self.stream(earliest.side).held.pop_first() {
             self.let_go(&held);
             let known = earliest.next - place;

@@ -7,7 +7,7 @@ use super::versions::{Versions, changes, changes_section, schema};
 use crate::decode::{request, response};
 use crate::{Direction, NoSuchVersion, Options, about, json, message_schema, smallest_frame};
 
-/// The page of an API, with all that it needs in it. `api` is the version that is shown first.
+/// Renders a self-contained page for an API, initially showing the version in `api`.
 pub fn api_page(api: ApiVersion) -> Result<String, NoSuchVersion> {
     page(api, Shell::Alone)
 }
@@ -58,7 +58,7 @@ pub(super) fn page(api: ApiVersion, shell: Shell) -> Result<String, NoSuchVersio
     Ok(shell.page(Section::Apis, &title, &content))
 }
 
-/// What holds in every version.
+/// Renders the version-independent properties of an API.
 fn facts(key: ApiKey, html: &mut Html) {
     let (Some(request), Some(response)) = (
         message_schema(key, Direction::Request),
@@ -83,7 +83,7 @@ fn facts(key: ApiKey, html: &mut Html) {
     html.facts(&rows);
 }
 
-/// All that a version decides: bytes and fields of request and response, and their schemas.
+/// Renders one version: the bytes, fields and schema of its request and response.
 fn panel(api: ApiVersion) -> Result<Html, NoSuchVersion> {
     let mut html = Html::new();
     let attributes = [("id", "bytes"), ("data-tab", "Bytes")];

@@ -1,14 +1,14 @@
-//! What all pages share: a style and a script, written by hand and small.
+//! The stylesheet, script and icon shared by all pages.
 
 pub(super) const STYLE_PATH: &str = "assets/klamm.css";
 pub(super) const SCRIPT_PATH: &str = "assets/klamm.js";
 pub(super) const NAMES_PATH: &str = "assets/names.js";
 pub(super) const ICON_PATH: &str = "assets/klamm.svg";
 
-/// A field among bytes.
+/// The favicon.
 pub(super) const ICON: &str = include_str!("assets/klamm.svg");
 
-/// Colours, fonts and tables, in light and in dark, for any page.
+/// Base CSS for colours, fonts and tables, with light and dark themes.
 pub const BASE_STYLE: &str = include_str!("assets/base.css");
 
 pub(super) const STYLE: &str = concat!(

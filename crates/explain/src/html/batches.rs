@@ -15,7 +15,7 @@ pub(super) const PATH: &str = "batches.html";
 /// 2026-11-29T20:15:00Z.
 const TIMESTAMP: i64 = 1_796_069_700_000;
 
-/// The formats of record batches, each with an example.
+/// Renders the page on record batch formats, with an example of each.
 pub(super) fn page(shell: Shell) -> String {
     let mut content = Html::new();
     let html = &mut content;
@@ -105,7 +105,7 @@ fn batch(compression: Compression) -> Bytes {
     built(options, |builder| builder.append(&record))
 }
 
-/// A commit, whose value is an EndTxnMarker of version 0 with coordinator epoch 5.
+/// A commit marker batch: EndTxnMarker v0 with coordinator epoch 5.
 fn control() -> Bytes {
     let options = BatchOptions {
         base_offset: Offset(43),

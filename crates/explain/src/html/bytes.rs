@@ -6,21 +6,21 @@ use crate::text::runs;
 use crate::words::count;
 use crate::{Node, Part};
 
-/// Bytes of a row.
+/// Bytes per row.
 const ROW: usize = 16;
 
-/// Bytes that offsets of nodes count in: a frame's, or what was decompressed.
+/// A byte region to render: a frame or decompressed records.
 pub(super) struct Bytes<'a> {
     pub(super) bytes: &'a [u8],
     pub(super) nodes: &'a [Node],
-    /// Which of them are secrets, in order.
+    /// The sorted ranges to mask as secrets.
     pub(super) hidden: Vec<Range<usize>>,
-    /// What they are, for those who do not see the table.
+    /// The table's label for screen readers.
     pub(super) label: &'a str,
 }
 
-/// A table of bytes, 16 a row with offsets. Every byte has the class of the part that it belongs to;
-/// secrets are `**`. At most `most` bytes are shown. With `text`, a last column has the characters.
+/// Renders a hex table of up to `most` bytes, coloured by part, with secrets as `**`. `text` adds
+/// an ASCII column.
 pub(super) fn table(of: &Bytes<'_>, text: bool, most: usize, html: &mut Html) {
     let shown = &of.bytes[..of.bytes.len().min(most)];
     let classes = classes(of.nodes, shown.len());
@@ -57,7 +57,7 @@ pub(super) fn table(of: &Bytes<'_>, text: bool, most: usize, html: &mut Html) {
     }
 }
 
-/// The characters of a row: printable ASCII, and dots for the rest.
+/// Renders the ASCII column of a row, with dots for unprintable bytes.
 fn characters(row: &[u8], start: usize, is_hidden: &impl Fn(usize) -> bool, html: &mut Html) {
     for _ in row.len()..ROW {
         html.leaf("td", &[("class", "x")], "");
@@ -75,7 +75,7 @@ fn characters(row: &[u8], start: usize, is_hidden: &impl Fn(usize) -> bool, html
     });
 }
 
-/// The class of each byte.
+/// The CSS class of each byte.
 fn classes(nodes: &[Node], len: usize) -> Vec<&'static str> {
     let mut classes = vec![part_class(Part::Unread); len];
     for (range, part) in runs(nodes) {

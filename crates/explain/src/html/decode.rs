@@ -4,10 +4,10 @@ use crate::{Contents, apis};
 
 pub(super) const PATH: &str = "decode.html";
 
-/// The most bytes of input that a served page takes.
+/// The upload size limit of the Decode page.
 pub const MOST_INPUT_BYTES: usize = 64 << 20;
 
-/// The page with the form for bytes, and what was decoded.
+/// Renders the Decode page with its form and `result`.
 pub(super) fn page(shell: Shell, result: &str) -> String {
     let mut content = Html::new();
     let html = &mut content;
@@ -34,7 +34,7 @@ pub(super) fn page(shell: Shell, result: &str) -> String {
     shell.page(Section::Decode, "Decode bytes — Kafka protocol", &content)
 }
 
-/// Why there is nothing to show, as a part of a page: what happened, why, and what to do.
+/// Renders an error, its cause and the next step as an HTML fragment.
 pub fn problem(what: &str, cause: &str, next: &str) -> String {
     let mut html = Html::new();
     html.element("div", &[("class", "failed"), ("role", "alert")], |html| {
@@ -110,7 +110,7 @@ fn form(html: &mut Html) {
     });
     html.element("div", &[("class", "actions")], |html| {
         html.leaf("button", &[("type", "submit")], "Decode");
-        // Without the script there is no way to send a file.
+        // Hidden by default, because file uploads need JavaScript.
         html.element("label", &[("class", "file"), ("hidden", "")], |html| {
             html.leaf("span", &[], "or a file, which may be dropped here");
             html.void("input", &[("type", "file")]);
@@ -123,7 +123,7 @@ fn choice(label: &str, name: &'static str, options: &[(&str, &str)], html: &mut 
         html.leaf("span", &[], label);
         html.element("select", &[("name", name)], |html| {
             for (value, text) in options {
-                // An empty value is said, too: without it the text would be the value.
+                // Always emit a value; otherwise the browser submits the label.
                 if value.is_empty() {
                     html.leaf("option", &[("value", " ")], text);
                 } else {

@@ -16,41 +16,41 @@ use crate::text::title;
 use crate::words::count;
 use crate::{Contents, Direction, Options, Severity, Tree};
 
-/// How many messages a page shows, how many rows of their trees, and how many of their bytes.
+/// Per-page limits for messages, tree rows and bytes.
 const MOST_MESSAGES: usize = 200;
 const MOST_ROWS: usize = 20_000;
 const MOST_BYTES: usize = 64 << 10;
-/// How many lines it has of what a capture's connections are, and of what is missing.
+/// The maximum number of connections, findings or problems listed.
 const MOST_LINES: usize = 200;
 
-/// What bytes are.
+/// Describes the input and how to decode it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ask {
-    /// Their form; else it is told from how they begin, and from `name`.
+    /// The input format. If `None`, it is detected from the content and `name`.
     pub form: Option<Form>,
-    /// What the records of a log hold; else those of a snapshot are the metadata log's, and of others
-    /// it is told from how the first ones look.
+    /// The record format of a log. If `None`, snapshots are read as metadata, and segments are
+    /// detected from their first records.
     pub contents: Option<Contents>,
-    /// The name of their file.
+    /// The input's file name.
     pub name: Option<String>,
     /// The API and version of a response, or of a body.
     pub api: Option<ApiVersion>,
-    /// Whether they are a body alone, and of what.
+    /// Set if the input is a bare request or response body.
     pub body: Option<Direction>,
-    /// How they are explained.
+    /// Decoder options.
     pub options: Options,
 }
 
-/// Bytes that were explained.
+/// The result of decoding input to HTML.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decoded {
-    /// The part of a page that shows them.
+    /// The rendered HTML.
     pub html: String,
-    /// Whether all of them are as they should be.
+    /// Whether the input decoded without errors.
     pub is_sound: bool,
 }
 
-/// Explains bytes, as a part of a page.
+/// Decodes input into an HTML fragment.
 pub fn decoded(bytes: Bytes, ask: &Ask) -> Decoded {
     let mut shown = Shown::new(ask.options);
     shown.decode(bytes, ask);
@@ -60,7 +60,7 @@ pub fn decoded(bytes: Bytes, ask: &Ask) -> Decoded {
     }
 }
 
-/// Explains bytes, as a page with all that it needs in it.
+/// Decodes input into a self-contained HTML page.
 pub fn decoded_page(bytes: Bytes, ask: &Ask) -> Decoded {
     let mut shown = Shown::new(ask.options);
     shown.html.leaf("h1", &[], "Decoded");
@@ -72,7 +72,7 @@ pub fn decoded_page(bytes: Bytes, ask: &Ask) -> Decoded {
     }
 }
 
-/// What was decoded so far, and how much more fits.
+/// The HTML rendered so far and the remaining page limits.
 struct Shown {
     html: Html,
     options: Options,
@@ -145,7 +145,7 @@ impl Shown {
         let mut is_bad = false;
         let mut sink = |event| match event {
             Event::Start(_) => {}
-            // Shown at once, so that no more than one message is in memory.
+            // Render immediately, so that only one message is in memory.
             Event::Message(message) if self.messages < MOST_MESSAGES => {
                 let place = format!("{} on connection {}: ", message.number, message.connection);
                 if let Some(tree) = message.explain(&self.options) {
@@ -203,7 +203,7 @@ impl Shown {
         });
     }
 
-    /// A message: bytes and tree, and what is wrong.
+    /// Renders a message with its problems, bytes and fields.
     fn add(&mut self, tree: &Tree, place: Option<&String>) {
         self.messages += 1;
         self.is_sound &= tree.is_sound();
@@ -224,13 +224,13 @@ impl Shown {
         self.bytes -= message(tree, &title, room, &mut self.rows, &mut self.html);
     }
 
-    /// What is to be said of all of the bytes.
+    /// Renders a problem that concerns the input as a whole.
     fn line(&mut self, severity: Severity, what: &str) {
         self.is_sound &= severity == Severity::Notice;
         line(severity, what, "p", &mut self.html);
     }
 
-    /// That there is more than a page shows.
+    /// Renders a note about omitted content.
     fn more(&mut self, what: &str) {
         let more = format!("… and {what} more");
         self.html.leaf("p", &[("class", "more")], &more);

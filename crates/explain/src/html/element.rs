@@ -1,15 +1,15 @@
-/// HTML that is well formed and escaped by construction: elements are closures, and what is not
-/// markup goes through [`Html::text`] or an attribute.
+/// An HTML builder that guarantees well-formed, escaped output. Closures delimit elements, and all
+/// content passes through [`Html::text`] or an attribute.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Html(String);
 
 impl Html {
-    /// Nothing yet.
+    /// Creates an empty fragment.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// An element with what is in it; gives what `content` gives.
+    /// Appends an element whose children `content` writes, and returns the closure's result.
     pub fn element<R>(
         &mut self,
         tag: &'static str,
@@ -24,12 +24,12 @@ impl Html {
         result
     }
 
-    /// An element with text in it, or with nothing.
+    /// Appends an element that contains only text.
     pub fn leaf(&mut self, tag: &'static str, attributes: &[(&'static str, &str)], text: &str) {
         self.element(tag, attributes, |html| html.text(text));
     }
 
-    /// An element that has no end tag, such as `input`.
+    /// Appends an element without an end tag, such as `input`.
     pub fn void(&mut self, tag: &'static str, attributes: &[(&'static str, &str)]) {
         self.0.push('<');
         self.0.push_str(tag);
@@ -45,12 +45,12 @@ impl Html {
         self.0.push('>');
     }
 
-    /// Text, escaped.
+    /// Appends escaped text.
     pub fn text(&mut self, text: &str) {
         escape(text, &mut self.0);
     }
 
-    /// A text with code between backticks.
+    /// Appends text, rendering spans in backticks as code.
     pub fn prose(&mut self, text: &str) {
         for (index, part) in text.split('`').enumerate() {
             if index % 2 == 0 {
@@ -61,7 +61,7 @@ impl Html {
         }
     }
 
-    /// Words with what they are here.
+    /// Appends a list of labels and values.
     pub fn facts(&mut self, rows: &[(&str, String)]) {
         self.element("dl", &[("class", "facts")], |html| {
             for (word, value) in rows {
@@ -73,27 +73,27 @@ impl Html {
         });
     }
 
-    /// Other HTML.
+    /// Appends another fragment.
     pub fn append(&mut self, other: &Self) {
         self.0.push_str(&other.0);
     }
 
-    /// What [`super::decoded`] or [`super::problem`] made.
+    /// Appends the already escaped output of [`super::decoded`] or [`super::problem`].
     pub(super) fn decoded(&mut self, html: &str) {
         self.0.push_str(html);
     }
 
-    /// A style or a script that is part of the program; they have escapes of their own and need none.
+    /// Appends built-in CSS or JavaScript without escaping it.
     pub fn asset(&mut self, text: &'static str) {
         self.0.push_str(text);
     }
 
-    /// What there is so far.
+    /// The HTML written so far.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// All of it.
+    /// Returns the finished HTML.
     pub fn into_string(self) -> String {
         self.0
     }
@@ -108,7 +108,7 @@ fn escape(text: &str, out: &mut String) {
             '"' => out.push_str("&quot;"),
             '\'' => out.push_str("&#39;"),
             '\n' | '\t' => out.push(c),
-            // HTML has no control characters.
+            // Control characters are not allowed in HTML.
             c if c.is_control() => out.push(char::REPLACEMENT_CHARACTER),
             c if crate::text::needs_escape(c) => out.extend(c.escape_default()),
             c => out.push(c),

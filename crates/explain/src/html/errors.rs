@@ -7,7 +7,7 @@ use crate::about;
 
 pub(super) const PATH: &str = "errors.html";
 
-/// Every error code, each with a place to link to.
+/// Renders the error code page, with an anchor for each code.
 pub(super) fn page(shell: Shell) -> String {
     let mut content = Html::new();
     let html = &mut content;

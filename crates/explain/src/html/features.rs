@@ -6,7 +6,7 @@ use super::table::{named, table};
 
 pub(super) const PATH: &str = "features.html";
 
-/// Feature levels: of `metadata.version`, and of the features beside it.
+/// Renders the page on `metadata.version` and other feature levels.
 pub(super) fn page(shell: Shell) -> String {
     let mut content = Html::new();
     let html = &mut content;
@@ -63,7 +63,7 @@ fn level(version: MetadataVersion, html: &mut Html) {
     });
 }
 
-/// Something that a level allows, or does.
+/// A capability that depends on the metadata version.
 struct Rule {
     holds: fn(MetadataVersion) -> bool,
     text: &'static str,
@@ -120,7 +120,7 @@ const RULES: [Rule; 11] = [
     ),
 ];
 
-/// What a level allows that the one before did not.
+/// Describes the capabilities that a level adds to the previous one.
 fn news(version: MetadataVersion, before: Option<MetadataVersion>) -> Vec<&'static str> {
     let is_new = |rule: &&Rule| (rule.holds)(version) && !before.is_some_and(rule.holds);
     let mut news: Vec<&str> = RULES.iter().filter(is_new).map(|rule| rule.text).collect();

@@ -5,7 +5,7 @@ use super::shell::{Section, Shell};
 use super::table::{named, table};
 use crate::{Direction, about, apis, json, message_schema};
 
-/// The first page: every API.
+/// Renders the index page, which lists all APIs.
 pub(super) fn page(shell: Shell) -> String {
     let mut content = Html::new();
     let html = &mut content;
@@ -58,7 +58,7 @@ fn row(key: ApiKey, html: &mut Html) {
     });
 }
 
-/// Where the page of an API is, from the first page.
+/// The path of an API's page, relative to the site root.
 pub(super) fn path(key: ApiKey) -> String {
     format!("apis/{}.html", key.name().unwrap_or_default())
 }

@@ -5,16 +5,16 @@ use super::tree::Rows;
 use crate::text::runs;
 use crate::{Node, Part, Tree};
 
-/// How bytes are shown.
+/// Display options for hex tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Room {
-    /// The most bytes that all tables together show.
+    /// The maximum number of bytes across all tables.
     pub(super) bytes: usize,
-    /// Whether characters are shown beside bytes.
+    /// Whether to add an ASCII column.
     pub(super) text: bool,
 }
 
-/// A message of klamm's own making, such as a smallest instance: all of it.
+/// Renders a built-in example without size limits.
 pub(super) fn whole(tree: &Tree, label: &str, text: bool, html: &mut Html) {
     let room = Room {
         bytes: usize::MAX,
@@ -23,7 +23,7 @@ pub(super) fn whole(tree: &Tree, label: &str, text: bool, html: &mut Html) {
     message(tree, label, room, &mut Rows::new(usize::MAX), html);
 }
 
-/// Bytes and tree side by side; the page's script links them. Gives how many bytes are shown.
+/// Renders the hex table next to the field tree, and returns the number of bytes shown.
 pub(super) fn message(
     tree: &Tree,
     label: &str,
@@ -62,7 +62,7 @@ impl Room {
     }
 }
 
-/// The parts that there are, each in its colour.
+/// Renders the colour legend for the parts present.
 fn legend(root: &Node, html: &mut Html) {
     let runs = runs(std::slice::from_ref(root));
     html.element("ul", &[("class", "legend")], |html| {
@@ -74,7 +74,7 @@ fn legend(root: &Node, html: &mut Html) {
     });
 }
 
-/// The tables of what was decompressed, in the order in which the tree's rows count them.
+/// Renders a hex table for each decompressed region, in tree order.
 fn regions<'a>(node: &'a Node, path: &mut Vec<&'a str>, room: &mut Room, html: &mut Html) {
     path.push(&node.name);
     for child in &node.children {

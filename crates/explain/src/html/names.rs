@@ -8,17 +8,17 @@ use serde::Serialize;
 use super::{batches, errors, features, index, records};
 use crate::{Direction, apis, message_schema};
 
-/// What a search looks through.
+/// The search index.
 #[derive(Serialize)]
 struct Names {
-    /// Name, what it is, and where: a page, or a place on one.
+    /// The name, kind and URL of each search target.
     pages: Vec<(String, String, String)>,
-    /// For each field the messages that have it: the index of the page times 4, and 1 for its
-    /// request or 2 for its response, or neither for a record.
+    /// The messages that contain each field name, encoded as `4 * page index` plus 1 for a request,
+    /// 2 for a response or 0 for a record.
     fields: BTreeMap<&'static str, Vec<usize>>,
 }
 
-/// The script with all names.
+/// Generates the script that defines the search index.
 pub(super) fn script() -> String {
     let mut names = Names {
         pages: Vec::new(),

@@ -6,13 +6,12 @@ use flate2::write::DeflateEncoder;
 use super::element::Html;
 use crate::json::Base64;
 
-/// What separates pieces; no HTML has it.
+/// The fragment separator. NUL never occurs in the generated HTML.
 const SEPARATOR: u8 = 0;
 
-/// Pieces of HTML in one data block, for the page's script to unpack: DEFLATE in base64.
+/// Embeds HTML fragments as base64-encoded DEFLATE data, which the page's script unpacks.
 ///
-/// The versions of an API differ little, and a page with all of them as they are would be ten times
-/// as large.
+/// API versions are very similar, so an uncompressed page would be ten times as large.
 pub(super) fn packed<'a>(
     id: &'static str,
     pieces: impl Iterator<Item = &'a Html>,

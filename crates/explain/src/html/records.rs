@@ -12,12 +12,12 @@ use crate::{Options, about, decode, schema};
 
 pub(super) const PATH: &str = "records.html";
 
-/// What is kept together, and where.
+/// A section of the record list.
 struct Group {
     title: &'static str,
     text: &'static str,
     kinds: &'static [Kind],
-    /// The only folder of schemas that it is of.
+    /// If set, the section includes only schemas from this directory.
     folder: Option<&'static str>,
 }
 
@@ -65,7 +65,7 @@ impl Group {
     }
 }
 
-/// Every message that is no request and no response, and has a version.
+/// All schemas with a supported version, other than requests and responses.
 pub(super) fn all() -> impl Iterator<Item = &'static Schema> {
     schemas::ALL
         .iter()
@@ -74,12 +74,12 @@ pub(super) fn all() -> impl Iterator<Item = &'static Schema> {
         .filter(|schema| !schema.valid_versions.is_empty())
 }
 
-/// Where a record's page is, from the first page.
+/// The path of a record's page, relative to the site root.
 pub(super) fn path(name: &str) -> String {
     format!("records/{name}.html")
 }
 
-/// The page that lists them.
+/// Renders the list of record types.
 pub(super) fn list(shell: Shell) -> String {
     let mut content = Html::new();
     let html = &mut content;
@@ -113,7 +113,7 @@ fn row(schema: &Schema, html: &mut Html) {
     });
 }
 
-/// The page of a record.
+/// Renders the page of one record type.
 pub(super) fn page(of: &'static Schema, shell: Shell) -> String {
     let range = VersionRange::new(of.valid_versions.min, of.valid_versions.max);
     let all: Vec<i16> = range.iter().collect();

@@ -1,21 +1,21 @@
 use super::element::Html;
 use super::{assets, batches, decode, errors, features, records};
 
-/// What is around a page's content.
+/// The layout that surrounds a page's content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Shell {
-    /// One of many pages, with what leads to the others.
+    /// A page of the site, with navigation.
     Site {
-        /// The way to the first page's folder: empty, or `../`.
+        /// The relative path to the site root: empty or `../`.
         root: &'static str,
-        /// Whether there is a server that decodes.
+        /// Whether the Decode page is available.
         served: bool,
     },
-    /// A page of its own, with all that it needs in it.
+    /// A self-contained page with inline assets.
     Alone,
 }
 
-/// Where the reader is, for the navigation.
+/// The active navigation item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Section {
     Apis,
@@ -38,7 +38,7 @@ impl Section {
 }
 
 impl Shell {
-    /// A whole page.
+    /// Wraps content in a complete HTML document.
     pub(super) fn page(self, section: Section, title: &str, content: &Html) -> String {
         let mut html = Html::new();
         html.void("!DOCTYPE", &[("html", "")]);
@@ -74,7 +74,7 @@ impl Shell {
                 html.void("link", &[("rel", "stylesheet"), ("href", &style)]);
                 let icon = format!("{root}{}", assets::ICON_PATH);
                 html.void("link", &[("rel", "icon"), ("href", &icon)]);
-                // Not deferred: the theme is to be there before anything is painted.
+                // Not deferred: the theme must be set before the first paint.
                 let script = format!("{root}{}", assets::SCRIPT_PATH);
                 html.leaf("script", &[("src", &script)], "");
                 let names = format!("{root}{}", assets::NAMES_PATH);
@@ -104,7 +104,7 @@ impl Shell {
                         html.leaf("a", &attributes[..used], name);
                     }
                 });
-                // The script fills it in: without one there is no search.
+                // A placeholder that the script fills with the search box.
                 html.leaf("div", &[("class", "search"), ("data-root", root)], "");
             }
             Self::Alone => html.element("span", &[("class", "brand")], brand),

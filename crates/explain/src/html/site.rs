@@ -4,10 +4,10 @@ use super::shell::Shell;
 use super::{api, assets, batches, decode, errors, features, index, names, records};
 use crate::{apis, schema};
 
-/// All pages, with links from one to the other that work from the file system.
+/// The protocol reference site. Links are relative, so it works without a server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Site {
-    /// Whether there is a server behind the pages that decodes bytes.
+    /// Whether the site is served over HTTP and includes the Decode page.
     pub served: bool,
 }
 
@@ -28,7 +28,7 @@ enum Kind {
 }
 
 impl Page {
-    /// Where it is, with slashes, such as `apis/ElectLeaders.html`.
+    /// The relative URL, such as `apis/ElectLeaders.html`.
     pub fn path(self) -> String {
         match self.0 {
             Kind::Index => "index.html".to_owned(),
@@ -43,19 +43,19 @@ impl Page {
     }
 }
 
-/// What pages need besides themselves.
+/// A static file that pages refer to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Asset {
-    /// Where it is, with slashes.
+    /// The relative URL.
     pub path: &'static str,
-    /// Its type.
+    /// The MIME type.
     pub media_type: &'static str,
-    /// What is in it.
+    /// The file content.
     pub content: String,
 }
 
 impl Site {
-    /// Its pages.
+    /// All pages of the site.
     pub fn pages(self) -> impl Iterator<Item = Page> {
         [Kind::Index]
             .into_iter()
@@ -67,7 +67,7 @@ impl Site {
             .map(Page)
     }
 
-    /// A page.
+    /// Renders a page.
     pub fn render(self, page: Page) -> String {
         let shell = |root| Shell::Site {
             root,
@@ -92,8 +92,7 @@ impl Site {
         }
     }
 
-    /// The page of a served site that takes bytes, with what [`super::decoded`] or
-    /// [`super::problem`] made of some.
+    /// Renders the Decode page around a fragment from [`super::decoded`] or [`super::problem`].
     pub fn decode_page(self, result: &str) -> String {
         let shell = Shell::Site {
             root: "",
@@ -102,7 +101,7 @@ impl Site {
         decode::page(shell, result)
     }
 
-    /// The style, the script and the like.
+    /// The static files, such as the stylesheet and scripts.
     pub fn assets(self) -> Vec<Asset> {
         vec![
             Asset {

@@ -1,6 +1,6 @@
 use super::element::Html;
 
-/// A table of text that scrolls within itself where it is too wide.
+/// Renders a table that scrolls horizontally if it is too wide.
 pub fn table(
     class: &'static str,
     caption: &str,
@@ -20,7 +20,7 @@ pub fn table(
             html.element("thead", &[], |html| {
                 html.element("tr", &[], |html| {
                     for heading in headings {
-                        // A heading that says nothing is none.
+                        // An empty heading is not marked up as a header cell.
                         match heading.is_empty() {
                             true => html.leaf("td", &[], ""),
                             false => html.leaf("th", &[("scope", "col")], heading),
@@ -33,7 +33,7 @@ pub fn table(
     });
 }
 
-/// A name that heads a row, perhaps as a link, with what it means below it.
+/// Renders a row header: a name, optionally linked, above its description.
 pub(super) fn named(name: &str, link: Option<&str>, about: &str, html: &mut Html) {
     html.element("th", &[("scope", "row")], |html| {
         match link {

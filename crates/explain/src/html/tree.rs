@@ -4,16 +4,16 @@ use crate::text::shown;
 use crate::words::count;
 use crate::{Node, Role};
 
-/// How deep rows are indented; those that are deeper stay there.
+/// The maximum indentation level.
 pub(super) const DEEPEST: usize = 20;
 
-/// The rows of trees: how many more there may be.
+/// Renders field tables within a per-page row limit.
 pub(super) struct Rows {
-    /// How many rows may be added.
+    /// The remaining row budget.
     left: usize,
-    /// How many rows there would have been beyond that.
+    /// The number of rows omitted because of the limit.
     dropped: usize,
-    /// The bytes that offsets count in, as their tables follow each other in the page.
+    /// Numbers the byte regions, in the order of their hex tables.
     regions: usize,
 }
 
@@ -26,12 +26,12 @@ impl Rows {
         }
     }
 
-    /// Whether there may be no more rows.
+    /// Whether the row limit has been reached.
     pub(super) fn is_full(&self) -> bool {
         self.left == 0
     }
 
-    /// A table with a row for each of the nodes and those below them.
+    /// Renders one row for each node and its descendants.
     pub(super) fn table(&mut self, nodes: &[Node], label: &str, html: &mut Html) {
         self.regions = 0;
         self.dropped = 0;
@@ -95,7 +95,7 @@ fn row(node: &Node, depth: usize, region: usize, html: &mut Html) {
         html.leaf("td", &[], &node.offset.to_string());
         html.leaf("td", &[], &node.len.to_string());
         html.element("th", &[("scope", "row")], |html| {
-            // What only helps to read a field stays in the background.
+            // De-emphasise length prefixes and similar framing.
             let tag = if node.role == Role::Prefix { "i" } else { "b" };
             html.leaf(tag, &[], &node.name);
             if node.ty != node.name {
@@ -128,7 +128,7 @@ fn attributed(
     let class = format!("{class} d{}", depth.min(DEEPEST));
     let region = region.to_string();
     let attributes = [("class", class.as_str()), ("data-region", &region)];
-    // Nearly all rows are of the first region.
+    // Omit the region attribute for region 0, which nearly all rows use.
     let used = if region == "0" { 1 } else { 2 };
     html.element("tr", &attributes[..used], content);
 }

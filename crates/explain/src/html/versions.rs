@@ -6,17 +6,17 @@ use super::table::{named, table};
 use crate::changes::{Change, Sign};
 use crate::fields::fields;
 
-/// The versions of a message, of which a page shows one.
+/// The versions that a page can switch between.
 pub(super) struct Versions {
     pub(super) all: Vec<i16>,
-    /// The index of the one that is shown first.
+    /// The index of the initially shown version.
     pub(super) shown: usize,
-    /// The first one that is not stable, and all after it.
+    /// The first unstable version; later ones are unstable too.
     pub(super) unstable: Option<i16>,
 }
 
 impl Versions {
-    /// The choice, the shown panel, what follows it, and all panels for the script.
+    /// Renders the version picker, the initial panel, the change history and the packed panels.
     pub(super) fn add(&self, panels: &[Html], changes: &Html, html: &mut Html) {
         self.picker(html);
         html.element("div", &[("id", "version")], |html| {
@@ -26,7 +26,7 @@ impl Versions {
         packed("versions", panels.iter(), html);
     }
 
-    /// The versions to choose from; without the script only one is there.
+    /// Renders the version picker, which needs JavaScript.
     fn picker(&self, html: &mut Html) {
         let shown = self.all[self.shown];
         let text = format!("This is version {shown}; a script shows the others.");
@@ -55,7 +55,7 @@ impl Versions {
     }
 }
 
-/// The fields of a message in a version.
+/// Renders the schema table of a message version.
 pub(super) fn schema(schema: &'static Schema, version: i16, id: &str, html: &mut Html) {
     let label = format!("{} v{version}", schema.name);
     html.leaf("h2", &[("id", id)], &label);
@@ -73,7 +73,7 @@ pub(super) fn schema(schema: &'static Schema, version: i16, id: &str, html: &mut
     });
 }
 
-/// What changed, below a title.
+/// Renders a titled list of changes.
 pub(super) fn changes(title: &str, changes: &[Change], html: &mut Html) {
     html.element("div", &[], |html| {
         html.leaf("h4", &[], title);
@@ -86,7 +86,7 @@ pub(super) fn changes(title: &str, changes: &[Change], html: &mut Html) {
                     Sign::Same => ("same", ""),
                 };
                 html.element("li", &[("class", class)], |html| {
-                    // The sign is a matter of style, which not everyone sees.
+                    // The marker is drawn by CSS, so add a word for screen readers.
                     if !word.is_empty() {
                         html.leaf("span", &[("class", "unseen")], word);
                     }
@@ -97,7 +97,7 @@ pub(super) fn changes(title: &str, changes: &[Change], html: &mut Html) {
     });
 }
 
-/// The section of what each version changed, the newest first. `add` writes what is between two.
+/// Renders the version history, newest first. `add` renders the changes between two versions.
 pub(super) fn changes_section<E>(
     (first, last): (i16, i16),
     html: &mut Html,

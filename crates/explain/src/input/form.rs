@@ -1,21 +1,21 @@
-//! What bytes are, told from how they begin and from the name of their file.
+//! Detects the input format from the first bytes and the file name.
 
 use klamm_protocol::records::BatchHeader;
 
 use crate::log::IndexKind;
 
-/// What people have: frames of a connection, a capture, or a file of a log directory.
+/// An input format: protocol frames, a packet capture, or a file from a log directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Form {
-    /// Requests or responses, one after the other, with or without a body only.
+    /// A sequence of requests or responses, or a bare message body.
     Frames,
-    /// A capture of network traffic as libpcap writes it.
+    /// A packet capture in libpcap's format.
     Pcap,
-    /// A capture in the format of Wireshark.
+    /// A packet capture in pcapng, Wireshark's default format.
     Pcapng,
     /// A log segment: batches of records.
     Log,
-    /// A snapshot of the metadata log (`.checkpoint`): batches of records too.
+    /// A metadata snapshot (`.checkpoint`), which also consists of record batches.
     Snapshot,
     /// An offset index (`.index`).
     OffsetIndex,
@@ -23,14 +23,14 @@ pub enum Form {
     TimeIndex,
     /// An index of aborted transactions (`.txnindex`).
     TransactionIndex,
-    /// The state of producers (`.snapshot`).
+    /// A producer state snapshot (`.snapshot`).
     Producers,
     /// A text file: `meta.properties`, `quorum-state`, checkpoints of offsets and epochs.
     Text,
 }
 
 impl Form {
-    /// Every form.
+    /// All formats.
     pub const ALL: [Self; 10] = [
         Self::Frames,
         Self::Pcap,
@@ -60,7 +60,7 @@ impl Form {
         }
     }
 
-    /// What an index finds, if it is one.
+    /// The index kind, if this is an index format.
     pub fn index_kind(self) -> Option<IndexKind> {
         match self {
             Self::OffsetIndex => Some(IndexKind::Offset),
@@ -70,10 +70,10 @@ impl Form {
         }
     }
 
-    /// What bytes are that begin with `start`, in a file of this name. [`START_BYTES`] are enough.
+    /// Detects the format from the first [`START_BYTES`] bytes and the file name.
     ///
-    /// Captures say what they are, files of a log directory are named after it, and a batch has its
-    /// magic where no frame has one. All else is taken for frames.
+    /// Checks for a capture's magic number, then a Kafka file name, then a record batch header. The
+    /// default is [`Form::Frames`].
     pub fn tell(start: &[u8], name: Option<&str>) -> Self {
         capture(start)
             .or_else(|| name.and_then(named))
@@ -101,8 +101,8 @@ fn capture(start: &[u8]) -> Option<Form> {
     }
 }
 
-/// What Apache Kafka keeps under a name. It appends `.deleted`, `.cleaned` and `.swap` to files on
-/// their way out or in.
+/// Recognises the file names in a log directory, including the temporary suffixes `.deleted`,
+/// `.cleaned` and `.swap`.
 fn named(name: &str) -> Option<Form> {
     let name = [".deleted", ".cleaned", ".swap"]
         .iter()
@@ -128,7 +128,7 @@ fn named(name: &str) -> Option<Form> {
     }
 }
 
-/// The offset that the name of a file in a log directory begins with.
+/// Parses the base offset from the name of a segment or index file.
 pub fn base_offset(name: &str) -> Option<i64> {
     let end = name
         .find(|c: char| !c.is_ascii_digit())
@@ -136,8 +136,8 @@ pub fn base_offset(name: &str) -> Option<i64> {
     name[..end].parse().ok()
 }
 
-/// Whether bytes begin as a batch does, and not as a frame: the first half of the offset is 0 in
-/// logs of up to four billion records, and no frame has a size of 0.
+/// Whether the bytes start like a record batch. The first four bytes of an offset below 2^32 are
+/// zero, which is not a valid frame size.
 fn is_batch(start: &[u8]) -> bool {
     let Some((before, [magic])) = start.get(..17).and_then(|start| start.split_last_chunk()) else {
         return false;

@@ -1,4 +1,4 @@
-//! Bytes as texts that are written piece by piece.
+//! Streaming formatters for hex, base64 and JSON lines.
 
 use std::fmt;
 use std::io;
@@ -10,7 +10,7 @@ use serde::ser::{Serialize, Serializer};
 
 use crate::text::{hex, needs_escape};
 
-/// Bytes that become text at once: a multiple of 3, so that base64 pads the last ones only.
+/// The number of bytes converted to hex at a time.
 const STEP: usize = 3 << 10;
 
 /// Lower-case hexadecimal digits, `**` for each byte of a secret.
@@ -24,7 +24,7 @@ impl<'a> Hex<'a> {
         Self::without(bytes, Vec::new())
     }
 
-    /// Leaves out the bytes in `hidden`, which is in order.
+    /// Masks the sorted ranges in `hidden`.
     pub(super) fn without(bytes: &'a [u8], hidden: Vec<Range<usize>>) -> Self {
         Self { bytes, hidden }
     }
@@ -77,7 +77,7 @@ impl<T: Serialize> fmt::Display for Line<T> {
     }
 }
 
-/// Takes JSON for a formatter.
+/// Adapts a formatter to the `io::Write` interface that `serde_json` needs.
 struct Pieces<'a, 'b>(&'a mut fmt::Formatter<'b>);
 
 impl Pieces<'_, '_> {
@@ -98,7 +98,7 @@ impl Pieces<'_, '_> {
 
 impl io::Write for Pieces<'_, '_> {
     fn write(&mut self, piece: &[u8]) -> io::Result<usize> {
-        // Between two calls there is always a whole character.
+        // `serde_json` never splits a character across writes.
         let text = std::str::from_utf8(piece).map_err(io::Error::other)?;
         self.write_escaped(text).map_err(io::Error::other)?;
         Ok(piece.len())

@@ -1,4 +1,4 @@
-//! Captures as JSON.
+//! JSON output for captures.
 
 use std::fmt;
 
@@ -13,8 +13,8 @@ use crate::capture::{
 };
 use crate::time::utc;
 
-/// A message of a capture, as one JSON object on one line; `tree` is what [`Message::explain`] says.
-/// What is written has several times as many bytes as the message.
+/// Formats a captured message as one JSON line; `tree` comes from [`Message::explain`]. The output
+/// is several times larger than the message.
 pub fn captured<'a>(message: &'a Message, tree: &'a Tree) -> impl fmt::Display + 'a {
     Line(Captured {
         number: message.number,
@@ -79,7 +79,7 @@ pub fn finding(finding: &Finding) -> String {
     }))
 }
 
-/// What a capture has: a JSON object on a line for each connection, then one for all of it.
+/// Formats one JSON line per connection, then one for the whole capture.
 pub fn summary(summary: &Summary) -> String {
     let mut out = String::new();
     for one in &summary.connections {

@@ -40,7 +40,7 @@ struct TraitsJson {
     tag: Option<u32>,
 }
 
-/// What differs between two versions of a request or response, as one JSON object on one line.
+/// Formats the differences between two message versions as one JSON line.
 pub fn changes(
     key: ApiKey,
     versions: (i16, i16),

@@ -10,7 +10,7 @@ use super::{Fields, Hex, Line, line};
 use crate::log::{Batch, Content, Entry, IndexEntry, Tail};
 use crate::time::utc;
 
-/// A batch of a log, as one JSON object on one line; `at` is where it starts in the segment.
+/// Formats a batch header as one JSON line; `at` is its position in the segment.
 pub fn log_batch(batch: &Batch, at: u64) -> String {
     let inner = batch.inner();
     let mut object = json!({
@@ -46,8 +46,8 @@ pub fn log_batch(batch: &Batch, at: u64) -> String {
     line(&object) + "\n"
 }
 
-/// A record of a log, as one JSON object on one line; `at` is where its batch starts in the segment.
-/// What is written has several times as many bytes as the record.
+/// Formats a record as one JSON line; `at` is its batch's position in the segment. The output is
+/// several times larger than the record.
 pub fn log_entry<'a>(batch: &Batch, entry: &'a Entry, at: u64) -> impl fmt::Display + use<'a> {
     let epoch = batch.epoch();
     Line(EntryJson { entry, epoch, at })
@@ -130,7 +130,7 @@ impl Serialize for HeadersJson<'_> {
     }
 }
 
-/// The end of a segment, as one JSON object on one line.
+/// Formats a segment's totals and trailing data as one JSON line.
 pub fn log_end(
     tail: Option<&Tail>,
     (batches, records, shown): (u64, u64, u64),
@@ -182,7 +182,7 @@ pub fn index_entry(entry: &IndexEntry) -> String {
     line(&object) + "\n"
 }
 
-/// A file of a log directory, as one JSON object on one line: what follows is in it.
+/// Formats the JSON line that introduces a file of a log directory.
 pub fn log_file(name: &str, form: &str, size: Option<u64>) -> String {
     line(&json!({"kind": "file", "file": name, "form": form, "size": size})) + "\n"
 }
@@ -192,7 +192,7 @@ pub fn text_file(text: &str) -> String {
     line(&json!({"kind": "text", "text": text})) + "\n"
 }
 
-/// The end of an index, as one JSON object on one line.
+/// Formats an index's entry count and trailing data as one JSON line.
 pub fn index_end(entries: usize, rest: &[u8]) -> String {
     let what = if rest.iter().all(|byte| *byte == 0) {
         "zeros"
@@ -203,7 +203,7 @@ pub fn index_end(entries: usize, rest: &[u8]) -> String {
     line(&json!({"kind": "end", "entries": entries, "stopped": stopped})) + "\n"
 }
 
-/// What is wrong with a batch, as one JSON object on one line.
+/// Formats a batch error as one JSON line.
 pub fn log_problem(at: u64, what: &str) -> String {
     line(&json!({"kind": "problem", "position": at, "what": what})) + "\n"
 }

@@ -17,8 +17,8 @@ struct RecordJson<'a> {
     tree: NodeJson<'a>,
 }
 
-/// The smallest instance of a type of record, as one JSON object on a line for its key, if it has one,
-/// and another for its value.
+/// Formats the smallest instance of a record type: one JSON line for the key, if any, and one for
+/// the value.
 pub fn smallest_record_lines(
     kind: &'static RecordType,
     version: i16,
@@ -55,7 +55,7 @@ struct Row {
     about: &'static str,
 }
 
-/// Every type of record, as one JSON object on a line each.
+/// Formats one JSON line per record type.
 pub fn record_list() -> String {
     RecordType::all()
         .map(|kind| {

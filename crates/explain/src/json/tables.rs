@@ -16,7 +16,7 @@ struct Api<'a> {
     about: &'static str,
 }
 
-/// Every API, as one JSON object on a line each.
+/// Formats one JSON line per API.
 pub fn list() -> String {
     let mut out = String::new();
     for key in ApiKey::all() {
@@ -56,12 +56,12 @@ struct Error {
     next_step: &'static str,
 }
 
-/// Every error code, as one JSON object on a line each.
+/// Formats one JSON line per error code.
 pub fn errors() -> String {
     ErrorCode::all().map(object).collect()
 }
 
-/// One error, by code or by name in any case.
+/// Formats one error, looked up by code or case-insensitive name.
 pub fn error(text: &str) -> Result<String, UnknownError> {
     let code = find_error(text).ok_or_else(|| UnknownError(text.to_owned()))?;
     Ok(object(code))

@@ -7,7 +7,7 @@ use crate::text::bytes_shown;
 use crate::walk::{coordinator_type, key_opening, value_opening};
 use crate::{Contents, Options, Severity, Tree, decode};
 
-/// A batch of a log: what its header says, and its records.
+/// A record batch from a log.
 #[derive(Clone, Debug)]
 pub struct Batch {
     batch: records::Batch,
@@ -16,7 +16,7 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Reads a batch. One whose end is missing may be `is_cut`; it has the records that are there.
+    /// Parses a batch. Set `is_cut` for a truncated batch to read the records that remain.
     pub fn new(bytes: Bytes, contents: Contents, is_cut: bool) -> Result<Self, String> {
         let bytes = if is_cut { patched(bytes) } else { bytes };
         let mut batches = records::Batches::new(bytes);
@@ -31,7 +31,7 @@ impl Batch {
         }
     }
 
-    /// The header; `None` in the older formats.
+    /// The batch header; `None` for magic 0 and 1.
     pub fn header(&self) -> Option<&records::BatchHeader> {
         match &self.batch {
             records::Batch::V2(batch) => Some(batch.header()),
@@ -39,12 +39,12 @@ impl Batch {
         }
     }
 
-    /// The batch as the codec has it.
+    /// The underlying `klamm-protocol` batch.
     pub fn inner(&self) -> &records::Batch {
         &self.batch
     }
 
-    /// The offset of the first record; in the older formats that of the last one.
+    /// The offset of the first record, or of the last one for magic 0 and 1.
     pub fn base_offset(&self) -> i64 {
         self.header()
             .map_or(self.batch.last_offset().0, |header| header.base_offset.0)
@@ -55,7 +55,7 @@ impl Batch {
         self.header().map(|header| header.partition_leader_epoch.0)
     }
 
-    /// What is wrong with it, but for its records.
+    /// A batch-level error, such as a checksum mismatch. Records are not checked.
     pub fn problem(&self) -> Option<String> {
         if self.is_cut {
             return None;
@@ -63,7 +63,7 @@ impl Batch {
         self.batch.verify_crc().err().map(|error| error.to_string())
     }
 
-    /// Calls `visit` for each record. Where they cannot be read to the end, says why.
+    /// Calls `visit` for each record. Returns the reason if decoding stops early.
     pub fn entries<E>(
         &self,
         options: &Options,
@@ -72,7 +72,7 @@ impl Batch {
         let limit = DecompressLimit(options.limits.decompressed_bytes);
         let records = match self.batch.records(limit) {
             Ok(records) => records,
-            // What is missing may be all of the records, or what decompressing them needs.
+            // Truncation may have removed all records or made decompression impossible.
             Err(_) if self.is_cut => return Ok(None),
             Err(error) => return Ok(Some(error.to_string())),
         };
@@ -140,7 +140,7 @@ impl Batch {
     }
 }
 
-/// A batch of which the end is missing, with the length of what is there.
+/// Rewrites the length field of a truncated batch to match the available bytes.
 fn patched(bytes: Bytes) -> Bytes {
     let mut bytes = Vec::from(bytes);
     let len = bytes.len().saturating_sub(BEFORE_LENGTH) as u32;
@@ -150,21 +150,20 @@ fn patched(bytes: Bytes) -> Bytes {
     bytes.into()
 }
 
-/// A record of a log.
+/// A decoded log record.
 #[derive(Clone, Debug)]
 pub struct Entry {
-    /// Its offset.
+    /// The record's offset.
     pub offset: i64,
-    /// Where it starts in the records of the batch, decompressed, in bytes.
+    /// The byte position within the batch's decompressed records.
     pub position: usize,
-    /// When it was created or appended, in milliseconds since 1970; -1 if that is not known.
+    /// The create or append time in milliseconds since the Unix epoch; -1 if unknown.
     pub timestamp: i64,
-    /// Its number among its producer's, if that counts.
+    /// The producer sequence number, if any.
     pub sequence: Option<i32>,
-    /// Its type: a schema's name such as `TopicRecord`, a coordinator's such as `OffsetCommit`, a
-    /// control record's such as `COMMIT`, or `data`.
+    /// The record type, such as `TopicRecord`, `OffsetCommit`, `COMMIT` or `data`.
     pub kind: String,
-    /// The version of what the value holds.
+    /// The schema version of the value.
     pub version: Option<i16>,
     /// Whether it is a control record.
     pub is_control: bool,
@@ -177,7 +176,7 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// What it says, on one line.
+    /// A one-line summary of the record's content.
     pub fn says(&self) -> String {
         let mut parts = Vec::new();
         if !self.is_control {
@@ -201,7 +200,7 @@ impl Entry {
         parts.join(" ")
     }
 
-    /// How many bytes its key, its value and its headers have.
+    /// The total size of the key, value and headers.
     pub fn content_len(&self) -> usize {
         let headers = self.headers.iter();
         let headers =
@@ -209,7 +208,7 @@ impl Entry {
         self.key.len() + self.value.len() + headers.sum::<usize>()
     }
 
-    /// What is wrong with it.
+    /// The errors found while decoding the record.
     pub fn problems(&self) -> Vec<String> {
         let mut found = Vec::new();
         for (name, content) in [("key", &self.key), ("value", &self.value)] {
@@ -226,11 +225,11 @@ impl Entry {
 /// The key or the value of a record.
 #[derive(Clone, Debug)]
 pub enum Content {
-    /// There is none.
+    /// A null key or value.
     Null,
-    /// Bytes that mean something to whoever wrote them.
+    /// Opaque application data.
     Bytes(Bytes),
-    /// A message.
+    /// A decoded message.
     Opened(Box<Tree>),
 }
 

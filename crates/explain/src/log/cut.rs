@@ -3,61 +3,61 @@ use klamm_protocol::records::BatchHeader;
 
 use crate::words::{self, does};
 
-/// The largest batch that is read, in bytes. Brokers take 1 MiB by default.
+/// The batch size limit. Brokers accept 1 MiB by default.
 pub const MAX_BATCH_BYTES: usize = 256 << 20;
 
-/// Bytes from the start of a batch that its length field does not count.
+/// The length of the offset and length fields, which the batch length excludes.
 pub(super) const BEFORE_LENGTH: usize = 12;
-/// Bytes up to the magic, which is at the same place in every format.
+/// The end of the magic byte, which has the same position in every format.
 const MAGIC_END: usize = 17;
-/// The least that may follow the length, by magic.
+/// The minimum value of the length field, indexed by magic.
 const LEAST: [usize; 3] = [14, 22, BatchHeader::LEN - BEFORE_LENGTH];
 
-/// Cuts a segment into batches.
+/// Splits a segment into batches.
 ///
-/// Call [`Cutter::feed`] with the next bytes, then [`Cutter::next_batch`] until there is none; at the
-/// end of the segment, [`Cutter::finish`].
+/// After each [`Cutter::feed`], call [`Cutter::next_batch`] until it returns `None`. Call
+/// [`Cutter::finish`] at the end of the segment.
 #[derive(Debug, Default)]
 pub struct Cutter {
     bytes: BytesMut,
-    /// Where `bytes` start in the segment.
+    /// The position of `bytes` in the segment.
     at: u64,
     stopped: Option<Stopped>,
 }
 
-/// A batch and its place.
+/// An undecoded batch and its position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Piece {
-    /// Where it starts in the segment, in bytes.
+    /// The byte position in the segment.
     pub at: u64,
-    /// All of its bytes.
+    /// The raw batch.
     pub bytes: Bytes,
 }
 
-/// The end of a segment that is no batch.
+/// Data after the last complete batch of a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Tail {
-    /// Nothing but zero bytes: room that was allocated and not written yet.
+    /// Preallocated space that contains only zeros.
     Zeros {
-        /// Where they start.
+        /// The byte position in the segment.
         at: u64,
-        /// How many there are.
+        /// The number of zero bytes.
         len: u64,
     },
-    /// The start of a batch whose rest is missing.
+    /// A truncated batch.
     Cut {
-        /// What is there of it.
+        /// The available part of the batch.
         piece: Piece,
-        /// How many bytes it would have; `None` if too few are there to tell.
+        /// The declared size; `None` if the header is too short to contain it.
         needed: Option<usize>,
     },
-    /// Bytes that no batch starts with.
+    /// Data that does not start with a valid batch header.
     Broken {
-        /// Where they start.
+        /// The byte position in the segment.
         at: u64,
-        /// How many follow to the end.
+        /// The number of bytes up to the end of the segment.
         len: u64,
-        /// Why they are no batch.
+        /// The reason why the header is invalid.
         why: String,
     },
 }
@@ -71,7 +71,7 @@ struct Stopped {
 }
 
 impl Cutter {
-    /// Takes the next bytes of the segment.
+    /// Consumes the next chunk of the segment.
     pub fn feed(&mut self, bytes: &[u8]) {
         match &mut self.stopped {
             Some(stopped) => {
@@ -82,7 +82,7 @@ impl Cutter {
         }
     }
 
-    /// The next batch, if all of it is there.
+    /// Returns the next complete batch.
     pub fn next_batch(&mut self) -> Option<Piece> {
         if self.stopped.is_some() {
             return None;
@@ -108,12 +108,12 @@ impl Cutter {
         }
     }
 
-    /// Whether what is left is no batch, so that only its length matters.
+    /// Whether an invalid batch header was found. Further input is only counted.
     pub fn has_stopped(&self) -> bool {
         self.stopped.is_some()
     }
 
-    /// What is left at the end of the segment.
+    /// Returns any data after the last complete batch.
     pub fn finish(mut self) -> Option<Tail> {
         if let Some(Stopped {
             why,
@@ -151,7 +151,7 @@ fn is_zeroed(bytes: &[u8]) -> bool {
         .all(|block| ZEROS.starts_with(block))
 }
 
-/// How long the batch is that starts here; `None` if more bytes are needed to tell.
+/// The size of the batch at the start of `bytes`; `None` if more input is needed.
 fn batch_len(bytes: &[u8]) -> Result<Option<usize>, String> {
     let Some((before, [magic])) = bytes.get(..MAGIC_END).and_then(|b| b.split_last_chunk()) else {
         return Ok(None);

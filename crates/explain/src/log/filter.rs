@@ -4,30 +4,30 @@ use thiserror::Error;
 use super::{Batch, Entry};
 use crate::RecordType;
 
-/// Which records are shown.
+/// Selects records from a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Filter {
-    /// The first offset.
+    /// The first offset to include.
     pub from: Option<i64>,
-    /// The last offset.
+    /// The last offset to include.
     pub to: Option<i64>,
-    /// Names of types; any where there are none.
+    /// The record types to include; empty means all.
     pub kinds: Vec<String>,
 }
 
-/// No record has a type of this name.
+/// The error for an unknown record type name.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("there is no type of record {0:?}")]
 pub struct UnknownKind(pub String);
 
-/// What records of topics that are not Apache Kafka's own are called.
+/// The type name for records of user topics.
 pub(super) const DATA: &str = "data";
-/// All control records.
+/// The type name that matches all control records.
 const CONTROL: &str = "control";
 
 impl Filter {
-    /// Adds a type by its name, in any case: one of [`RecordType::all`], of a control record such as
-    /// `COMMIT`, `control` for all of these, or `data`.
+    /// Adds a type by case-insensitive name: one of [`RecordType::all`], a control type such as
+    /// `COMMIT`, `control` for all control records, or `data`.
     pub fn add_kind(&mut self, name: &str) -> Result<(), UnknownKind> {
         let mut control = (0..=6).map(|code| ControlType::from_code(code).to_string());
         let found = RecordType::find(name)
@@ -43,20 +43,20 @@ impl Filter {
         Ok(())
     }
 
-    /// Whether a batch may have records that are shown.
+    /// Whether a batch may contain matching records.
     pub fn takes_batch(&self, batch: &Batch) -> bool {
         let last = batch.inner().last_offset().0;
         self.from.is_none_or(|from| last >= from) && !self.is_past(batch)
     }
 
-    /// Whether a batch comes after all that is shown.
+    /// Whether a batch starts after the offset range.
     pub fn is_past(&self, batch: &Batch) -> bool {
-        // Only batches of magic 2 say their first offset.
+        // Only magic 2 stores the first offset.
         let first = batch.header().map(|header| header.base_offset.0);
         self.to.zip(first).is_some_and(|(to, first)| first > to)
     }
 
-    /// Whether a record is shown.
+    /// Whether a record matches.
     pub fn takes(&self, entry: &Entry) -> bool {
         self.from.is_none_or(|from| entry.offset >= from)
             && self.to.is_none_or(|to| entry.offset <= to)

@@ -1,13 +1,13 @@
 use super::{Batch, Content, Cutter, Entry};
 use crate::{Contents, Options};
 
-/// How many bytes, and how many records, are looked at.
+/// The limits on bytes and records to sample.
 const MOST_BYTES: usize = 1 << 20;
 const MOST_RECORDS: usize = 20;
 
 impl Contents {
-    /// What the records of a log look like, from its first ones: what all of them can be read as
-    /// without a fault. Nothing where that is no topic of Apache Kafka's own, or more than one.
+    /// Detects the internal topic whose format decodes all of a segment's first records. Returns
+    /// [`Contents::Opaque`] unless exactly one does.
     pub fn guess(segment: &[u8]) -> Self {
         let mut cutter = Cutter::default();
         cutter.feed(&segment[..segment.len().min(MOST_BYTES)]);
@@ -49,7 +49,7 @@ impl Contents {
 }
 
 impl Entry {
-    /// Whether the value, and the key if there is one, are messages without a fault.
+    /// Whether the value and any key decoded without errors.
     fn is_whole(&self) -> bool {
         let is_whole = |content: &Content| match content {
             Content::Opened(tree) => tree.problems.is_empty(),

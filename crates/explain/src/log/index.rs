@@ -1,18 +1,18 @@
 use bytes::{Buf, Bytes};
 
-/// What an index finds.
+/// The kind of an index file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IndexKind {
-    /// Where the batch with an offset is: `.index`.
+    /// Maps offsets to file positions: `.index`.
     Offset,
-    /// Which offset has a timestamp: `.timeindex`.
+    /// Maps timestamps to offsets: `.timeindex`.
     Time,
-    /// Which transactions were aborted: `.txnindex`.
+    /// Lists aborted transactions: `.txnindex`.
     Transaction,
 }
 
 impl IndexKind {
-    /// Bytes of an entry.
+    /// The size of an entry in bytes.
     pub fn entry_len(self) -> usize {
         match self {
             Self::Offset => 8,
@@ -25,16 +25,16 @@ impl IndexKind {
 /// An entry of an index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IndexEntry {
-    /// The batch that has an offset.
+    /// An offset index entry.
     Offset {
-        /// The offset, which is the last one of the batch.
+        /// The last offset of the batch.
         offset: i64,
         /// Where the batch starts in the segment, in bytes.
         position: i32,
     },
     /// The largest timestamp up to an offset.
     Time {
-        /// In milliseconds since 1970.
+        /// Milliseconds since the Unix epoch.
         timestamp: i64,
         /// The offset.
         offset: i64,
@@ -43,18 +43,18 @@ pub enum IndexEntry {
     Aborted {
         /// The version of the entry.
         version: i16,
-        /// Whose it was.
+        /// The transaction's producer ID.
         producer_id: i64,
         /// The offset of its first record.
         first_offset: i64,
-        /// The offset of its marker.
+        /// The offset of the abort marker.
         last_offset: i64,
         /// The last stable offset when it was aborted.
         last_stable_offset: i64,
     },
 }
 
-/// The entries of an index, in order. Room that was allocated and not written yet ends them.
+/// An iterator over index entries, which stops at preallocated space.
 #[derive(Clone, Debug)]
 pub struct IndexEntries {
     kind: IndexKind,
@@ -63,7 +63,7 @@ pub struct IndexEntries {
 }
 
 impl IndexEntries {
-    /// Reads an index. Its offsets count from the first one of the segment, which names the file.
+    /// Reads an index. Stored offsets are relative to `base_offset`, which is in the file name.
     pub fn new(kind: IndexKind, base_offset: i64, bytes: Bytes) -> Self {
         Self {
             kind,
@@ -72,13 +72,12 @@ impl IndexEntries {
         }
     }
 
-    /// What follows the last entry: zeros of an index that is still written to, and else bytes that
-    /// are too few for an entry.
+    /// The bytes after the last entry: preallocated zeros or a truncated entry.
     pub fn rest(&self) -> &[u8] {
         &self.rest
     }
 
-    /// Whether nothing but room that was not written to follows.
+    /// Whether only zeros follow the last entry.
     pub fn is_sound(&self) -> bool {
         self.rest.iter().all(|byte| *byte == 0)
     }

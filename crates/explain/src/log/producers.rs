@@ -4,12 +4,12 @@ use crate::catalog::schema;
 use crate::walk::Opening;
 use crate::{Node, Options, Problem, Severity, Tree, decode};
 
-/// Where the checksum is: after the version.
+/// The position of the checksum, which follows the version.
 const CRC: usize = 2;
-/// Where the bytes start that it covers.
+/// The position of the first byte that the checksum covers.
 const CRC_COVERS_FROM: usize = 6;
 
-/// Explains the state of producers that Apache Kafka keeps beside a segment (`.snapshot`).
+/// Decodes a producer state snapshot (`.snapshot`).
 pub fn producers(bytes: Bytes, options: &Options) -> Tree {
     let schema = schema("ProducerSnapshot").expect("the schemas have it");
     let mut tree = decode::opened(bytes, Opening::Versioned(schema), options);

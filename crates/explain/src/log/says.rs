@@ -3,11 +3,11 @@ use klamm_schema::camel_case;
 use crate::text::shown_value;
 use crate::{Node, Role, Value};
 
-/// How many characters of a record a line shows.
+/// The maximum length of a record summary, in characters.
 const LONGEST: usize = 1_000;
 
-/// The fields among nodes on one line, as `name=value`: structs in braces, arrays in brackets, nulls
-/// left out.
+/// Formats fields on one line as `name=value`, with structs in braces, arrays in brackets, and
+/// nulls omitted.
 pub(crate) fn fields(nodes: &[Node]) -> String {
     let mut out = String::new();
     add_fields(nodes, &mut out);

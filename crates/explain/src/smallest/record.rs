@@ -8,14 +8,14 @@ use crate::{Contents, Options, RecordType, Tree, decode};
 /// The smallest instance of a type of record.
 #[derive(Clone, Debug)]
 pub struct SmallestRecord {
-    /// The key, explained; `None` where records of the topic have none.
+    /// The decoded key; `None` if the topic's records have no keys.
     pub key: Option<Tree>,
-    /// The value, explained.
+    /// The decoded value.
     pub value: Tree,
 }
 
-/// The smallest instance of a type of record, as it is in a log: the message with what is in front of
-/// it. `None` if the type does not have the version.
+/// The smallest instance of a record type, with its type and version prefix as stored in a log.
+/// Returns `None` for an unsupported version.
 pub fn smallest_record(kind: &RecordType, version: i16) -> Option<SmallestRecord> {
     if !kind.value.valid_versions.contains(version) {
         return None;
@@ -28,7 +28,7 @@ pub fn smallest_record(kind: &RecordType, version: i16) -> Option<SmallestRecord
     };
     let numbers = [kind.code, version].map(|number| number as u8);
     let (front, opening) = match kind.contents {
-        // Types and versions are less than 128, so that each is a byte as a varint.
+        // Types and versions are below 128, so each varint is one byte.
         Contents::Metadata => ([&[1], &numbers[..]].concat(), Opening::Metadata),
         Contents::RemoteLog => (numbers.to_vec(), Opening::RemoteLog),
         _ => (

@@ -1,4 +1,4 @@
-//! Captures for people: a summary, and a line for each message.
+//! Text output for captures: the summary and the message list.
 
 use core::net::SocketAddr;
 
@@ -25,7 +25,7 @@ pub fn message_headings(look: Look) -> String {
     format!("{}\n", look.bold(line.trim_end()))
 }
 
-/// A message of a capture that starts at `start`, on a line.
+/// Formats a message on one line, with its time relative to `start`.
 pub fn message_line(message: &Message, start: Time, look: Look) -> String {
     let kind = match message.kind {
         Kind::Message(direction) => direction.name().to_owned(),
@@ -68,7 +68,7 @@ pub fn message_line(message: &Message, start: Time, look: Look) -> String {
     format!("{}\n", line.trim_end())
 }
 
-/// The columns of a message; nothing is cut off.
+/// Aligns the columns of a message line without truncating them.
 fn line_of(
     [number, time, connection, kind, api, version]: [&str; 6],
     [id, size, latency, errors]: [&str; 4],
@@ -79,7 +79,7 @@ fn line_of(
     )
 }
 
-/// A finding in a capture that starts at `start`, on a line.
+/// Formats a finding on one line, with its time relative to `start`.
 pub fn finding_line(finding: &Finding, start: Time, look: Look) -> String {
     let text = finding.to_string();
     format!(
@@ -95,7 +95,7 @@ pub fn finding_line(finding: &Finding, start: Time, look: Look) -> String {
     )
 }
 
-/// What a capture has: its packets, then each connection with what is said in it.
+/// Formats the packet counts and per-connection statistics.
 pub fn summary(summary: &Summary, look: Look) -> String {
     let mut out = packets(summary, look);
     let start = summary.packets.first.unwrap_or_default();
@@ -312,7 +312,7 @@ fn name_of(key: ApiKey) -> String {
         .map_or_else(|| format!("API {}", key.0), str::to_owned)
 }
 
-/// An error code, and how often it occurs.
+/// Formats an error code with its count.
 fn error(code: i16, count: u64) -> String {
     let name = ErrorCode(code).name().unwrap_or("unknown error");
     match count {
@@ -326,7 +326,7 @@ fn seconds(nanos: u64) -> String {
     format!("{}.{:06}", nanos / 1_000_000_000, nanos / 1_000 % 1_000_000)
 }
 
-/// Nanoseconds with three digits.
+/// Formats a duration with three significant digits.
 pub(crate) fn duration(nanos: u64) -> String {
     let (unit, name) = match nanos {
         0..1_000 => return format!("{nanos} ns"),

@@ -4,7 +4,7 @@ use super::Look;
 use crate::changes::{Sign, between};
 use crate::{Direction, NoSuchVersion, message_schema};
 
-/// What differs between two versions of an API.
+/// Formats the differences between two versions of an API.
 pub fn changes(
     key: ApiKey,
     (from, to): (i16, i16),

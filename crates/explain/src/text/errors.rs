@@ -5,15 +5,15 @@ use super::table::Table;
 use super::{Look, wrap};
 use crate::about;
 
-/// Widest text of a paragraph.
+/// The maximum paragraph width.
 const WIDEST: usize = 100;
 
-/// No error has the code or name.
+/// The error for an unknown error code or name.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("there is no error {0:?}")]
 pub struct UnknownError(pub String);
 
-/// Every error code, a line each.
+/// Formats a table of all error codes.
 pub fn errors(look: Look) -> String {
     let mut table = Table::new(&["CODE", "NAME", "RETRIABLE", "MEANING"], &[0]);
     for code in ErrorCode::all() {
@@ -35,7 +35,7 @@ pub fn errors(look: Look) -> String {
     table.render(look)
 }
 
-/// One error, by code or by name in any case.
+/// Formats one error, looked up by code or case-insensitive name.
 pub fn error(text: &str, look: Look) -> Result<String, UnknownError> {
     let code = find_error(text).ok_or_else(|| UnknownError(text.to_owned()))?;
     let mut out = format!("{}\n", look.bold(&code.to_string()));
@@ -58,7 +58,7 @@ pub fn error(text: &str, look: Look) -> Result<String, UnknownError> {
     Ok(out)
 }
 
-/// The error with a code or a name.
+/// Looks up an error by code or name.
 pub(crate) fn find_error(text: &str) -> Option<ErrorCode> {
     let number = text.parse::<i16>().ok();
     ErrorCode::all().find(|code| {

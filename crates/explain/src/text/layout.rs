@@ -3,15 +3,15 @@ use std::ops::Range;
 use super::{Look, colour};
 use crate::{Node, Part, Region, Tree, words};
 
-/// Bytes of a row.
+/// Bytes per row.
 const ROW: usize = 16;
-/// How many bytes a layout shows; the others are counted.
+/// The maximum number of bytes in a hex dump; the rest are only counted.
 const MOST: usize = 64 << 10;
-/// How many runs the legend lists.
+/// The maximum number of byte ranges in the legend.
 const MOST_RUNS: usize = 12;
 
-/// The bytes, 16 a row with offsets, in the colours of the parts that they belong to, and then what was
-/// decompressed. Secrets are `**`.
+/// Formats a hex dump coloured by message part, followed by any decompressed regions. Secrets
+/// appear as `**`.
 pub fn layout(tree: &Tree, look: Look) -> String {
     let mut out = rows(
         &tree.bytes,
@@ -74,7 +74,7 @@ fn rows(bytes: &[u8], nodes: &[Node], hidden: &[Range<usize>], look: Look) -> St
     out
 }
 
-/// Neighbouring bytes of one part, and which.
+/// Merges adjacent leaves of the same part into byte ranges.
 pub(crate) fn runs(nodes: &[Node]) -> Vec<(Range<usize>, Part)> {
     let mut runs: Vec<(Range<usize>, Part)> = Vec::new();
     for node in nodes {
@@ -87,7 +87,7 @@ pub(crate) fn runs(nodes: &[Node]) -> Vec<(Range<usize>, Part)> {
     runs
 }
 
-/// `frame 0-3, header 4-14, …`, or the names alone where there are too many.
+/// Formats `frame 0-3, header 4-14, …`, or only the part names if there are too many ranges.
 fn legend(runs: &[(Range<usize>, Part)], look: Look) -> String {
     let words: Vec<String> = if runs.len() <= MOST_RUNS {
         runs.iter()
@@ -113,7 +113,7 @@ fn legend(runs: &[(Range<usize>, Part)], look: Look) -> String {
     }
 }
 
-/// Colours bytes in ascending order.
+/// Colours bytes, which must be visited in ascending order.
 struct Painter<'a> {
     runs: &'a [(Range<usize>, Part)],
     hidden: &'a [Range<usize>],
@@ -156,7 +156,7 @@ impl Painter<'_> {
         out
     }
 
-    /// The bytes that are printable ASCII, and dots. The last user of a row's bytes.
+    /// Formats a row's ASCII column. Call it after `hex`, because it advances past the row.
     fn text(&mut self, start: usize, row: &[u8]) -> String {
         let mut out = String::new();
         for (column, byte) in row.iter().enumerate() {

@@ -4,7 +4,7 @@ use super::Look;
 use super::table::Table;
 use crate::{Direction, about, message_schema};
 
-/// Every API, a line each.
+/// Formats a table of all APIs.
 pub fn list(look: Look) -> String {
     let mut table = Table::new(
         &[

@@ -4,10 +4,10 @@ use crate::time::utc;
 use crate::words::{are, bytes, count};
 use crate::{Severity, Tree};
 
-/// Columns of the offset, of the epoch and of the type.
+/// The widths of the offset, epoch and type columns.
 const WIDTHS: [usize; 3] = [10, 5, 28];
 
-/// The headings above records of a log.
+/// The column headings for [`log_entry`].
 pub fn log_headings(look: Look) -> String {
     let [offset, epoch, kind] = WIDTHS;
     let line = format!(
@@ -56,7 +56,7 @@ pub fn log_entry(batch: &Batch, entry: &Entry, look: Look) -> String {
     line
 }
 
-/// What is wrong with a batch.
+/// Formats a batch error.
 pub fn log_problem(at: u64, what: &str, look: Look) -> String {
     problem_line(&format!("batch at byte {at}: {what}"), look)
 }
@@ -65,13 +65,13 @@ fn problem_line(what: &str, look: Look) -> String {
     severity_line(Severity::Broken, what, look)
 }
 
-/// The end of a segment that is no batch.
+/// Formats the data after a segment's last complete batch.
 pub fn log_tail(tail: &Tail, look: Look) -> String {
     let (severity, what) = tail_says(tail);
     severity_line(severity, &what, look)
 }
 
-/// How bad the end of a segment is that is no batch, and what it is.
+/// The severity and description of a segment's trailing data.
 pub(crate) fn tail_says(tail: &Tail) -> (Severity, String) {
     match tail {
         Tail::Zeros { at, len } => (Severity::Notice, format!("byte {at}: {}", room(*len))),
@@ -112,7 +112,7 @@ fn severity_line(severity: Severity, what: &str, look: Look) -> String {
     format!("{word}: {what}\n")
 }
 
-/// What a segment had.
+/// Formats the totals of a segment.
 pub fn log_total(batches: u64, records: u64, shown: u64, size: u64, look: Look) -> String {
     let mut text = format!(
         "{} in {}, {}",
@@ -149,7 +149,7 @@ pub fn index_entry(entry: &IndexEntry) -> String {
     }
 }
 
-/// The end of an index.
+/// Formats an index's entry count and trailing data.
 pub fn index_end(entries: usize, rest: &[u8], look: Look) -> String {
     let text = match rest_says(rest) {
         Some((severity, what)) => severity_line(severity, &what, look),
@@ -158,7 +158,7 @@ pub fn index_end(entries: usize, rest: &[u8], look: Look) -> String {
     text + &look.dim(&count(entries, "entry")) + "\n"
 }
 
-/// How bad it is what follows the entries of an index, and what it is.
+/// The severity and description of an index's trailing data.
 pub(crate) fn rest_says(rest: &[u8]) -> Option<(Severity, String)> {
     let len = rest.len() as u64;
     if rest.iter().any(|byte| *byte != 0) {
@@ -169,7 +169,7 @@ pub(crate) fn rest_says(rest: &[u8]) -> Option<(Severity, String)> {
     (len > 0).then(|| (Severity::Notice, room(len)))
 }
 
-/// A file of a log directory, above what is in it.
+/// Formats the heading for a file of a log directory.
 pub fn log_file(name: &str, size: Option<u64>, look: Look) -> String {
     let size = size.map_or(String::new(), |size| format!(": {}", bytes(size)));
     format!("{}{size}\n", look.bold(name))
@@ -184,7 +184,7 @@ pub fn in_short(tree: &Tree, look: Look) -> String {
     text
 }
 
-/// The text in so many columns.
+/// Truncates text to `width` columns.
 fn cut(text: &str, width: usize) -> String {
     if text.chars().count() <= width {
         return text.to_owned();

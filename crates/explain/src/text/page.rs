@@ -7,10 +7,10 @@ use crate::{
     Direction, NoSuchVersion, Options, Severity, Tree, about, message_schema, smallest_frame,
 };
 
-/// Widest text of a paragraph.
+/// The maximum paragraph width.
 const WIDEST: usize = 100;
 
-/// The page of an API in a version: facts, and for each direction the smallest instance byte by byte.
+/// Formats the reference page of an API version: its properties and smallest instances.
 pub fn page(
     api: ApiVersion,
     directions: &[Direction],
@@ -100,14 +100,14 @@ fn facts(api: ApiVersion, look: Look) -> Result<String, NoSuchVersion> {
     Ok(out)
 }
 
-/// Words and what they are, a line each.
+/// Appends one label and value per line.
 pub(super) fn facts_table(rows: &[(&str, String)], look: Look, out: &mut String) {
     for (word, value) in rows {
         out.push_str(&format!("{}  {value}\n", look.dim(&format!("{word:<17}"))));
     }
 }
 
-/// What bytes are: what they begin with, their layout and tree, and what is wrong with them.
+/// Formats a decoded message: title, hex dump, field table and problems.
 pub fn decoded(explained: &Tree, look: Look) -> String {
     let mut out = format!("{}\n\n", look.bold(&title(explained)));
     out.push_str(&layout(explained, look));

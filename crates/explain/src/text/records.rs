@@ -3,7 +3,7 @@ use super::table::Table;
 use super::{Look, layout, schema_text};
 use crate::{NoSuchRecord, RecordType, Tree, about, smallest_record};
 
-/// The page of a type of record in a version: facts, and the smallest instance byte by byte.
+/// Formats the reference page of a record version: its properties and smallest instance.
 pub fn record_page(
     kind: &'static RecordType,
     version: i16,
@@ -61,7 +61,7 @@ pub fn record_page(
     Ok(out)
 }
 
-/// Every type of record, a line each.
+/// Formats a table of all record types.
 pub fn record_list(look: Look) -> String {
     let headings = ["TYPE", "NAME", "VERSIONS", "FLEXIBLE", "TOPIC", "PURPOSE"];
     let mut table = Table::new(&headings, &[0]);

@@ -4,7 +4,7 @@ use super::Look;
 use super::table::Table;
 use crate::fields::fields;
 
-/// The fields of a message in a version, with those of its structs below them.
+/// Formats the schema of a message version, with nested fields indented.
 pub fn schema_text(schema: &'static Schema, version: i16, look: Look) -> String {
     let mut table = Table::new(&["FIELD", "TYPE", "VERSIONS", "NOTES"], &[]);
     for row in fields(schema, version) {

@@ -3,8 +3,7 @@ use super::value::shown;
 use super::{Look, colour};
 use crate::{Node, Role, Tree};
 
-/// Every node, a line each: where it is, what it is called, its type and value, how it is encoded, and
-/// what it means.
+/// Formats one row per node: offset, length, name, type, value, encoding and description.
 pub fn tree(tree: &Tree, look: Look) -> String {
     let headings = [
         "OFFSET", "LENGTH", "FIELD", "TYPE", "VALUE", "ENCODING", "MEANING",
@@ -34,7 +33,7 @@ fn add(node: &Node, depth: usize, table: &mut Table) {
         add(child, depth + 1, table);
     }
     if let Some(region) = &node.inside {
-        // Offsets start anew.
+        // Offsets restart at 0 in a decompressed region.
         let title = format!("{}({})", "  ".repeat(depth + 1), region.what);
         table.row(vec![
             (String::new(), ""),
@@ -47,7 +46,7 @@ fn add(node: &Node, depth: usize, table: &mut Table) {
     }
 }
 
-/// Whether it has a name in the protocol, other than what helps to read it.
+/// Whether the node is content rather than framing, such as a length prefix.
 fn is_named(node: &Node) -> bool {
     node.role != Role::Prefix
 }

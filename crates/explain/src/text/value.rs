@@ -5,10 +5,10 @@ use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use crate::words::count;
 use crate::{Node, Value};
 
-/// How many characters of a value a table shows.
+/// The maximum number of characters shown per value.
 const LONGEST: usize = 60;
 
-/// A value for people, with what it stands for.
+/// Formats a node's value followed by its note.
 pub(crate) fn shown(node: &Node) -> String {
     let value = plain(node);
     match &node.note {
@@ -18,7 +18,7 @@ pub(crate) fn shown(node: &Node) -> String {
     }
 }
 
-/// A value for people.
+/// Formats a node's value without its note.
 pub(crate) fn shown_value(node: &Node) -> String {
     plain(node).into_owned()
 }
@@ -62,7 +62,7 @@ fn quoted(text: &str) -> String {
     out
 }
 
-/// A text without characters that terminals obey.
+/// Escapes control and bidirectional characters.
 pub(crate) fn printable(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     text.chars().for_each(|c| push_printable(c, &mut out));
@@ -83,7 +83,7 @@ pub(crate) fn needs_escape(c: char) -> bool {
         || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// Bytes for people: as text where they are one.
+/// Formats bytes as a string if they are printable UTF-8, and otherwise as hex.
 pub(crate) fn bytes_shown(bytes: &[u8]) -> String {
     let is_text = |text: &str| !text.is_empty() && !text.chars().any(char::is_control);
     match std::str::from_utf8(bytes) {

@@ -1,4 +1,4 @@
-//! Records fields and batches of magic 2.
+//! Decodes records fields and magic 2 batches.
 
 use bytes::Bytes;
 use klamm_protocol::records::{
@@ -11,16 +11,16 @@ use crate::node::{Node, Part, Place, Region, Role, Severity, Value};
 use crate::time::utc;
 use crate::words::{are, bytes, does};
 
-/// Bytes from the start of a batch that its length field does not count.
+/// The length of the offset and length fields, which the batch length excludes.
 const BEFORE_LENGTH: usize = 12;
-/// Where the magic is, in every format.
+/// The position of the magic byte in every format.
 const MAGIC: usize = 16;
-/// Where the bytes start that the CRC covers.
+/// The position of the first byte that the CRC covers.
 const CRC_COVERS_FROM: usize = 21;
-/// Where the length field is.
+/// The position of the length field.
 const LENGTH: usize = 8;
 
-/// The fields before the records, in the order of the wire.
+/// The batch header fields, in wire order.
 const HEADER: &[(&str, &str, usize)] = &[
     ("BaseOffset", "int64", 8),
     ("BatchLength", "int32", 4),
@@ -145,7 +145,8 @@ impl Walk {
         result
     }
 
-    /// Reads a batch of magic 2; `range` is where it is, if all of it is there.
+    /// Reads a magic 2 batch. `range` is its declared extent, which exceeds the input if it is
+    /// truncated.
     fn batch(&mut self, range: std::ops::Range<usize>, out: &mut Vec<Node>) -> Result<(), Halt> {
         let whole = (range.end <= self.end).then(|| self.bytes.slice(range.clone()));
         let mut facts = Facts::default();
@@ -162,7 +163,7 @@ impl Walk {
         let header = BatchHeader::from_bytes(&header);
         match facts.attributes.compression() {
             Ok(Compression::None) => self.records(&header, out),
-            // Compaction may leave no records, and then nothing was compressed.
+            // A batch emptied by compaction has no compressed payload.
             Ok(_) if self.left() == 0 => Ok(()),
             Ok(compression) => self.compressed(compression, whole, &header, out),
             Err(error) => self.halt(range.start + CRC_COVERS_FROM, error.to_string()),
@@ -207,7 +208,7 @@ impl Walk {
         })
     }
 
-    /// What a checksum says, and a problem if it does not fit.
+    /// Returns the note for a checksum field, and reports a mismatch.
     pub(super) fn crc_note(&mut self, said: u32, computed: u32, offset: usize) -> String {
         if said == computed {
             return format!("{said:#010x}, fits the bytes");
@@ -257,7 +258,7 @@ impl Walk {
                     walk.records(header, out)
                 });
                 if let Some(node) = out.last_mut() {
-                    // What they decompress to says whether they have a secret.
+                    // Mask the compressed bytes if their content includes a secret.
                     node.value = if region.hidden().is_empty() {
                         content
                     } else {
@@ -270,7 +271,7 @@ impl Walk {
         }
     }
 
-    /// Reads bytes that are not the frame's own, with offsets of their own.
+    /// Decodes decompressed data as a separate region.
     pub(super) fn inside(
         &mut self,
         what: String,
@@ -286,14 +287,14 @@ impl Walk {
         let mut nodes = Vec::new();
         let len = self.end;
         let result = self.window(&mut nodes, len, body);
-        // A limit leaves bytes that the window does not cover.
+        // After a limit is reached, the window leaves bytes without a node.
         self.end = len;
         self.rest(&mut nodes);
         self.nesting -= 1;
         self.region = outer_region;
         let bytes = std::mem::replace(&mut self.bytes, outer_bytes);
         (self.at, self.end) = place;
-        // What is left of the frame starts after the compressed bytes.
+        // In the outer frame, the unread part starts after the compressed data.
         let result = result.map_err(|halt| Halt {
             offset: place.0,
             ..halt
@@ -302,7 +303,7 @@ impl Walk {
     }
 }
 
-/// What later fields of a batch depend on.
+/// The header values needed to decode a batch's records.
 #[derive(Default)]
 struct Facts {
     attributes: Attributes,

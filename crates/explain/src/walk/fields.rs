@@ -1,4 +1,4 @@
-//! Structs, fields and tagged fields of a schema.
+//! Decodes structs and fields according to a schema.
 
 use core::net::IpAddr;
 use std::borrow::Cow;
@@ -11,9 +11,9 @@ use super::{Context, Halt, Walk, node};
 use crate::node::{Node, Place, Role, Severity, Value};
 use crate::{Contents, secrets};
 
-/// The id of the topic that KRaft keeps the metadata log in (KIP-595).
+/// The topic ID of the KRaft metadata log (KIP-595).
 const METADATA_TOPIC_ID: u128 = 1;
-/// The protocol type of groups whose members are consumers.
+/// The protocol type of consumer groups.
 const CONSUMERS: &str = "consumer";
 
 impl Walk {
@@ -72,7 +72,7 @@ impl Walk {
         out: &mut Vec<Node>,
     ) -> Result<(), Halt> {
         let offset = self.at;
-        // The marker of a tagged struct is an unsigned varint, that of another an int8.
+        // The null marker is an unsigned varint for tagged structs, and an int8 otherwise.
         let (present, marker, ty, encoding) = if field.is_tagged(context.version) {
             let marker = i64::from(self.unsigned_varint()?);
             (marker > 0, marker, "uvarint", "0 for null")
@@ -108,7 +108,7 @@ impl Walk {
         })
     }
 
-    /// Reads a value, of a field or of an element of one.
+    /// Reads the value of a field or array element.
     fn plain(
         &mut self,
         context: Context,
@@ -259,7 +259,7 @@ impl Walk {
         );
     }
 
-    /// Keeps what later fields depend on.
+    /// Remembers a string that affects how later fields are decoded.
     fn notice_name(&mut self, field: &Field, text: &SmallString) {
         if secrets::names_config(field) {
             self.last_name = Some(text.clone());
@@ -331,7 +331,7 @@ fn type_name(ty: &'static Type) -> Cow<'static, str> {
     }
 }
 
-/// The address that bytes stand for.
+/// Formats the bytes of an address field as an IP address.
 fn address(name: &str, bytes: &[u8]) -> Option<Cow<'static, str>> {
     if name != "ClientHostAddress" {
         return None;
@@ -344,7 +344,7 @@ fn address(name: &str, bytes: &[u8]) -> Option<Cow<'static, str>> {
     Some(address.to_string().into())
 }
 
-/// What a number stands for.
+/// Interprets an integer field, for example as an error name or a date.
 fn note(name: &str, ty: &Type, value: i64) -> Option<Cow<'static, str>> {
     if *ty != Type::Int16 {
         return None;

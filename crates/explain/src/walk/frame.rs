@@ -1,4 +1,4 @@
-//! Headers and bodies.
+//! Decodes request and response headers and bodies.
 
 use klamm_protocol::{ApiKey, ApiVersion};
 
@@ -52,8 +52,8 @@ impl Walk {
         self.body(api, Direction::Response, subject, out)
     }
 
-    /// What the response, whose body comes next, is to be read as. A server that does not know the
-    /// version of ApiVersions answers in version 0 (KIP-511); neither may klamm know it.
+    /// The version in which to decode the response body. For an unsupported ApiVersions version,
+    /// which klamm may not know either, servers respond with version 0 (KIP-511).
     fn answered(&mut self, api: ApiVersion) -> ApiVersion {
         const UNSUPPORTED_VERSION: i16 = 35;
         let says_unsupported = self.peek_i16(0) == Some(UNSUPPORTED_VERSION);
@@ -68,8 +68,7 @@ impl Walk {
         ApiVersion { version: 0, ..api }
     }
 
-    /// Reads the header of a response to a request that is not known, which begins with the correlation
-    /// id in every version.
+    /// Reads only the correlation ID of a response whose request is unknown.
     pub(crate) fn unmatched_response(
         &mut self,
         subject: &mut Subject,
@@ -78,13 +77,13 @@ impl Walk {
         subject.direction = Some(Direction::Response);
         subject.correlation_id = self.peek_i32(0);
         self.header(Direction::Response, 0, subject, out)?;
-        // Nobody knows what it is.
+        // An unknown message may contain secrets.
         self.set_sensitive();
         let at = self.position();
         self.halt(at, "the request that it answers is not known")
     }
 
-    /// Reads a token of SASL.
+    /// Reads a raw SASL token.
     pub(crate) fn token(&mut self, out: &mut Vec<Node>) -> Result<(), Halt> {
         let offset = self.position();
         let content = self.take(self.left())?;
@@ -164,13 +163,13 @@ impl Walk {
         self.group(out, group, |walk, out| walk.message(context, out))
     }
 
-    /// Halts before a body of an API or version that does not exist. `start` is where the frame says so.
+    /// Halts if the API or version is unsupported, reporting the error at `start`.
     fn check_api(&mut self, api: ApiVersion, start: usize) -> Result<(), Halt> {
         let coded = api.key.coded_versions();
         if coded.contains(api.version) {
             return Ok(());
         }
-        // Nobody knows what it would be.
+        // An unknown message may contain secrets.
         self.set_sensitive();
         let what = match api.key.name() {
             None => format!("there is no API with key {}", api.key.0),
@@ -196,7 +195,7 @@ impl Walk {
         self.peek(at).map(i32::from_be_bytes)
     }
 
-    /// Bytes of the window that are not read yet.
+    /// Returns `N` bytes at `at` past the read position, without consuming them.
     pub(super) fn peek<const N: usize>(&self, at: usize) -> Option<[u8; N]> {
         self.bytes[self.at..self.end]
             .get(at..)?

@@ -1,4 +1,4 @@
-//! Messages of the formats 0 and 1.
+//! Decodes legacy messages (magic 0 and 1).
 
 use std::ops::Range;
 
@@ -10,11 +10,12 @@ use super::prefix::LengthForm;
 use super::{Halt, MAX_NESTING, Walk, node};
 use crate::node::{Node, Part, Role, Severity, Value};
 
-/// Bytes from the start of a message to those that its CRC covers.
+/// The position of the first byte that the CRC covers.
 const CRC_COVERS_FROM: usize = 16;
 
 impl Walk {
-    /// Reads a message; `range` is where it is, if all of it is there.
+    /// Reads a legacy message. `range` is its declared extent, which exceeds the input if it is
+    /// truncated.
     pub(super) fn legacy(
         &mut self,
         magic: u8,

@@ -1,4 +1,4 @@
-//! Messages inside of byte fields.
+//! Decodes messages embedded in byte fields.
 
 use bytes::Bytes;
 use klamm_protocol::ApiVersion;
@@ -11,7 +11,7 @@ use crate::catalog::schema;
 use crate::node::{Node, Part, Place, Role, Severity, Subject, Value};
 use crate::{Contents, RecordType};
 
-/// What a byte field holds.
+/// The format of an embedded message.
 #[derive(Clone, Copy)]
 pub(crate) enum Opening {
     /// A request with its header, without a size.
@@ -20,20 +20,21 @@ pub(crate) enum Opening {
     Response(ApiVersion),
     /// An int16 version, then a message.
     Versioned(&'static Schema),
-    /// The same; a version beyond the latest is read as the latest, and what follows is left over.
+    /// Like `Versioned`, but decodes a future version as the latest known one, leaving trailing
+    /// bytes.
     Lenient(&'static Schema),
     /// A message whose first field is its version.
     SelfVersioned(&'static Schema),
     /// A record of the metadata log: format, type and version, then a message.
     Metadata,
-    /// A record about remote storage: type and version, then a message.
+    /// A remote log metadata record: type and version, then a message.
     RemoteLog,
     /// A coordinator's key: an int16 type, then a message of version 0.
     Key(Contents),
 }
 
 impl Walk {
-    /// What a field of a message is known to hold.
+    /// The format embedded in a field, if known.
     pub(super) fn opening(&self, message: &Schema, field: &Field) -> Option<Opening> {
         if self.nesting >= MAX_NESTING {
             return None;
@@ -67,7 +68,7 @@ impl Walk {
         }
     }
 
-    /// What the key of a record is known to hold.
+    /// The format of a record key, if known.
     pub(super) fn key_opening(&self, is_control: bool) -> Option<Opening> {
         if self.nesting >= MAX_NESTING {
             return None;
@@ -75,7 +76,7 @@ impl Walk {
         key_opening(self.contents, is_control)
     }
 
-    /// What the value of a record is known to hold.
+    /// The format of a record value, if known.
     pub(super) fn record_opening(&self, is_control: bool, key: Option<&[u8]>) -> Option<Opening> {
         if self.nesting >= MAX_NESTING {
             return None;
@@ -83,7 +84,7 @@ impl Walk {
         value_opening(self.contents, is_control, key)
     }
 
-    /// Reads a field that holds a message, after its length. The window holds all of it.
+    /// Decodes an embedded message after its length prefix. The window must contain all of it.
     pub(super) fn open(
         &mut self,
         opening: Opening,
@@ -153,7 +154,7 @@ impl Walk {
         }
     }
 
-    /// Reads a type, a version and the message that they name.
+    /// Reads a record type and version, then the corresponding message.
     fn typed(&mut self, contents: Contents, out: &mut Vec<Node>) -> Result<(), Halt> {
         let code = self.number(out, ("type", "uvarint"), Part::Body)?;
         let kind = contents.record_type(code);
@@ -207,7 +208,7 @@ impl Walk {
         self.group(out, group, |walk, out| walk.message(context, out))
     }
 
-    /// Reads a number that belongs to how a message is wrapped.
+    /// Reads a framing integer, such as a type or version.
     fn number(
         &mut self,
         out: &mut Vec<Node>,
@@ -231,7 +232,7 @@ impl Walk {
     }
 }
 
-/// The version of how records of the metadata log are wrapped.
+/// The frame version of metadata log records.
 const METADATA_FORMAT: i64 = 1;
 
 fn no_type(contents: Contents, code: i64) -> String {
@@ -239,7 +240,7 @@ fn no_type(contents: Contents, code: i64) -> String {
     format!("records of {topic} have no type {code}")
 }
 
-/// What the key of a record is known to hold.
+/// The format of a record key, if known.
 pub(crate) fn key_opening(contents: Contents, is_control: bool) -> Option<Opening> {
     match contents {
         _ if is_control => schema("ControlRecordTypeSchema").map(Opening::Lenient),
@@ -250,7 +251,7 @@ pub(crate) fn key_opening(contents: Contents, is_control: bool) -> Option<Openin
     }
 }
 
-/// What the value of a record with this key is known to hold.
+/// The format of the value that belongs to this key, if known.
 pub(crate) fn value_opening(
     contents: Contents,
     is_control: bool,
@@ -284,7 +285,7 @@ pub(crate) fn value_opening(
     }
 }
 
-/// The type that a coordinator's key names.
+/// The record type encoded in a coordinator key.
 pub(crate) fn coordinator_type(
     contents: Contents,
     key: Option<&[u8]>,

@@ -1,11 +1,11 @@
-/// What may be spent on one tree.
+/// Resource limits for decoding one tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// The most nodes; each takes about 300 bytes. Bytes beyond are one node that was not read.
+    /// The maximum number of nodes, at about 300 bytes each. Further input becomes one unread node.
     pub nodes: usize,
-    /// The most problems that are kept.
+    /// The maximum number of problems recorded.
     pub problems: usize,
-    /// The most bytes that all compressed batches together may decompress to.
+    /// The maximum total size of decompressed data.
     pub decompressed_bytes: usize,
 }
 
@@ -20,11 +20,11 @@ impl Default for Limits {
     }
 }
 
-/// How bytes are explained.
+/// Decoder options.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Options {
-    /// Whether passwords, tokens and keys are shown as they are.
+    /// Whether to show passwords, tokens and keys instead of masking them.
     pub show_secrets: bool,
-    /// What may be spent.
+    /// Resource limits.
     pub limits: Limits,
 }

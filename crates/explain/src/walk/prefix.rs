@@ -1,4 +1,4 @@
-//! Lengths, counts and numbers.
+//! Decodes length prefixes, counts and integers.
 
 use klamm_schema::Type;
 
@@ -6,23 +6,23 @@ use super::{Halt, Walk, node};
 use crate::node::{Node, Part, Role, Value};
 use crate::words::bytes;
 
-/// A length as it is on the wire.
+/// A decoded length prefix.
 #[derive(Clone, Copy)]
 pub(super) struct Length {
-    /// Where it starts.
+    /// The offset of the prefix.
     pub(super) offset: usize,
-    /// How many bytes it takes.
+    /// The size of the prefix in bytes.
     pub(super) taken: usize,
     /// The length; `None` for null.
     pub(super) len: Option<usize>,
-    /// The type it is written as.
+    /// The wire type of the prefix.
     pub(super) ty: &'static str,
-    /// How it is written.
+    /// The encoding label to display.
     pub(super) encoding: &'static str,
 }
 
 impl Length {
-    /// The node for it, where the value has nodes of its own.
+    /// Creates a separate node for the prefix, for values that have child nodes.
     pub(super) fn node(self, name: &'static str, part: Part) -> Node {
         Node {
             value: self.len.map_or(Value::Null, |len| Value::Int(len as i64)),
@@ -34,7 +34,7 @@ impl Length {
     }
 }
 
-/// How lengths are written.
+/// The encoding of a length prefix.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum LengthForm {
     /// n+1 as a varint, 0 for null.
@@ -71,7 +71,7 @@ impl Walk {
         };
         let len = match said {
             0.. => Some(said as usize),
-            // Apache Kafka takes every negative length in a record for null.
+            // Apache Kafka treats any negative length in a record as null.
             _ if said == -1 || form == LengthForm::Zigzag => None,
             _ => {
                 self.at = offset;
@@ -87,7 +87,7 @@ impl Walk {
         })
     }
 
-    /// Makes sure that the window holds `length`; where it does not, shows the length and halts.
+    /// Checks that `length` bytes remain. If not, adds a node for the prefix and halts.
     pub(super) fn check(
         &mut self,
         length: Length,

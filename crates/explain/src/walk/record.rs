@@ -1,4 +1,4 @@
-//! Records of batches of magic 2.
+//! Decodes the records of magic 2 batches.
 
 use klamm_protocol::records::{BatchHeader, ControlKey};
 
@@ -10,7 +10,7 @@ use crate::time::utc;
 use crate::words;
 
 impl Walk {
-    /// Reads as many records as a batch says that it has.
+    /// Reads the number of records declared in the batch header.
     pub(super) fn records(
         &mut self,
         header: &BatchHeader,
@@ -107,7 +107,7 @@ impl Walk {
         self.named("Headers", |walk| walk.headers(out))
     }
 
-    /// Reads a number of a record.
+    /// Reads an integer field of a record.
     fn record_number(
         &mut self,
         name: &'static str,
@@ -134,7 +134,7 @@ impl Walk {
         Ok(value)
     }
 
-    /// Reads bytes that may be null, and gives them back.
+    /// Reads and returns a nullable byte array.
     pub(super) fn blob(
         &mut self,
         format: &'static str,

@@ -1,4 +1,4 @@
-//! Sections of tagged fields (KIP-482).
+//! Decodes tagged fields (KIP-482).
 
 use klamm_schema::Struct;
 

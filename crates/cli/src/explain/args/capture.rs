@@ -1,15 +1,15 @@
 use clap::Args;
 
-/// Flags for captures alone.
+/// Flags that apply only to packet captures.
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Captures")]
 pub(crate) struct CaptureArgs {
-    /// List the messages, a line each. So do the flags below that choose messages, and --api,
-    /// --request and --response.
+    /// List one message per line. Implied by --api, --request, --response and the message filters
+    /// below.
     #[arg(long)]
     pub(crate) messages: bool,
 
-    /// Show only what each connection has, which is what text shows without other flags.
+    /// Show only per-connection statistics (the default for text output).
     #[arg(
         long,
         conflicts_with_all = [
@@ -19,47 +19,47 @@ pub(crate) struct CaptureArgs {
     )]
     pub(crate) summary: bool,
 
-    /// Only connections with this port, which is taken for the server's; the port that --serve
-    /// listens on, else a free one.
+    /// Show only connections to this server port. With --serve: the port to listen on (default: any
+    /// free port).
     #[arg(long, value_name = "PORT")]
     pub(crate) port: Option<u16>,
 
-    /// Messages of this connection; the summary numbers them.
+    /// Show only this connection, as numbered in the summary.
     #[arg(long, value_name = "N")]
     pub(crate) connection: Option<usize>,
 
-    /// Messages with this client id, and the responses to them.
+    /// Show only requests with this client ID, and their responses.
     #[arg(long, value_name = "ID")]
     pub(crate) client_id: Option<String>,
 
-    /// Messages with this correlation id.
+    /// Show only messages with this correlation ID.
     #[arg(long, value_name = "ID", allow_negative_numbers = true)]
     pub(crate) correlation_id: Option<i32>,
 
-    /// Responses that carry an error, and messages that are broken or incomplete.
+    /// Show only error responses and malformed or incomplete messages.
     #[arg(long)]
     pub(crate) errors_only: bool,
 
-    /// Messages with these numbers, such as 5, 5..20 or 5.. .
+    /// Show only these message numbers, such as 5, 5.. or 5..20.
     #[arg(long, value_name = "RANGE", value_parser = numbers)]
     pub(crate) numbers: Option<Range>,
 
-    /// Messages so many seconds after the first packet, such as 1.5..3 or ..10 .
+    /// Show only this time range, in seconds after the first packet, such as 1.5..3 or ..10.
     #[arg(long, value_name = "RANGE", value_parser = nanos)]
     pub(crate) seconds: Option<Range>,
 }
 
-/// From the first to the second, both included.
+/// An inclusive range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Range(pub(crate) u64, pub(crate) u64);
 
 impl CaptureArgs {
-    /// The first of the flags that is given.
+    /// The first capture flag on the command line, in declaration order.
     pub(crate) fn first_given(&self) -> Option<&'static str> {
         self.given().next()
     }
 
-    /// The flags that are given.
+    /// The capture flags that are set.
     pub(crate) fn given(&self) -> impl Iterator<Item = &'static str> + use<> {
         [
             (self.messages, "--messages"),
@@ -84,7 +84,7 @@ fn numbers(text: &str) -> Result<Range, String> {
 fn nanos(text: &str) -> Result<Range, String> {
     range(text, |text| {
         let seconds: f64 = text.parse().ok()?;
-        // Beyond that, captures have no times.
+        // Larger than any capture timestamp.
         const MOST_SECONDS: f64 = 1e10;
         (0.0..=MOST_SECONDS)
             .contains(&seconds)

@@ -6,13 +6,13 @@ use tokio::sync::mpsc::{Receiver, channel};
 
 use crate::explain::input::Source;
 
-/// Bytes of a chunk.
+/// The size of one read.
 const CHUNK_BYTES: usize = 1 << 20;
 /// How many chunks are read ahead.
 const AHEAD: usize = 4;
 
-/// A source's bytes, read by a thread of its own: while one chunk is looked at, the next is read, and
-/// a source that says nothing does not keep a signal from being heard.
+/// Reads the input on a separate thread, so that reading overlaps with decoding and a blocked read
+/// does not delay signal handling.
 pub(super) struct Chunks {
     filled: Receiver<io::Result<Chunk>>,
     empty: mpsc::Sender<Vec<u8>>,
@@ -51,14 +51,14 @@ impl Chunks {
         Self { filled, empty }
     }
 
-    /// The next bytes; `None` at the end.
+    /// Returns the next chunk, or `None` at the end of the input.
     pub(super) async fn next(&mut self) -> Option<io::Result<Chunk>> {
         self.filled.recv().await
     }
 
-    /// Lets the buffer of a chunk be used again.
+    /// Returns a chunk's buffer to the reader thread for reuse.
     pub(super) fn give_back(&self, chunk: Chunk) {
-        // At the end nobody reads any more.
+        // The reader thread exits at the end of the input.
         let _ = self.empty.send(chunk.buffer);
     }
 }

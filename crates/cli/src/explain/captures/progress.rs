@@ -2,10 +2,10 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::output::Output;
 
-/// A file smaller than this is read in no time.
+/// Smaller files are read too quickly to need a progress bar.
 const WORTH_SHOWING_BYTES: u64 = 256 << 20;
 
-/// How far a large file is read: a bar on a terminal, unless results are written to it meanwhile.
+/// A progress bar for large files, hidden if results are streamed to the same terminal.
 pub(super) struct Progress {
     bar: Option<ProgressBar>,
 }

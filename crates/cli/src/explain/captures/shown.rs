@@ -7,33 +7,33 @@ use crate::explain::args::Format;
 use crate::explain::run::{End, Explain};
 use crate::table::plural;
 
-/// Texts are written once they are this long, or once there is nothing more to come for now.
+/// Output is flushed at this size, and after each input chunk.
 const WORTH_WRITING_BYTES: usize = 64 << 10;
 
-/// What a capture shows, as it is found.
+/// Prints capture events as they occur.
 pub(super) struct Shown<'a> {
     explain: &'a Explain<'a>,
     filter: Filter,
     content: Content,
-    /// When the first packet came.
+    /// The timestamp of the first packet.
     start: Time,
     text: String,
     count: u64,
     is_sound: bool,
-    /// Why results can no longer be written.
+    /// The first output error.
     end: Option<End>,
 }
 
-/// What is shown.
+/// The level of detail to print.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Content {
-    /// What each connection has.
+    /// Per-connection statistics.
     Summary,
-    /// A line for each message.
+    /// One line per message.
     Lines,
-    /// Each message byte by byte.
+    /// Every field of every message.
     Trees,
-    /// Everything as JSON.
+    /// Messages, findings and statistics as JSON.
     Json,
 }
 
@@ -61,12 +61,12 @@ impl<'a> Shown<'a> {
         }
     }
 
-    /// Whether messages have to come with their bytes.
+    /// Whether the output needs the raw bytes of each message.
     pub(super) fn needs_bytes(&self) -> bool {
         matches!(self.content, Content::Trees | Content::Json)
     }
 
-    /// Whether results are written before all is read.
+    /// Whether output is streamed while the capture is being read.
     pub(super) fn lists(&self) -> bool {
         self.content != Content::Summary
     }
@@ -149,7 +149,7 @@ impl<'a> Shown<'a> {
         }
     }
 
-    /// Writes what is there to be written. `false` if that is of no use any more.
+    /// Writes the buffered output. Returns `false` after an output error.
     pub(super) fn flush(&mut self) -> bool {
         let text = std::mem::take(&mut self.text);
         if self.end.is_none() && !text.is_empty() {
@@ -164,7 +164,7 @@ impl<'a> Shown<'a> {
         }
     }
 
-    /// Writes what all of it amounts to. Whether every message could be explained.
+    /// Prints the summary. Returns whether every message was decoded successfully.
     pub(super) fn finish(mut self, summary: &Summary) -> Result<bool, End> {
         let look = self.explain.look();
         let is_json = self.explain.args.output == Format::Json;

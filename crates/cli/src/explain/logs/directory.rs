@@ -8,31 +8,31 @@ use crate::errors::Problem;
 use crate::explain::input::unreadable;
 use crate::table::printable;
 
-/// The most files of a directory that are looked at.
+/// The maximum number of directory entries to examine.
 pub(super) const MOST_FILES: usize = 100_000;
 
-/// What is in a directory.
+/// The entries of a log directory, grouped by kind.
 pub(super) struct Listing {
     files: Vec<LogFile>,
-    /// Names of partitions' directories.
+    /// Names of subdirectories, usually partitions.
     directories: Vec<String>,
-    /// Names of files that are not read.
+    /// Names of unrecognised files.
     unknown: Vec<String>,
-    /// Whether there are more files than are looked at.
+    /// Whether the listing stopped at the entry limit.
     pub(super) is_cut: bool,
 }
 
-/// A file that can be read.
+/// A file in a recognised format.
 pub(super) struct LogFile {
     pub(super) path: PathBuf,
     pub(super) name: String,
     pub(super) form: Form,
     pub(super) size: Option<u64>,
-    /// The offset in its name.
+    /// The base offset in the file name.
     offset: Option<i64>,
 }
 
-/// Lists a directory: texts first, then snapshots, then each segment and what belongs to it.
+/// Lists a directory: text files first, then snapshots, then each segment with its indexes.
 pub(super) fn list(path: &Path) -> Result<Listing, Problem> {
     let name = path.display().to_string();
     let mut listing = Listing {
@@ -95,7 +95,7 @@ pub(super) fn list(path: &Path) -> Result<Listing, Problem> {
 }
 
 impl Listing {
-    /// The files that may have records which the filter takes.
+    /// The files to print, without segments that lie outside the filter's offset range.
     pub(super) fn files_for<'a>(&'a self, filter: &'a Filter) -> impl Iterator<Item = &'a LogFile> {
         let starts: Vec<i64> = self
             .files
@@ -115,7 +115,7 @@ impl Listing {
         })
     }
 
-    /// What else is there.
+    /// Formats the list of subdirectories and unrecognised files.
     pub(super) fn others(&self) -> String {
         let mut text = String::new();
         if !self.directories.is_empty() {
@@ -129,7 +129,7 @@ impl Listing {
             let gap = if text.is_empty() { "" } else { "\n" };
             text.push_str(&format!("{gap}not read: {}\n", names.join(", ")));
         }
-        // A line apart from the files that were read.
+        // Add a blank line after the preceding output.
         if self.files.is_empty() || text.is_empty() {
             text
         } else {

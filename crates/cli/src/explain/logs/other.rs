@@ -10,13 +10,13 @@ use crate::explain::input::Source;
 use crate::explain::run::{End, Explain};
 use crate::table::printable;
 
-/// The longest text file that is shown.
+/// The size limit for text files.
 const MOST_TEXT_BYTES: u64 = 16 << 20;
-/// How much text is kept before it is written.
+/// The output buffer size.
 const TEXT_BYTES: usize = 64 << 10;
 
 impl Explain<'_> {
-    /// Explains an index; without its entries, only how many it has.
+    /// Prints an index's entry count, and its entries if `lists` is set.
     pub(super) fn index(&self, source: Source, form: Form, lists: bool) -> Result<Exit, End> {
         let Some(kind) = form.index_kind() else {
             return Ok(Exit::Done);
@@ -51,13 +51,13 @@ impl Explain<'_> {
         })
     }
 
-    /// Explains the state of producers byte by byte.
+    /// Prints every field of a producer state snapshot.
     pub(super) fn producers(&self, source: Source) -> Result<Exit, End> {
         let bytes = Bytes::from(source.read_all()?);
         self.show(&producers(bytes, &self.options()), None)
     }
 
-    /// Shows the state of producers on a line.
+    /// Prints a producer state snapshot on one line.
     pub(super) fn producers_in_short(&self, source: Source) -> Result<Exit, End> {
         if self.args.output == Format::Json {
             return self.producers(source);
@@ -72,7 +72,7 @@ impl Explain<'_> {
         })
     }
 
-    /// Shows a text file as it is.
+    /// Prints a text file with control characters escaped.
     pub(super) fn text(&self, source: Source) -> Result<Exit, End> {
         let name = source.name().to_owned();
         let bytes = source.read_at_most(MOST_TEXT_BYTES).map_err(|error| {

@@ -12,13 +12,13 @@ use crate::explain::run::{End, Explain};
 /// The maximum length of the data after the last batch. Kafka's segments are smaller than this, even
 /// when preallocated, so only an input such as `/dev/zero` exceeds it.
 const MAX_TAIL_BYTES: u64 = 2 << 30;
-/// How many bytes are read at once.
+/// The size of one read.
 const CHUNK_BYTES: usize = 1 << 20;
-/// How much text is kept before it is written.
+/// The output buffer size.
 const TEXT_BYTES: usize = 64 << 10;
 
 impl Explain<'_> {
-    /// Explains a segment, batch by batch.
+    /// Streams a segment and prints each batch.
     pub(super) fn segment(
         &self,
         mut source: Source,
@@ -62,7 +62,7 @@ impl Explain<'_> {
             while let Some(piece) = cutter.next_batch() {
                 let at = piece.at;
                 if !shown.batch(piece)? {
-                    // What was read of the batches after it is not their end.
+                    // Buffered data of later batches must not be reported as a truncated tail.
                     return shown.end(None, at);
                 }
             }
@@ -71,7 +71,7 @@ impl Explain<'_> {
     }
 }
 
-/// What was shown of a segment.
+/// Prints the batches of one segment and counts them.
 struct Shown<'a> {
     explain: &'a Explain<'a>,
     contents: Contents,
@@ -89,7 +89,7 @@ struct Counts {
 }
 
 impl Shown<'_> {
-    /// Shows a batch; false if none after it is of interest.
+    /// Prints a batch. Returns `false` once the filter's offset range has been passed.
     fn batch(&mut self, piece: Piece) -> Result<bool, End> {
         let batch = match Batch::new(piece.bytes.clone(), self.contents, false) {
             Ok(batch) => batch,
@@ -115,7 +115,7 @@ impl Shown<'_> {
         Ok(true)
     }
 
-    /// A line for each record.
+    /// Prints one line per record.
     fn lines(&mut self, batch: &Batch, at: u64) -> Result<(), End> {
         let options = self.explain.options();
         let is_json = self.explain.args.output == Format::Json;
@@ -156,7 +156,7 @@ impl Shown<'_> {
         self.write_if(TEXT_BYTES)
     }
 
-    /// A batch byte by byte, if it has a record that is shown.
+    /// Prints every field of a batch if one of its records matches the filter.
     fn tree(&mut self, batch: &Batch, piece: Piece) -> Result<(), End> {
         let options = self.explain.options();
         let before = self.counts.shown;
@@ -177,7 +177,7 @@ impl Shown<'_> {
         Ok(())
     }
 
-    /// Shows the end of the segment, and how much there was.
+    /// Prints any trailing data and the segment totals.
     fn end(mut self, tail: Option<Tail>, size: u64) -> Result<Exit, End> {
         if let Some(Tail::Cut { piece, .. }) = &tail {
             if self.explain.args.tree {
@@ -227,7 +227,7 @@ impl Shown<'_> {
         self.text.push_str(&text);
     }
 
-    /// Writes the text if it has at least so many bytes.
+    /// Flushes the output buffer if it holds at least `least` bytes.
     fn write_if(&mut self, least: usize) -> Result<(), End> {
         if self.text.len() >= least && !self.text.is_empty() {
             self.explain.out.results(&self.text)?;

@@ -11,23 +11,23 @@ use tokio::sync::Semaphore;
 
 use super::asked::{Asked, Pairs};
 
-/// How many inputs are read and decoded at a time; each may take a gigabyte for a moment.
+/// The maximum number of concurrent uploads. Decoding one can briefly use a gigabyte.
 const MOST_DECODED: usize = 2;
-/// How long an input may take to come, and to wait for those before it.
+/// The timeout for receiving an upload, and separately for waiting in the queue.
 const INPUT_TIME: Duration = Duration::from_secs(30);
 
 const SITE: Site = Site { served: true };
 const HTML: &str = "text/html; charset=utf-8";
 const FORM: &str = "application/x-www-form-urlencoded";
 
-/// Scripts, styles and answers come from here alone; nobody frames the pages.
+/// The Content Security Policy: same-origin resources only, and no framing.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
                       connect-src 'self'; form-action 'self'; base-uri 'none'; \
                       frame-ancestors 'none'";
 
-/// What is served.
+/// The HTTP request handler and its static content.
 pub(super) struct Server {
-    /// What browsers may call it.
+    /// The accepted values of the `Host` header.
     hosts: [String; 2],
     pages: BTreeMap<String, Page>,
     /// Media type and content by path.
@@ -51,7 +51,7 @@ impl Server {
         }
     }
 
-    /// Answers a request.
+    /// Handles a request and adds the security headers.
     pub(super) async fn answer<B>(&self, request: Request<B>) -> Response<Full<Bytes>>
     where
         B: Body<Data = Bytes>,
@@ -75,7 +75,7 @@ impl Server {
             (header::CONTENT_SECURITY_POLICY, POLICY),
             (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
             (header::X_FRAME_OPTIONS, "DENY"),
-            // Without a referrer, a form of ours would say that it comes from nowhere.
+            // With `no-referrer`, the browser would post our own form with `Origin: null`.
             (header::REFERRER_POLICY, "same-origin"),
             (header::CACHE_CONTROL, "no-store"),
             (
@@ -89,8 +89,8 @@ impl Server {
         response
     }
 
-    /// Whether a request names this server. A name of an attacker's that leads to 127.0.0.1 would
-    /// make the pages, and what they decoded, the attacker's own.
+    /// Whether the request's host is this server. Without this check, DNS rebinding would let
+    /// another site read the pages and decoded data.
     fn is_for_us<B>(&self, request: &Request<B>) -> bool {
         let is_ours = |name: &str| self.hosts.iter().any(|host| host == name);
         let mut hosts = request.headers().get_all(header::HOST).iter();
@@ -137,11 +137,11 @@ impl Server {
                 html(status, SITE.decode_page(&result))
             }
         };
-        // What says that it is too much is not waited for.
+        // Reject an oversized Content-Length without reading the body.
         if body.size_hint().lower() > MOST_INPUT_BYTES as u64 {
             return close(reply(StatusCode::PAYLOAD_TOO_LARGE, too_much()));
         }
-        // One that waits holds no bytes.
+        // Acquire the permit first, so that queued requests buffer nothing.
         let permit = tokio::time::timeout(INPUT_TIME, self.decoding.acquire()).await;
         let Ok(Ok(_permit)) = permit else {
             let result = problem(
@@ -171,7 +171,7 @@ impl Server {
         }
     }
 
-    /// Whether a page of this server sent the request, as far as browsers say.
+    /// Whether the request is same-origin, according to `Origin` and `Sec-Fetch-Site`.
     fn is_from_us<B>(&self, request: &Request<B>) -> bool {
         let header = |name: HeaderName| request.headers().get(name);
         let origin = header(header::ORIGIN).is_none_or(|origin| {
@@ -215,7 +215,7 @@ fn too_much() -> String {
     )
 }
 
-/// What a page shows of what was sent.
+/// Decodes a posted form or file into an HTML fragment.
 fn decode(bytes: Bytes, query: Pairs, is_form: bool, show_secrets: bool) -> String {
     let asked = if is_form {
         Asked::of_form(&bytes, query)
@@ -255,7 +255,7 @@ fn content_of(
     response
 }
 
-/// What was not read of the request is not waited for.
+/// Closes the connection after the response, instead of draining the request body.
 fn close(mut response: Response<Full<Bytes>>) -> Response<Full<Bytes>> {
     let close = HeaderValue::from_static("close");
     response.headers_mut().insert(header::CONNECTION, close);

@@ -6,15 +6,15 @@ use klamm_protocol::{ApiVersion, Bytes};
 use crate::explain::input::parse_text_file;
 
 const ANY_NOTATION: &str = "hex, base64 or a byte array";
-/// The most names and values that a form may have.
+/// The maximum number of form fields.
 const MOST_PAIRS: usize = 32;
 
-/// Names and values of a form.
+/// The fields of a form or query string.
 #[derive(Debug, Default)]
 pub(super) struct Pairs(Vec<(String, String)>);
 
 impl Pairs {
-    /// Reads `name=value&…`, with `+` for blanks and `%41` for bytes.
+    /// Parses `application/x-www-form-urlencoded` text.
     pub(super) fn parse(text: &str) -> Self {
         let pairs = form_urlencoded::parse(text.as_bytes());
         Self(
@@ -25,7 +25,7 @@ impl Pairs {
         )
     }
 
-    /// The value of a name; none where it is blank.
+    /// The trimmed value of a field, or `None` if it is missing or blank.
     pub(super) fn value(&self, name: &str) -> Option<&str> {
         let found = self.0.iter().find(|(known, _)| known == name);
         let value = found.map(|(_, value)| value.trim());
@@ -33,7 +33,7 @@ impl Pairs {
     }
 }
 
-/// Bytes, and what was said of them.
+/// The bytes to decode and the options that the user chose.
 #[derive(Debug)]
 pub(super) struct Asked {
     pub(super) bytes: Bytes,
@@ -41,8 +41,8 @@ pub(super) struct Asked {
 }
 
 impl Asked {
-    /// What a form has, whose text is in the body and whose other values are there or in the query.
-    /// An error is a part of a page.
+    /// Parses a posted form. Options may be in the body or the query string. The error is an HTML
+    /// fragment.
     pub(super) fn of_form(body: &[u8], query: Pairs) -> Result<Self, String> {
         let mut pairs = Pairs::parse(&String::from_utf8_lossy(body));
         pairs.0.extend(query.0);

@@ -1,4 +1,4 @@
-//! Clients that are slow, many or greedy. Time is paused: it goes on when nothing else does.
+//! Tests for timeouts and connection limits, run with Tokio's clock paused.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::task::JoinHandle;
@@ -12,7 +12,7 @@ fn server() -> Arc<Server> {
     Arc::new(Server::new(4711, false))
 }
 
-/// A client of a server, and the connection that it has there.
+/// Returns the client end of a new connection and the server task that handles it.
 fn connect(server: &Arc<Server>) -> (DuplexStream, JoinHandle<()>) {
     let (client, stream) = duplex(1 << 10);
     let server = server.clone();
@@ -23,7 +23,7 @@ fn connect(server: &Arc<Server>) -> (DuplexStream, JoinHandle<()>) {
     (client, connection)
 }
 
-/// The head of a request that sends so many bytes, and the first of them.
+/// A POST header that declares `len` bytes, followed by the start of the body.
 fn post(len: usize) -> String {
     format!(
         "POST /decode.html?part=result HTTP/1.1\r\nhost: 127.0.0.1:4711\r\n\
@@ -78,8 +78,7 @@ async fn more_bytes_than_the_page_takes_are_refused_before_they_come() {
     connection.await.unwrap();
 }
 
-/// Two inputs are read at a time, and each has so long to come; who waits longer than that for its
-/// turn is told so.
+/// Only two uploads are read at a time. A request that times out in the queue is asked to retry.
 #[tokio::test(start_paused = true)]
 async fn inputs_that_wait_for_slow_ones_are_told_to_come_again() {
     let server = server();

@@ -1,4 +1,4 @@
-//! Frames: from the first bytes of one to its last.
+//! Assembles frames from a TCP stream.
 
 use bytes::Bytes;
 
@@ -12,7 +12,8 @@ use crate::capture::tcp::Side;
 use crate::capture::{Event, Time, What};
 
 impl Conversation {
-    /// Collects the first bytes of a frame until they say what it is. Returns how many it took.
+    /// Buffers the start of a frame until it can be identified. Returns the number of bytes
+    /// consumed.
     pub(super) fn head(
         &mut self,
         from: Side,
@@ -33,7 +34,7 @@ impl Conversation {
             _ => head::RESPONSE,
         };
         let mut used = 0;
-        // A token may be shorter than the head of a request.
+        // A SASL token can be shorter than a request header.
         let needed = if is_request && self.tokens.may_come() {
             used = self.collect(from, data, head::SIZE);
             let incoming = self.incoming(from);
@@ -80,7 +81,7 @@ impl Conversation {
         Message::new(self.id, kind, size, time)
     }
 
-    /// Begins a frame, of which the head is there.
+    /// Starts a frame whose first bytes are in `head`.
     pub(super) fn begin(
         &mut self,
         from: Side,

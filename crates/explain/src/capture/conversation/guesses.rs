@@ -1,9 +1,9 @@
-//! Where responses go on after bytes are missing.
+//! Resynchronises the response stream after a gap.
 //!
-//! A response begins with a size and the id of a request that waits, and small numbers like these are
-//! everywhere in messages. So whatever may begin one where a segment begins is followed to its end,
-//! several side by side, and the first that has the form of its schema is the one. Until then no
-//! request counts as answered.
+//! A response starts with a size and the correlation ID of an in-flight request, but such small
+//! numbers are common inside messages too. Every TCP segment that starts plausibly therefore
+//! becomes a candidate. Candidates are scanned in parallel, and the first one that matches its
+//! schema wins. No request is marked as answered before then.
 
 use super::{Conversation, Frame};
 use crate::Direction;
@@ -14,21 +14,21 @@ use crate::capture::shared::Shared;
 use crate::capture::tcp::Side;
 use crate::capture::{Event, Time};
 
-/// The most guesses that are followed side by side.
+/// The maximum number of concurrent candidates.
 const MAX_GUESSES: usize = 8;
 
-/// What may be a response.
+/// A candidate response.
 #[derive(Debug)]
 pub(super) struct Guess {
     frame: Frame,
     scan: Scan,
-    /// Bytes that were passed over before it.
+    /// The number of bytes skipped before this candidate.
     skipped: u64,
 }
 
 impl Conversation {
-    /// Looks for responses in bytes that may begin anywhere. Returns how many it took: all, or those
-    /// up to the end of a response.
+    /// Searches unsynchronised data for a response. Returns the number of bytes consumed, stopping
+    /// at the end of a confirmed response.
     pub(super) fn guess(
         &mut self,
         from: Side,
@@ -40,7 +40,7 @@ impl Conversation {
         self.begin_guess(from, data, time, shared);
         let incoming = self.incoming(from);
         let mut guesses = std::mem::take(&mut incoming.guesses);
-        // The one that ends first is asked first.
+        // Check the candidate that ends first.
         guesses.sort_by_key(|guess| guess.frame.left);
         let mut response = None;
         for mut guess in guesses {
@@ -71,7 +71,7 @@ impl Conversation {
         data.len()
     }
 
-    /// Follows what these bytes begin with, if a request waits for a response with that id.
+    /// Adds a candidate if the data starts with the correlation ID of an in-flight request.
     fn begin_guess(&mut self, from: Side, data: &[u8], time: Time, shared: &mut Shared) {
         let Some(head) = data.first_chunk().map(ResponseHead::parse) else {
             return;
@@ -103,7 +103,7 @@ impl Conversation {
             skipped,
         });
         if incoming.guesses.len() > MAX_GUESSES {
-            // The one that claims most is the least likely.
+            // Evict the longest candidate, which is the least likely.
             let most = |(_, guess): &(usize, &Guess)| guess.frame.left;
             let found = incoming.guesses.iter().enumerate().max_by_key(most);
             if let Some((index, _)) = found {
@@ -113,7 +113,7 @@ impl Conversation {
         }
     }
 
-    /// The next bytes are missing: whatever ends among them cannot be told any more.
+    /// Applies a gap to all candidates, and drops those that end inside it.
     pub(super) fn missing_in_guesses(&mut self, from: Side, len: u64, shared: &mut Shared) {
         let incoming = self.incoming(from);
         for mut guess in std::mem::take(&mut incoming.guesses) {
@@ -127,7 +127,7 @@ impl Conversation {
         }
     }
 
-    /// Nothing more comes: the first guess is as good as any.
+    /// Accepts the earliest remaining candidate at the end of the connection.
     pub(super) fn finish_guesses(&mut self, from: Side, time: Time, sink: &mut dyn FnMut(Event)) {
         let guesses = std::mem::take(&mut self.incoming(from).guesses);
         if let Some(guess) = guesses.into_iter().min_by_key(|guess| guess.skipped) {
@@ -135,7 +135,7 @@ impl Conversation {
         }
     }
 
-    /// A guess is what comes.
+    /// Accepts a candidate as the current frame.
     fn adopt(&mut self, from: Side, guess: Guess, time: Time, sink: &mut dyn FnMut(Event)) {
         self.found(from, guess.skipped, time, sink);
         let id = guess.frame.message.correlation_id;
@@ -150,7 +150,7 @@ impl Conversation {
 }
 
 impl Guess {
-    /// Takes its next bytes. Returns how many.
+    /// Feeds data to the candidate and returns the number of bytes consumed.
     fn push(&mut self, data: &[u8], shared: &mut Shared) -> usize {
         let taken = self.frame.left.min(data.len() as u64) as usize;
         let data = &data[..taken];
@@ -158,7 +158,7 @@ impl Guess {
         self.frame.left -= taken as u64;
         shared.keep(&mut self.frame.kept, data);
         if let Some(plan) = self.frame.plan {
-            // A plan begins after the size, which a guess has in its first bytes.
+            // The scan plan does not include the size prefix.
             let body = if passed == 0 {
                 &data[super::head::SIZE..]
             } else {
@@ -169,13 +169,13 @@ impl Guess {
         taken
     }
 
-    /// Whether it is complete, and a response.
+    /// Whether the candidate is complete and a plausible response.
     fn is_response(&self, ends_with_segment: bool) -> bool {
         if self.frame.left > 0 {
             return false;
         }
         match self.scan.progress {
-            // What is not understood has its size to show.
+            // Without a schema, only the size can be checked.
             _ if self.frame.plan.is_none() => true,
             Progress::Lost => true,
             Progress::Done { left_over } => left_over == 0 || ends_with_segment,

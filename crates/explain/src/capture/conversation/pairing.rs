@@ -1,4 +1,4 @@
-//! Requests and responses, one with the other.
+//! Matches responses to requests.
 
 use klamm_protocol::SmallString;
 
@@ -12,7 +12,7 @@ use crate::capture::tcp::Side;
 use crate::capture::{Event, Time, What};
 
 impl Waiting {
-    /// Writes down what a response to it is known by.
+    /// Copies this request's details into its response and computes the latency.
     pub(super) fn is_answered_by(&self, response: &mut Message) {
         response.correlation_id = self.head.map(|(_, id)| id);
         response.api = self.head.map(|(api, _)| api);
@@ -24,7 +24,7 @@ impl Waiting {
 }
 
 impl Conversation {
-    /// Begins a request, or a token of SASL, of which the head is there.
+    /// Starts a request or SASL token from its first bytes.
     pub(super) fn request(
         &mut self,
         from: Side,
@@ -77,7 +77,7 @@ impl Conversation {
         self.begin(from, message, plan, &bytes[..len], shared, sink);
     }
 
-    /// Begins a response, of which the head is there.
+    /// Starts a response from its first bytes.
     pub(super) fn response(
         &mut self,
         from: Side,
@@ -120,19 +120,19 @@ impl Conversation {
         self.begin(from, message, plan, &bytes[..len], shared, sink);
     }
 
-    /// Which of the requests that wait has this id.
+    /// The index of the in-flight request with this correlation ID.
     pub(super) fn waits_for(&self, correlation_id: i32) -> Option<usize> {
         let has_id = |waiting: &Waiting| waiting.head.is_some_and(|(_, id)| id == correlation_id);
         self.waiting.iter().position(has_id)
     }
 
-    /// A request is complete.
+    /// Records the details of a completed request.
     pub(super) fn requested(&mut self, message: &mut Message, mut found: Findings, time: Time) {
         message.client_id = found.client_id.take().filter(|id| !id.is_empty());
         message.inner = found.inner;
         self.note_client(message, found.software_name, found.software_version);
         if found.acks == Some(0) {
-            // The leader does not answer.
+            // A Produce request with acks=0 gets no response.
             self.waiting.pop_back();
         } else if let Some(waiting) = self.waiting.back_mut() {
             waiting.sent = time;
@@ -176,7 +176,7 @@ impl Conversation {
         }
     }
 
-    /// The first `count` requests that wait get no response.
+    /// Reports the oldest `count` in-flight requests as unanswered.
     pub(super) fn unanswered(&mut self, count: usize, sink: &mut dyn FnMut(Event)) {
         for waiting in self.waiting.drain(..count).collect::<Vec<_>>() {
             self.totals.unanswered += 1;

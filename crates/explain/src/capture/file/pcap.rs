@@ -1,24 +1,24 @@
-//! The older format: a header, then packets.
+//! The classic pcap format: a file header followed by packets.
 
 use super::{Block, Endian, Packet};
 use crate::capture::Time;
 
-/// Bytes of the file's header.
+/// The length of the file header.
 pub(super) const HEADER_BYTES: usize = 24;
-/// Bytes in front of each packet.
+/// The length of each packet header.
 const RECORD_BYTES: usize = 16;
 
 #[derive(Debug, Default)]
 pub(super) struct Pcap {
     endian: Endian,
-    /// Nanoseconds in a unit of the second number of a time.
+    /// Nanoseconds per unit of a timestamp's fractional part.
     unit: u32,
     link_type: u32,
     /// Whether the header was read.
     begun: bool,
 }
 
-/// The byte order and the unit, in nanoseconds, that a magic number stands for.
+/// Maps a magic number to its byte order and timestamp unit in nanoseconds.
 fn magic(magic: [u8; 4]) -> Option<(Endian, u32)> {
     const MICROSECONDS: u32 = 0xa1b2_c3d4;
     const NANOSECONDS: u32 = 0xa1b2_3c4d;
@@ -49,7 +49,7 @@ impl Pcap {
                 .first_chunk()
                 .and_then(|bytes| magic(*bytes))
                 .ok_or("has no magic number")?;
-            // The upper bits say something about checksums at the end of frames.
+            // Masks out the upper bits, which describe the frame check sequence.
             const LINK_TYPE: u32 = 0x0fff_ffff;
             *self = Self {
                 endian,

@@ -1,12 +1,12 @@
-//! The newer format: sections of blocks, each with its length in front and behind.
+//! The pcapng format: sections of blocks, each with a leading and a trailing length.
 
 use super::{Block, Endian, Packet};
 use crate::capture::Time;
 use crate::words;
 
-/// Bytes of the smallest block.
+/// The minimum block length.
 const BLOCK_BYTES: usize = 12;
-/// More interfaces than any machine captures on.
+/// The interface limit, far above any real capture.
 const MAX_INTERFACES: usize = 10_000;
 
 const SECTION: u32 = 0x0a0d_0d0a;
@@ -20,7 +20,7 @@ const PACKET: u32 = 6;
 pub(super) struct Pcapng {
     endian: Endian,
     interfaces: Vec<Interface>,
-    /// The time of the last packet, for those that have none.
+    /// The last timestamp seen, used for packets without one.
     last: Time,
 }
 
@@ -29,13 +29,13 @@ struct Interface {
     link_type: u32,
     snap_length: u32,
     resolution: Resolution,
-    /// Seconds to add to times.
+    /// Seconds to add to each timestamp.
     offset: i64,
     /// Packets dropped so far; later statistics replace earlier ones.
     dropped: u64,
 }
 
-/// What a unit of time is.
+/// The timestamp resolution of an interface.
 #[derive(Clone, Copy, Debug)]
 enum Resolution {
     /// 10^-n seconds.
@@ -45,7 +45,7 @@ enum Resolution {
 }
 
 pub(super) fn is_magic(bytes: [u8; 4]) -> bool {
-    // The same in both orders.
+    // This block type reads the same in both byte orders.
     u32::from_be_bytes(bytes) == SECTION
 }
 
@@ -123,7 +123,8 @@ impl Pcapng {
         Ok(Block::Nothing)
     }
 
-    /// A packet: interface, time, captured and original length, then the data at `at`.
+    /// Parses a packet block: interface, timestamp, captured and original length, then data at
+    /// `at`.
     fn packet<'a>(
         &mut self,
         body: &'a [u8],
@@ -169,7 +170,7 @@ impl Pcapng {
         }))
     }
 
-    /// How many more packets were dropped than were known of.
+    /// Parses interface statistics and returns the increase in dropped packets.
     fn statistics<'a>(&mut self, body: &[u8]) -> Block<'a> {
         const DROPPED_BY_INTERFACE: u16 = 5;
         const DROPPED_BY_SYSTEM: u16 = 7;
@@ -196,7 +197,7 @@ impl Pcapng {
             .ok_or_else(|| format!("a packet of interface {index}, which is not described"))
     }
 
-    /// Codes and values of options, up to one that does not fit.
+    /// Iterates over option codes and values, stopping at a truncated option.
     fn options<'a>(&self, mut bytes: &'a [u8]) -> impl Iterator<Item = (u16, &'a [u8])> + use<'a> {
         let endian = self.endian;
         std::iter::from_fn(move || {
@@ -210,7 +211,7 @@ impl Pcapng {
     }
 }
 
-/// The byte order that the header of a section says.
+/// Reads the byte order from a section header.
 fn section_endian(block: &[u8]) -> Result<Endian, String> {
     const ORDER: u32 = 0x1a2b_3c4d;
     [Endian::Little, Endian::Big]

@@ -2,7 +2,7 @@ use klamm_schema::{Field, Kind, Schema, Struct, Type};
 
 use super::Kept;
 
-/// How a length is written.
+/// The encoding of a length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
     /// n+1 as a varint.
@@ -11,41 +11,41 @@ pub(super) enum Form {
     Int32,
 }
 
-/// A step of a scan.
+/// A scanner operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Op {
-    /// So many bytes.
+    /// Skip this many bytes.
     Skip(u32),
-    /// An int16 that is kept.
+    /// Extract an int16.
     Number(Kept),
-    /// A length, and as many bytes.
+    /// Skip a length-prefixed value.
     Sized(Form),
-    /// A text that is kept.
+    /// Extract a string.
     Text(Form, Kept),
-    /// A count, and as many elements of this size.
+    /// Skip an array whose elements have this fixed size.
     FixedArray(Form, u32),
-    /// A count, and as many times the operations up to the [`Op::End`] at this place.
+    /// For each array element, run the operations up to the [`Op::End`] at this index.
     Array(Form, usize),
-    /// The end of an element.
+    /// The end of an array element.
     End,
-    /// The int8 in front of a struct: negative, it goes on after this place.
+    /// Read a struct's null marker; if it is negative, continue after this index.
     Nullable(usize),
-    /// A section of tagged fields.
+    /// Skip a section of tagged fields.
     Tags,
-    /// The error code of a response to ApiVersions: it says whether the rest is of another version.
+    /// Read an ApiVersions error code, and stop on UNSUPPORTED_VERSION, which implies version 0.
     UnlessUnsupported,
-    /// What follows is not known.
+    /// Stop, because the rest of the layout is unknown.
     Unknown,
 }
 
-/// What a scan of a message does.
+/// The scanner operations for one message version.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::capture) struct Plan {
     pub(super) ops: Vec<Op>,
 }
 
 impl Plan {
-    /// The plan for messages one after the other, such as a header and a body.
+    /// Compiles a plan for consecutive schemas, such as a header and a body.
     pub(in crate::capture) fn new(parts: &[(&Schema, i16)]) -> Self {
         let mut plan = Self::default();
         for (schema, version) in parts {
@@ -65,8 +65,8 @@ impl Plan {
         plan
     }
 
-    /// The plan for a response to ApiVersions of a version that is not known: every version has its
-    /// error code at the same place.
+    /// Shortens an ApiVersions response plan to end at the error code, whose position is the same
+    /// in every version.
     pub(in crate::capture) fn of_unknown_version(mut self) -> Self {
         let code = self.ops.iter().position(|op| *op == Op::UnlessUnsupported);
         self.ops.truncate(code.map_or(0, |code| code + 1));
@@ -101,7 +101,7 @@ impl Planner<'_> {
             ops.push(Op::Nullable(0));
             self.value(field, &field.ty, ops);
             ops[marker] = Op::Nullable(ops.len() - 1);
-            // What follows must not join with the struct's last operation.
+            // Prevent the next skip from merging with the struct's last operation.
             ops.push(Op::Skip(0));
             return;
         }
@@ -142,7 +142,7 @@ impl Planner<'_> {
     fn array(&self, field: &Field, element: &Type, form: Form, ops: &mut Vec<Op>) {
         let start = ops.len();
         ops.push(Op::Array(form, 0));
-        // Operations of the element must not join with those before it.
+        // Prevent the element's first skip from merging with the preceding one.
         let mut body = Vec::new();
         self.value(field, element, &mut body);
         let size = match body[..] {
@@ -160,7 +160,7 @@ impl Planner<'_> {
         ops.push(Op::End);
     }
 
-    /// Whether a field is one of those that are kept.
+    /// Identifies a field that the scanner must extract.
     fn kept(&self, field: &Field) -> Option<Kept> {
         match (self.schema.kind, field.name.as_str()) {
             (Kind::Response, name) if field.ty == Type::Int16 && name.ends_with("ErrorCode") => {
@@ -178,7 +178,7 @@ impl Planner<'_> {
     }
 }
 
-/// Adds bytes to pass over, together with those before them.
+/// Appends a skip, merging it with a preceding one.
 fn skip(len: u32, ops: &mut Vec<Op>) {
     match ops.last_mut() {
         Some(Op::Skip(before)) => *before += len,
@@ -186,7 +186,7 @@ fn skip(len: u32, ops: &mut Vec<Op>) {
     }
 }
 
-/// An operation that is moved by `offset` places.
+/// Shifts an operation's jump target by `offset`.
 fn moved(op: Op, offset: usize) -> Op {
     match op {
         Op::Array(form, end) => Op::Array(form, end + offset),

@@ -3,25 +3,25 @@ use std::collections::BTreeMap;
 use super::{MAX_DISTANCE, Side};
 use crate::capture::Time;
 
-/// What an entry takes besides its data, about.
+/// The approximate memory overhead of a buffered segment.
 const ENTRY_BYTES: usize = 128;
 
-/// What one side sends. Places in the stream count from the first byte that is known of.
+/// One direction of a connection. Positions are relative to the first sequence number seen.
 #[derive(Debug, Default)]
 pub(super) struct Stream {
-    /// A sequence number and its place; near what comes next, so that numbers may wrap.
+    /// A recent sequence number and its position, used to handle wraparound.
     pub(super) anchor: Option<(u32, i64)>,
-    /// The place of what comes next, once the stream has begun.
+    /// The next expected position, once the stream has started.
     pub(super) next: Option<i64>,
-    /// Where it began.
+    /// The position at which the stream started.
     pub(super) start: i64,
-    /// Whether it began with its first byte.
+    /// Whether the capture includes the start of the stream.
     pub(super) is_whole: bool,
-    /// Segments that wait, by place.
+    /// Buffered segments by position.
     pub(super) held: BTreeMap<i64, Held>,
-    /// How far the other side has got it, or this side says that it is.
+    /// The highest position known to have been sent, from ACKs or sequence numbers.
     pub(super) shown: Option<i64>,
-    /// Where it ends.
+    /// The position of the FIN.
     pub(super) fin: Option<i64>,
 }
 
@@ -31,11 +31,11 @@ pub(super) struct Held {
     pub(super) len: u32,
     pub(super) ack: Option<i64>,
     pub(super) time: Time,
-    /// Its number in the order of the capture.
+    /// The segment's index in capture order.
     pub(super) order: u64,
 }
 
-/// The first segment that waits in a stream.
+/// The first buffered segment of a stream.
 #[derive(Clone, Copy)]
 pub(super) struct Front {
     pub(super) side: Side,
@@ -59,7 +59,7 @@ impl Stream {
         Some(place + i64::from(distance))
     }
 
-    /// As [`Stream::place`]; the first number that is seen is given place 0.
+    /// Like [`Stream::place`], but assigns position 0 to the first sequence number seen.
     pub(super) fn place_or_anchor(&mut self, sequence: u32) -> i64 {
         self.place(sequence).unwrap_or_else(|| {
             self.anchor = Some((sequence, 0));
@@ -67,7 +67,7 @@ impl Stream {
         })
     }
 
-    /// Somebody says that so much was sent. The answer is the place, if it is near.
+    /// Records that data up to `sequence` was sent. Returns the position if it is in range.
     pub(super) fn show(&mut self, sequence: u32) -> Option<i64> {
         let place = self.place(sequence)?;
         let is_near = |next: i64| (place - next).abs() <= MAX_DISTANCE;
@@ -80,7 +80,7 @@ impl Stream {
 
     pub(super) fn advance_to(&mut self, place: i64) {
         if let (Some((number, old)), Some(_)) = (self.anchor, self.next) {
-            // Places differ by less than a window, so that the distance fits.
+            // Positions differ by less than one window, so the cast is safe.
             let distance = (place - old) as u32;
             self.anchor = Some((number.wrapping_add(distance), place));
         }
@@ -93,13 +93,13 @@ impl Stream {
         self.is_whole = is_whole;
     }
 
-    /// Whether it has got as far as the other side says.
+    /// Whether all data up to `ack` has been delivered.
     pub(super) fn has_reached(&self, ack: Option<i64>) -> bool {
         match (ack, self.next) {
             (None, _) => true,
-            // Nothing of it is in the capture yet, or it waits to begin.
+            // The stream has not started: wait only if it has buffered segments.
             (Some(_), None) => self.held.is_empty(),
-            // FIN takes a number, too.
+            // FIN consumes a sequence number.
             (Some(ack), Some(next)) if self.fin == Some(next) => ack - next <= 1,
             (Some(ack), Some(next)) => ack <= next || ack - next > MAX_DISTANCE,
         }

@@ -1,4 +1,4 @@
-// The page that takes bytes: text and files go to the server that the page is from, no further.
+// The Decode page. Text and files are sent only to the local server.
 
 function startDecode() {
   const form = document.getElementById("decode");

@@ -1,5 +1,5 @@
-// Bytes and fields of a message, linked both ways: pointing at one marks the other. The tables say
-// all that is needed: a row has its offset and length, and bytes are counted.
+// Highlights a field when its bytes are hovered, and the reverse. Offsets and lengths are read from
+// the rendered tables.
 
 const ROW = 16;
 
@@ -19,7 +19,7 @@ class Linked {
     this.family();
     this.grid();
     this.tree();
-    // A page that scrolls below a mouse at rest is not pointed at.
+    // Ignore hover events caused by scrolling under a stationary mouse.
     let [x, y] = [NaN, NaN];
     message.addEventListener("pointermove", (event) => {
       const isMoved = event.screenX !== x || event.screenY !== y;
@@ -29,7 +29,7 @@ class Linked {
     message.addEventListener("pointerleave", () => this.mark(this.pinned));
   }
 
-  // Parents of fields, and the field of each byte: the deepest one, which comes last.
+  // Computes each field's parent and each byte's innermost field.
   family() {
     const open = [];
     this.fields.forEach((field, index) => {
@@ -49,7 +49,7 @@ class Linked {
     );
   }
 
-  // The field that an element belongs to; what is pinned where there is none.
+  // Returns the field of a DOM element, falling back to the pinned field.
   at(element) {
     for (let up = element; up && up !== this.message; up = up.parentElement) {
       if (this.place.has(up)) return this.place.get(up)[0];
@@ -108,7 +108,7 @@ class Linked {
     if (field.about) part("em", field.about);
   }
 
-  // The bytes are one stop of the Tab key; arrows move within.
+  // The byte grid is a single tab stop; arrow keys move within it.
   grid() {
     this.go = this.tables.map((table, region) => {
       const cells = this.bytes[region];
@@ -158,7 +158,7 @@ class Linked {
     });
   }
 
-  // The rows are one stop, too.
+  // The field table is also a single tab stop.
   tree() {
     const table = this.message.querySelector("table.tree");
     table.setAttribute("role", "treegrid");

@@ -1,4 +1,4 @@
-// Search over names; `names.js` has them. Results are links, so that they open as links do.
+// Searches the index in `names.js`. Results are ordinary links.
 
 const MOST_RESULTS = 40;
 const MOST_OF_A_FIELD = 6;
@@ -55,7 +55,7 @@ function startSearch() {
   });
 }
 
-// Names that have the text, the best first: as a whole, at their start, at a word's, anywhere.
+// Ranks matches: exact, prefix, word prefix, then substring.
 function search(text) {
   if (!text) return [];
   const found = [];

@@ -1,4 +1,4 @@
-// Sections of a page as tabs. Without this script they follow each other.
+// Shows sections as tabs. Without JavaScript, they appear in sequence.
 
 const tabs = { list: null, chosen: null };
 
@@ -58,7 +58,7 @@ function showTab(id) {
   }
 }
 
-// A link into a section shows it.
+// Opens the tab that contains the link target.
 function showTarget() {
   const target = location.hash && document.getElementById(location.hash.slice(1));
   const section = target && target.closest("[data-tab]");

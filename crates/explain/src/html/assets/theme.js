@@ -1,6 +1,6 @@
 "use strict";
 
-// Light or dark: what the system says, unless the reader chose. Runs before anything is painted.
+// Applies the saved or system colour theme before the first paint.
 
 const THEME = "klamm-theme";
 
@@ -17,7 +17,7 @@ function setTheme(theme) {
   try {
     localStorage.setItem(THEME, theme);
   } catch {
-    // It then holds for this page.
+    // Without storage, the choice applies to this page only.
   }
 }
 

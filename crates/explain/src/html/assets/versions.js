@@ -1,4 +1,4 @@
-// The versions of a message, packed in the page. Choosing one needs no other page.
+// Switches between the message versions embedded in the page.
 
 async function unpack(block) {
   const bytes = Uint8Array.from(atob(block.textContent), (c) => c.charCodeAt(0));

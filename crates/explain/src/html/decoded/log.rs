@@ -1,4 +1,4 @@
-//! Files of a log directory.
+//! Renders the files of a log directory.
 
 use bytes::Bytes;
 
@@ -14,11 +14,11 @@ use crate::{Contents, Severity, decode};
 
 /// How many batches a page shows.
 const MOST_BATCHES: usize = 1_000;
-/// How many bytes of a log are cut into batches at once.
+/// The chunk size for splitting a segment into batches.
 const STEP_BYTES: usize = 1 << 20;
 
 impl Shown {
-    /// A segment or a snapshot, batch by batch.
+    /// Renders each batch of a segment or snapshot.
     pub(super) fn log(&mut self, bytes: &[u8], contents: Option<Contents>) {
         let contents = contents.unwrap_or_else(|| self.guessed(bytes));
         let mut cutter = Cutter::default();
@@ -48,7 +48,8 @@ impl Shown {
         self.html.leaf("p", &[("class", "more")], &total);
     }
 
-    /// A batch; `false` where there is no room for it. It is looked at all the same.
+    /// Validates and renders a batch. Returns `false` if the page is full and the batch was only
+    /// validated.
     fn batch(&mut self, at: u64, bytes: Bytes, contents: Contents) -> bool {
         let tree = decode::records(bytes, contents, &self.options);
         if self.messages == MOST_BATCHES || self.rows.is_full() {
@@ -68,7 +69,7 @@ impl Shown {
         contents
     }
 
-    /// An index.
+    /// Renders an index file.
     pub(super) fn index(&mut self, kind: IndexKind, bytes: Bytes, ask: &Ask) {
         let base = ask.name.as_deref().and_then(base_offset).unwrap_or(0);
         let mut entries = IndexEntries::new(kind, base, bytes);
@@ -100,7 +101,7 @@ impl Shown {
         self.html.leaf("p", &[("class", "more")], &total);
     }
 
-    /// A text file.
+    /// Renders a text file.
     pub(super) fn text(&mut self, bytes: &[u8]) {
         let shown = &bytes[..bytes.len().min(MOST_BYTES)];
         let text = String::from_utf8_lossy(shown);

@@ -122,7 +122,7 @@ fn other_sites_cannot_send_bytes() {
     let own = ("origin", "http://127.0.0.1:4711");
     let answered = asked("POST", "/decode.html", &[HOST, TEXT, own], &body);
     assert_eq!(answered.status, 200);
-    // Without a script it is a whole page.
+    // Without JavaScript, the response is a full page.
     assert!(answered.body.starts_with("<!DOCTYPE html>"));
     assert!(answered.body.contains("ElectLeadersRequest v2"));
 }
@@ -157,7 +157,7 @@ fn bytes_are_decoded_and_broken_ones_said_to_be() {
 fn what_was_sent_is_never_markup() {
     let hostile = "<img src=x onerror=alert(1)>\"'";
     let hex: String = hostile.bytes().map(|byte| format!("{byte:02x}")).collect();
-    // ApiVersions v3 with a hostile client id and a hostile name of its software.
+    // ApiVersions v3 with markup in its client ID and software name.
     let len = hostile.len();
     let head = format!("0012000300000007{len:04x}{hex}00{:02x}{hex}", len + 1);
     let frame = format!("{:08x}{head}0100", head.len() / 2 + 2);
@@ -192,7 +192,7 @@ fn secrets_are_left_out_unless_asked_for() {
     assert!(shown.body.contains("&quot;secret&quot;"), "{}", shown.body);
 }
 
-/// A body that says how much it is at least, and comes without an end if it may be read.
+/// An endless request body with a configurable size hint.
 struct Endless {
     says: u64,
     may_be_read: bool,
