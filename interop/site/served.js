@@ -34,7 +34,7 @@ export async function served(harness, folder) {
     });
   }
 
-  await harness.check("a response is decoded as what it answers", async () => {
+  await harness.check("a response is decoded with the selected API", async () => {
     const page = await harness.page("decode.html");
     await page.selectOption("[name=kind]", "response");
     await page.selectOption("[name=api]", { label: "ElectLeaders" });
@@ -64,13 +64,13 @@ export async function served(harness, folder) {
     await harness.inspect(page, "capture");
   });
 
-  await harness.check("files of a log directory are decoded by what they are", async () => {
+  await harness.check("files of a log directory are decoded according to their format", async () => {
     const page = await harness.page("decode.html");
     for (const [path, said] of [
-      ["__cluster_metadata-0/00000000000000000000.log", /like those of __cluster_metadata.*TopicRecord/s],
+      ["__cluster_metadata-0/00000000000000000000.log", /detected __cluster_metadata.*TopicRecord/s],
       ["__cluster_metadata-0/00000000000000000089.snapshot", /ProducerSnapshot/],
       ["__cluster_metadata-0/quorum-state", /leaderId/],
-      ["orders-1/00000000000000000000.timeindex", /Largest time.*1 entry/s],
+      ["orders-1/00000000000000000000.timeindex", /Max timestamp.*1 entry/s],
       ["orders-1/00000000000000000000.txnindex", /Producer id.*1 entry/s],
     ]) {
       const answer = page.waitForResponse(/decode\.html\?/);
@@ -98,11 +98,11 @@ export async function served(harness, folder) {
     await decode(page, hex(head.length / 2, 8) + head);
     assert.match(await page.textContent("#result"), /onerror/);
     for (const [text, said] of [
-      [hostile, /is not hexadecimal, nor base64/],
+      [hostile, /is not valid hex, base64/],
       ["7fffffff002b0002", /stopped/],
       ["ffffffff", /size -1 is negative/],
       ["00000000".repeat(2000), /messages more/],
-      ["", /There are no bytes/],
+      ["", /The input is empty/],
     ]) {
       await decode(page, text);
       assert.match(await page.textContent("#result"), said, text.slice(0, 40));
@@ -113,7 +113,7 @@ export async function served(harness, folder) {
     await harness.inspect(page, "an error");
   });
 
-  await harness.check("secrets are shown only to who asks for them", async () => {
+  await harness.check("secrets are shown only on request", async () => {
     const page = await harness.page("decode.html");
     const sasl = "0000001400240000000000070000" + "00000006" + Buffer.from("secret").toString("hex");
     await decode(page, sasl);

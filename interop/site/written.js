@@ -112,7 +112,7 @@ export async function worked(harness, folder, isFull) {
     await harness.inspect(page, "results");
     await page.keyboard.press("Control+a");
     await page.keyboard.type("no such thing");
-    assert.deepEqual(await texts(page, ".search li"), ["Nothing has that name."]);
+    assert.deepEqual(await texts(page, ".search li"), ["No matches."]);
     await page.keyboard.press("Escape");
     await page.keyboard.type("ElectLeaders");
     await page.keyboard.press("ArrowDown");
@@ -207,7 +207,7 @@ export async function worked(harness, folder, isFull) {
 
   await harness.check("without scripts a page can be read", async () => {
     const page = await harness.page("apis/ElectLeaders.html", { javaScriptEnabled: false });
-    for (const text of ["ElectLeadersRequest v2", "Schema", "Version 1 to 2", "a script shows"]) {
+    for (const text of ["ElectLeadersRequest v2", "Schema", "Version 1 to 2", "enable JavaScript"]) {
       assert.ok(await page.locator(`text=${text}`).first().isVisible(), text);
     }
     assert.equal(await page.locator(".msg").first().locator(".hex td").count(), 29);

@@ -87,8 +87,8 @@ async fn broken_bytes_are_shown_and_fail() {
     assert_eq!(
         problems,
         [
-            "stopped: byte 18, TopicPartitions[0].Partitions: varint has no end",
-            "broken: byte 0: says that 25 bytes follow, 14 are here",
+            "stopped: byte 18, TopicPartitions[0].Partitions: varint is truncated",
+            "broken: byte 0: size prefix declares that 25 bytes follow, but only 14 are present",
         ]
     );
 }
@@ -110,7 +110,7 @@ async fn pages_are_written_to_a_folder_of_their_own() {
     // The folder above has something that is not klamm's.
     let taken = klamm(&format!("explain --site {}", folder.display())).await;
     assert_eq!(taken.code, Some(2), "{taken}");
-    assert!(taken.stderr.contains("no pages of klamm"), "{taken}");
+    assert!(taken.stderr.contains("klamm did not generate"), "{taken}");
     std::fs::remove_dir_all(&folder).expect("it goes away");
 }
 
@@ -141,52 +141,52 @@ async fn misuse_has_a_next_step() {
     }
     expect![[r#"
         $ klamm explain ElectLeader
-        error: there is no API "ElectLeader"
-          next step: perhaps it is ElectLeaders
+        error: unknown API "ElectLeader"
+          next step: did you mean ElectLeaders?
 
         $ klamm explain tests/explain.rs
-        error: there is no API "tests/explain.rs"
-          next step: to read what is there, --file tests/explain.rs
+        error: unknown API "tests/explain.rs"
+          next step: to decode this path, use --file tests/explain.rs
 
         $ klamm explain ElectLeaders --version 9
         error: ElectLeaders (43) has no version 9
-          next step: its versions are 0-2
+          next step: supported versions: 0-2
 
         $ klamm explain ElectLeaders --diff 0 9
         error: ElectLeaders (43) has no version 9
-          next step: its versions are 0-2
+          next step: supported versions: 0-2
 
         $ klamm explain LeaderAndIsr
-        error: LeaderAndIsr (4) has no version any more
+        error: LeaderAndIsr (4) is no longer supported
           cause: Apache Kafka removed it from the protocol in 4.0
-          next step: klamm explain --list lists the APIs
+          next step: list the APIs with klamm explain --list
 
         $ klamm explain --error FROBNICATED
-        error: there is no error "FROBNICATED"
-          next step: klamm explain --errors lists them
+        error: unknown error code or name "FROBNICATED"
+          next step: list the error codes with klamm explain --errors
 
         $ klamm explain --hex 0g
-        error: --hex is not hexadecimal
-          cause: 'g' at character 2 is no hexadecimal digit
-          next step: give two digits a byte; for the bytes themselves there is --file
+        error: invalid --hex input
+          cause: 'g' at character 2 is not a hexadecimal digit
+          next step: pass hex digits, a hex dump or a byte array; use --file for binary data
 
         $ klamm explain --hex 00 --response
         error: --response needs --api
-          cause: a response does not say which request it answers
-          next step: give the API, and with --version its version
+          cause: a response does not contain its API key or version
+          next step: add --api, and --version unless it is the latest
 
         $ klamm explain --hex 00 --version 2
         error: --version needs --api
-          cause: a request says its version itself
-          next step: leave it out, or give --api and --response or --body-only
+          cause: a request header already contains the version
+          next step: remove --version, or add --api with --response or --body-only
 
         $ klamm explain --hex 00 --api ElectLeaders
         error: --api needs --response or --body-only
-          cause: a request with its header says its API itself
-          next step: leave it out, or say what the bytes are
+          cause: a request header already contains the API key
+          next step: remove --api, or add one of these flags
 
         $ klamm explain --file /nonexistent
-        error: /nonexistent cannot be read
+        error: failed to read /nonexistent
           cause: No such file or directory (os error 2)
           next step: check the path given with --file
 
@@ -209,7 +209,7 @@ async fn a_page_of_its_own_is_html() {
     let hex = "00000019002b000200000007000000000201";
     let broken = klamm(&format!("explain --hex {hex} --output html")).await;
     assert_eq!(broken.code, Some(1));
-    assert!(broken.stdout.contains("varint has no end"));
+    assert!(broken.stdout.contains("varint is truncated"));
     let list = klamm("explain --list --output html").await;
     assert_eq!(list.code, Some(2), "{list}");
 }
@@ -273,14 +273,20 @@ async fn broken_captures_and_misuse_have_a_next_step() {
     for (words, text) in [
         (
             "--hex 00 --port 3",
-            "error: --port is for captures\n  cause: --hex is taken for frames\n",
+            "error: --port applies only to captures\n  cause: the format of --hex is frames\n",
         ),
         (
             &*format!("--file {CAPTURE} --version 3 --api Fetch"),
-            "error: --version is not for captures\n",
+            "error: --version cannot be used with a capture\n",
         ),
-        ("--hex 0001020304 --as pcap", "error: --hex is no capture\n"),
-        ("--hex 00 --numbers 3..1", "it ends before it begins"),
+        (
+            "--hex 0001020304 --as pcap",
+            "error: --hex is not a packet capture\n",
+        ),
+        (
+            "--hex 00 --numbers 3..1",
+            "the end of the range must not be before its start",
+        ),
     ] {
         let finished = klamm(&format!("explain {words}")).await;
         assert_eq!(finished.code, Some(2), "{finished}");

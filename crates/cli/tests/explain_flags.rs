@@ -21,63 +21,63 @@ async fn flags_that_would_change_nothing_are_refused() {
         ),
         (
             format!("--file {CAPTURE} --from-offset 3"),
-            "error: --from-offset is for logs\n",
+            "error: --from-offset applies only to logs\n",
         ),
         (
             "--hex 00 --as frames --type TopicRecord".to_owned(),
-            "error: --type is for logs\n  cause: --hex is taken for frames\n",
+            "error: --type applies only to logs\n  cause: the format of --hex is frames\n",
         ),
         (
             format!("--file {log} --errors-only"),
-            "error: --errors-only is for captures\n",
+            "error: --errors-only applies only to captures\n",
         ),
         (
             format!("--file {folder} --connection 3"),
-            "error: --connection does not go with a directory\n",
+            "error: --connection cannot be used with a directory\n",
         ),
         (
             format!("--file {folder} --as log"),
-            "error: --as does not go with a directory\n",
+            "error: --as cannot be used with a directory\n",
         ),
         (
             format!("--file {folder} --output html"),
-            "error: --output html is for a single file\n",
+            "error: --output html requires a single file\n",
         ),
         (
             format!("--file {CAPTURE} --output html --errors-only"),
-            "error: --errors-only does not go with --output html\n",
+            "error: --errors-only cannot be used with --output html\n",
         ),
         (
             format!("--file {CAPTURE} --output html --api Fetch"),
-            "error: --api does not go with --output html\n",
+            "error: --api cannot be used with --output html\n",
         ),
         (
             format!("--file {log} --output html --to-offset 3"),
-            "error: --to-offset does not go with --output html\n",
+            "error: --to-offset cannot be used with --output html\n",
         ),
         (
             "ElectLeaders --tree".to_owned(),
-            "error: --tree is for bytes\n  cause: none are given\n",
+            "error: --tree requires input to decode\n  cause: no input was given\n",
         ),
         (
             "--list --api Fetch".to_owned(),
-            "error: --api is for bytes\n",
+            "error: --api requires input to decode\n",
         ),
         (
             "--serve --topic orders".to_owned(),
-            "error: --topic is for bytes\n",
+            "error: --topic requires input to decode\n",
         ),
         (
             "--errors --port 3".to_owned(),
-            "error: --port is for bytes\n",
+            "error: --port requires input to decode\n",
         ),
         (
             "--hex 00000000 --as pcap".to_owned(),
-            "error: --hex is no capture\n",
+            "error: --hex is not a packet capture\n",
         ),
         (
             "TopicRecord --output html".to_owned(),
-            "cause: TopicRecord is a type of record\n",
+            "cause: TopicRecord is a record type\n",
         ),
     ] {
         let finished = klamm(&format!("explain {words}")).await;

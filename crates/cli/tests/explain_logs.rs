@@ -23,7 +23,7 @@ async fn directories_are_read_file_by_file() {
         topic_id: ory9TNm3TnyDy7ryjsAq6Q
 
         00000000000000000000.log: 463 bytes
-            OFFSET  EPOCH  TIME                      TYPE                          SAYS
+            OFFSET  EPOCH  TIME                      TYPE                          CONTENT
                  1      0  2026-11-30T01:20:45.046Z  COMMIT v0                     coordinatorEpoch=0
                  3      0  2026-11-30T01:20:45.216Z  ABORT v0                      coordinatorEpoch=0
                  5      0  2026-11-30T01:20:45.304Z  COMMIT v0                     coordinatorEpoch=0
@@ -75,20 +75,20 @@ async fn a_cut_segment_is_shown_up_to_the_cut() {
     assert_eq!(cut.code, Some(1), "{cut}");
     expect![[r#"
         00000000000000000000.log: 453 bytes
-            OFFSET  EPOCH  TIME                      TYPE                          SAYS
+            OFFSET  EPOCH  TIME                      TYPE                          CONTENT
                  0      0  2026-11-30T01:20:44.708Z  data                          key="paid" value="true"
                  1      0  2026-11-30T01:20:45.046Z  COMMIT v0                     coordinatorEpoch=0
                  2      0  2026-11-30T01:20:44.882Z  data                          key="paid" value="false"
                  3      0  2026-11-30T01:20:45.216Z  ABORT v0                      coordinatorEpoch=0
                  4      0  2026-11-30T01:20:45.211Z  data                          key="paid" value="true"
-        broken: byte 385: the start of a batch: 68 of 78 bytes are here
+        broken: byte 385: truncated batch: 68 of 78 bytes are present
         5 records in 6 batches, 453 bytes
     "#]]
     .assert_eq(&cut.stdout);
     let misuse = klamm(&format!("explain --file {LOGS}/orders-1 --api Fetch")).await;
     assert_eq!((misuse.code, misuse.stdout.as_str()), (Some(2), ""));
     assert!(
-        misuse.stderr.contains("--api does not go with a log"),
+        misuse.stderr.contains("--api cannot be used with a log"),
         "{misuse}"
     );
 }
@@ -113,25 +113,25 @@ async fn text_json_and_pages_agree_on_what_is_wrong() {
             "00000000000000000000.log",
             segment[..len - 1].to_vec(),
             1,
-            "77 of 78 bytes are here",
+            "77 of 78 bytes are present",
         ),
         (
             "00000000000000000000.log",
             segment[..1].to_vec(),
             0,
-            "1 byte that is 0",
+            "1 byte is zero",
         ),
         (
             "00000000000000000000.log",
             [&segment[..], &[0; 99]].concat(),
             0,
-            "99 bytes that are 0",
+            "99 bytes are zero",
         ),
         (
             "00000000000000000000.log",
             [&segment[..], &[7; 99]].concat(),
             1,
-            "none of 0, 1 and 2",
+            "expected 0, 1 or 2",
         ),
         ("00000000000000000000.log", flipped, 1, "0xcd713a94"),
         ("00000000000000000000.timeindex", Vec::new(), 0, "0 entries"),
@@ -139,19 +139,19 @@ async fn text_json_and_pages_agree_on_what_is_wrong() {
             "00000000000000000000.timeindex",
             [&index[..], b"x"].concat(),
             1,
-            "1 byte at the end is no entry",
+            "1 byte at the end is not a complete entry",
         ),
         (
             "00000000000000000000.index",
             vec![0; 8],
             0,
-            "8 bytes that are 0",
+            "8 bytes are zero",
         ),
         (
             "00000000000000000000.txnindex",
             vec![1; 35],
             1,
-            "1 byte at the end is no entry",
+            "1 byte at the end is not a complete entry",
         ),
         (
             "00000000000000000006.snapshot",

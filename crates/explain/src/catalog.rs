@@ -100,7 +100,7 @@ pub(crate) fn is_removed(api: ApiVersion) -> bool {
 
 /// The error for an unknown API name or key.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("there is no API {name:?}")]
+#[error("unknown API {name:?}")]
 pub struct UnknownApi {
     /// The name that was looked up.
     pub name: String,
@@ -116,7 +116,8 @@ pub fn schema(name: &str) -> Option<&'static Schema> {
         .ok()?;
     let parsed = PARSED.get_or_init(|| schemas::ALL.iter().map(|_| OnceLock::new()).collect());
     Some(parsed[index].get_or_init(|| {
-        Schema::parse(schemas::ALL[index].text).expect("the protocol is built from this text")
+        Schema::parse(schemas::ALL[index].text)
+            .expect("klamm-protocol was generated from this schema")
     }))
 }
 

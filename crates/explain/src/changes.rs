@@ -115,13 +115,13 @@ pub(crate) fn between(
     }
     lines.extend(in_words(changes.flexible, &changes.fields));
     if lines.is_empty() {
-        lines.push(change(Sign::Same, "the same fields"));
+        lines.push(change(Sign::Same, "no field changes"));
     }
     let (old, new) = changes.sizes;
     lines.push(if old == new {
-        change(Sign::Same, format!("the smallest has {}", bytes(old)))
+        change(Sign::Same, format!("smallest instance: {}", bytes(old)))
     } else {
-        let text = format!("the smallest has {} instead of {old}", bytes(new));
+        let text = format!("smallest instance: {} instead of {old}", bytes(new));
         change(Sign::Changed, text)
     });
     Ok(lines)

@@ -121,7 +121,7 @@ fn sized(
         };
         if size > there {
             let what = format!(
-                "says that {} follow{}, {there} {} here",
+                "size prefix declares that {} follow{}, but only {there} {} present",
                 bytes(size),
                 does(size),
                 are(there)

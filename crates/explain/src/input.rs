@@ -15,7 +15,7 @@ pub use notation::{ParseError, Parsed, is_text, parse, parse_or_base64};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum InputError {
     /// An invalid character.
-    #[error("{character:?} at character {at} is no {form}")]
+    #[error("{character:?} at character {at} is not a {form}")]
     Character {
         /// The kind of character that was expected.
         form: &'static str,
@@ -25,7 +25,7 @@ pub enum InputError {
         at: usize,
     },
     /// The text ends within a byte.
-    #[error("it ends in the middle of a byte")]
+    #[error("the input ends in the middle of a byte")]
     Cut,
 }
 
@@ -131,7 +131,7 @@ mod tests {
         assert_eq!(hex("0"), Err(InputError::Cut));
         assert_eq!(
             hex("00 xy").unwrap_err().to_string(),
-            "'x' at character 4 is no hexadecimal digit"
+            "'x' at character 4 is not a hexadecimal digit"
         );
         assert!(hex("0 0").is_err());
     }

@@ -23,7 +23,7 @@ pub const EMPTY_BATCH: [u8; 61] = [
 
 /// The error for an unsupported API version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("there is no {api}")]
+#[error("{api} is not supported")]
 pub struct NoSuchVersion {
     /// The requested API and version.
     pub api: ApiVersion,

@@ -22,36 +22,36 @@ pub(crate) use capture::CaptureArgs;
     group = ArgGroup::new("bytes").args(["hex", "base64", "file"]),
     after_long_help = "\
 Examples:
-  Everything about a request and its response:
+  Show an API's request and response:
     klamm explain ElectLeaders
 
-  What changed between two versions:
+  Compare two versions:
     klamm explain ElectLeaders --diff 1 2
 
-  A response, from hex:
+  Decode a response from hex:
     klamm explain --hex '00 00 00 18 00 00 00 00 ...' \\
         --response --api ElectLeaders --version 2
 
-  Requests one after the other, from standard input, as JSON:
+  Decode requests from standard input to JSON:
     klamm explain --file - --output json < requests.bin
 
-  What the connections of a capture carry; the requests of one of them:
+  Summarise a capture, then list the requests of one connection:
     klamm explain --file kafka.pcap
     klamm explain --file kafka.pcap --connection 3 --request
 
-  What an error means:
+  Look up an error code:
     klamm explain --error 84
 
-  All of it in a browser, with a page that decodes:
+  Browse the reference and decode interactively:
     klamm explain --serve
 
 Exit status:
-  0    shown
-  1    bytes are broken, or cannot be read
-  2    misuse
-  130  --serve was ended with Ctrl-C; 143 with SIGTERM
+  0    success
+  1    malformed or unreadable input
+  2    usage error
+  130  --serve was stopped with Ctrl-C; 143 with SIGTERM
 
-Formats of --output json: docs/explain.md"
+Input notations, limits and JSON keys: docs/explain.md"
 )]
 pub(crate) struct ExplainArgs {
     /// API name (ElectLeaders), API key (43) or record type (TopicRecord).
@@ -112,33 +112,33 @@ pub(crate) struct ExplainArgs {
     pub(crate) diff: Option<Vec<i16>>,
 
     /// Decode hex digits, a hex dump or a byte array; - reads standard input.
-    #[arg(long, value_name = "HEX", help_heading = "Bytes")]
+    #[arg(long, value_name = "HEX", help_heading = "Input")]
     pub(crate) hex: Option<String>,
 
     /// Decode base64; - reads standard input.
     #[arg(
         long,
         value_name = "BASE64",
-        help_heading = "Bytes",
+        help_heading = "Input",
         allow_hyphen_values = true
     )]
     pub(crate) base64: Option<String>,
 
     /// Decode a file (binary, hex or base64) or a log directory; - reads standard input.
-    #[arg(long, value_name = "FILE", help_heading = "Bytes")]
+    #[arg(long, value_name = "FILE", help_heading = "Input")]
     pub(crate) file: Option<PathBuf>,
 
     /// Input format; by default it is detected from the content and file name.
     #[arg(
         long = "as",
         value_name = "FORM",
-        help_heading = "Bytes",
+        help_heading = "Input",
         value_parser = form_parser()
     )]
     pub(crate) form: Option<Form>,
 
     /// Show every field of each batch or captured message, instead of one-line summaries.
-    #[arg(long, help_heading = "Bytes")]
+    #[arg(long, help_heading = "Input")]
     pub(crate) tree: bool,
 
     /// First record offset to show.
@@ -164,19 +164,19 @@ pub(crate) struct ExplainArgs {
     pub(crate) topic: Option<String>,
 
     /// API of the response or body to decode; for a capture, show only this API.
-    #[arg(long, value_name = "API", help_heading = "Bytes")]
+    #[arg(long, value_name = "API", help_heading = "Input")]
     pub(crate) api: Option<String>,
 
     /// The input is a message body without size prefix or header.
-    #[arg(long, help_heading = "Bytes", requires = "api")]
+    #[arg(long, help_heading = "Input", requires = "api")]
     pub(crate) body_only: bool,
 
     /// The input is one header and body without the 4-byte size prefix.
-    #[arg(long, help_heading = "Bytes", conflicts_with_all = ["body_only", "form"])]
+    #[arg(long, help_heading = "Input", conflicts_with_all = ["body_only", "form"])]
     pub(crate) no_size: bool,
 
     /// Show passwords, tokens and keys instead of masking them.
-    #[arg(long, help_heading = "Bytes")]
+    #[arg(long, help_heading = "Input")]
     pub(crate) show_secrets: bool,
 
     /// Output format.
@@ -210,7 +210,9 @@ pub(crate) enum Format {
 fn form_parser() -> impl TypedValueParser<Value = Form> {
     let name_of = |name: String| {
         let mut forms = Form::ALL.into_iter();
-        forms.find(|form| form.name() == name).ok_or("no such form")
+        forms
+            .find(|form| form.name() == name)
+            .ok_or("unknown input format")
     };
     PossibleValuesParser::new(Form::ALL.map(Form::name)).try_map(name_of)
 }

@@ -72,8 +72,8 @@ impl Explain<'_> {
         let is_sound = shown.finish(&summary)? && summary.is_sound();
         let problem = match outcome {
             Outcome::Interrupted(by) => {
-                Problem::interrupted(by, format!("{name} is not read to its end"))
-                    .next("the above is what the part that was read has")
+                Problem::interrupted(by, format!("{name} was only partly read"))
+                    .next("the results above cover the part that was read")
             }
             Outcome::Broken(error) => broken(&name, &error),
             _ => match end {
@@ -93,9 +93,11 @@ impl Explain<'_> {
             (args.body_only, "--body-only"),
         ] {
             if is_given {
-                return Err(Problem::misuse(format!("{flag} is not for captures"))
-                    .because("their requests say what they and their responses are")
-                    .next("leave it out; --api and the flags for captures choose messages"));
+                return Err(
+                    Problem::misuse(format!("{flag} cannot be used with a capture"))
+                        .because("APIs and versions are taken from the captured request headers")
+                        .next("remove the flag; use --api or the capture flags to filter messages"),
+                );
             }
         }
         let capture = &args.capture;
@@ -118,18 +120,18 @@ impl Explain<'_> {
 
 fn broken(name: &str, error: &FileError) -> Problem {
     let problem = match error {
-        FileError::NoCapture => Problem::misuse(format!("{name} is no capture")),
-        _ => Problem::failure(format!("{name} cannot be read to its end")),
+        FileError::NoCapture => Problem::misuse(format!("{name} is not a packet capture")),
+        _ => Problem::failure(format!("{name} is truncated or corrupt")),
     };
     let problem = problem.because(error.to_string());
     match error {
-        FileError::NoCapture => problem.next("capture with tcpdump -w FILE, or leave out --as"),
+        FileError::NoCapture => problem.next("capture with tcpdump -w FILE, or remove --as"),
         FileError::Cut { .. } => problem.next(
-            "what comes before is shown; see whether the program that captured was ended early, or \
-             the disk is full",
+            "earlier packets are shown; check whether the capture tool was killed or the \
+             disk is full",
         ),
         FileError::Broken { .. } => {
-            problem.next("what comes before is shown; copy or capture the file again")
+            problem.next("earlier packets are shown; copy or capture the file again")
         }
     }
 }

@@ -33,9 +33,9 @@ impl Explain<'_> {
         let mut wrong = flags.filter(|flag| !(args.serve && of_served.contains(flag)));
         match wrong.next() {
             None => Ok(()),
-            Some(flag) => Err(Problem::misuse(format!("{flag} is for bytes"))
-                .because("none are given")
-                .next("give them with --hex, --base64 or --file, or leave it out")),
+            Some(flag) => Err(Problem::misuse(format!("{flag} requires input to decode"))
+                .because("no input was given")
+                .next("add --hex, --base64 or --file, or remove the flag")),
         }
     }
 
@@ -76,18 +76,20 @@ impl Explain<'_> {
         };
         match wrong {
             None => self.fits_page(form),
-            Some((flag, (what, forms))) => Err(Problem::misuse(format!("{flag} is for {what}"))
-                .because(format!("{name} is taken for {}", form.name()))
-                .next(format!("leave it out, or say with --as that it is {forms}"))),
+            Some((flag, (what, forms))) => {
+                Err(Problem::misuse(format!("{flag} applies only to {what}"))
+                    .because(format!("the format of {name} is {}", form.name()))
+                    .next(format!("remove the flag, or set --as to {forms}")))
+            }
         }
     }
 
     /// Rejects flags that do not apply to a directory.
     pub(super) fn fits_directory(&self, path: &Path) -> Result<(), Problem> {
         let name = path.display();
-        let next = "leave it out, or give one of its files";
+        let next = "remove the flag, or pass a single file";
         if self.args.output == Format::Html {
-            return Err(Problem::misuse("--output html is for a single file")
+            return Err(Problem::misuse("--output html requires a single file")
                 .because(format!("{name} is a directory"))
                 .next(next));
         }
@@ -95,8 +97,8 @@ impl Explain<'_> {
         match self.args.capture.first_given().or(form) {
             None => Ok(()),
             Some(flag) => Err(
-                Problem::misuse(format!("{flag} does not go with a directory"))
-                    .because(format!("{name} is one, and is taken for that of a log"))
+                Problem::misuse(format!("{flag} cannot be used with a directory"))
+                    .because(format!("{name} is read as a log directory"))
                     .next(next),
             ),
         }
@@ -120,9 +122,9 @@ impl Explain<'_> {
         match flag.or(self.for_logs().filter(|flag| *flag != "--topic")) {
             None => Ok(()),
             Some(flag) => Err(
-                Problem::misuse(format!("{flag} does not go with --output html"))
-                    .because("a page shows all of the bytes, from the start to its limit")
-                    .next("leave it out, or have text or JSON"),
+                Problem::misuse(format!("{flag} cannot be used with --output html"))
+                    .because("HTML output cannot be filtered")
+                    .next("remove the flag, or use text or JSON output"),
             ),
         }
     }

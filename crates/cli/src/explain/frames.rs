@@ -59,20 +59,20 @@ impl Explain<'_> {
         let Some(name) = &args.api else {
             if args.response {
                 return Err(Problem::misuse("--response needs --api")
-                    .because("a response does not say which request it answers")
-                    .next("give the API, and with --version its version"));
+                    .because("a response does not contain its API key or version")
+                    .next("add --api, and --version unless it is the latest"));
             }
             if args.version.is_some() {
                 return Err(Problem::misuse("--version needs --api")
-                    .because("a request says its version itself")
-                    .next("leave it out, or give --api and --response or --body-only"));
+                    .because("a request header already contains the version")
+                    .next("remove --version, or add --api with --response or --body-only"));
             }
             return Ok(None);
         };
         if !args.response && !args.body_only {
             return Err(Problem::misuse("--api needs --response or --body-only")
-                .because("a request with its header says its API itself")
-                .next("leave it out, or say what the bytes are"));
+                .because("a request header already contains the API key")
+                .next("remove --api, or add one of these flags"));
         }
         let key = api(name)?;
         let version = version(key, args.version)?;

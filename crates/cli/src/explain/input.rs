@@ -111,7 +111,7 @@ impl Source {
     pub(super) fn file(path: &Path) -> Result<Self, Problem> {
         let name = path.display().to_string();
         let file = File::open(path).map_err(|error| {
-            Problem::misuse(format!("{name} cannot be read"))
+            Problem::misuse(format!("failed to read {name}"))
                 .because(error.to_string())
                 .next("check the path given with --file")
         })?;
@@ -212,9 +212,9 @@ fn flag_text(flag: &str, value: &str) -> Result<String, Problem> {
 }
 
 pub(super) fn unreadable(name: &str, error: &io::Error) -> Problem {
-    Problem::failure(format!("{name} cannot be read"))
+    Problem::failure(format!("failed to read {name}"))
         .because(error.to_string())
-        .next("see whether it can be read to its end, or cut out the bytes in question")
+        .next("check that the input is readable, or extract the part to decode")
 }
 
 #[cfg(test)]

@@ -27,7 +27,8 @@ impl Explain<'_> {
         if listing.is_cut {
             let (name, most) = (path.display(), directory::MOST_FILES);
             self.out.warn(&format!(
-                "{name} has more than {most} files, of which no more are looked at; give single files"
+                "{name} has more than {most} files; the rest are ignored, so pass them \
+                 individually"
             ));
         }
         let mut exit = Exit::Done;
@@ -104,9 +105,9 @@ impl Explain<'_> {
             ("--no-size", args.no_size),
         ];
         if let Some((flag, _)) = for_frames.iter().find(|(_, is_set)| *is_set) {
-            return Err(Problem::misuse(format!("{flag} does not go with a log"))
-                .because("a log has records, not requests and responses")
-                .next("leave it out, or say with --as frames that the bytes are frames"));
+            return Err(Problem::misuse(format!("{flag} cannot be used with a log"))
+                .because("a log contains records, not requests or responses")
+                .next("remove the flag, or add --as frames"));
         }
         if let Some((from, to)) = args.from_offset.zip(args.to_offset)
             && from > to
@@ -114,7 +115,7 @@ impl Explain<'_> {
             return Err(Problem::misuse(format!(
                 "--to-offset {to} is before --from-offset {from}"
             ))
-            .next("give the smaller one to --from-offset"));
+            .next("swap the two offsets"));
         }
         let mut filter = Filter {
             from: args.from_offset,
@@ -123,7 +124,8 @@ impl Explain<'_> {
         };
         for name in &args.types {
             filter.add_kind(name).map_err(|error| {
-                Problem::misuse(error.to_string()).next("klamm explain --list --records lists them")
+                Problem::misuse(error.to_string())
+                    .next("list the record types with klamm explain --list --records")
             })?;
         }
         Ok(filter)

@@ -90,7 +90,7 @@ impl Explain<'_> {
         } else if let Some(folder) = &args.site {
             let pages = site::write(folder)?;
             let first = folder.join("index.html");
-            let text = format!("{pages} pages; the first is {}\n", first.display());
+            let text = format!("wrote {pages} pages; open {}\n", first.display());
             self.out.results(&text)?;
         } else if args.serve {
             return self.serve();
@@ -135,12 +135,10 @@ impl Explain<'_> {
     fn record(&self, kind: &'static RecordType) -> Result<(), End> {
         let args = self.args;
         if args.diff.is_some() || args.request || args.response {
-            return Err(
-                Problem::misuse(format!("{} is a type of record", kind.name))
-                    .because("records are in logs; they are neither requests nor responses")
-                    .next("give --version alone")
-                    .into(),
-            );
+            return Err(Problem::misuse(format!("{} is a record type", kind.name))
+                .because("--diff, --request and --response apply only to APIs")
+                .next("remove the flag; only --version applies to record types")
+                .into());
         }
         let valid = kind.value.valid_versions;
         let version = args.version.unwrap_or(valid.max);
@@ -149,7 +147,7 @@ impl Explain<'_> {
             Format::Json => json::smallest_record_lines(kind, version),
         };
         let text = text.map_err(|error| {
-            Problem::misuse(error.to_string()).next(format!("its versions are {valid}"))
+            Problem::misuse(error.to_string()).next(format!("supported versions: {valid}"))
         })?;
         Ok(self.out.results(&text)?)
     }
@@ -190,15 +188,20 @@ impl Explain<'_> {
             return self.decoded_page();
         }
         let (Some(name), None) = (&args.name, &args.diff) else {
-            return Err(Problem::misuse("--output html is for an API, or for bytes")
-                .next("for all there is, klamm explain --site DIR")
-                .into());
+            return Err(
+                Problem::misuse("--output html requires an API name or input to decode")
+                    .next("generate the full reference with klamm explain --site DIR")
+                    .into(),
+            );
         };
         let key = api(name).map_err(|problem| match RecordType::find(name) {
             None => problem,
-            Some(kind) => Problem::misuse("--output html is for an API, or for bytes")
-                .because(format!("{} is a type of record", kind.name))
-                .next("have text or JSON; for all there is, klamm explain --site DIR"),
+            Some(kind) => Problem::misuse("--output html requires an API name or input to decode")
+                .because(format!("{} is a record type", kind.name))
+                .next(
+                    "use text or JSON output, or generate the full reference with klamm \
+                     explain --site DIR",
+                ),
         })?;
         let version = version(key, args.version)?;
         let page = html::api_page(ApiVersion { key, version });
@@ -245,7 +248,8 @@ impl Explain<'_> {
             Format::Json => json::error(name),
         };
         let text = text.map_err(|error| {
-            Problem::misuse(error.to_string()).next("klamm explain --errors lists them")
+            Problem::misuse(error.to_string())
+                .next("list the error codes with klamm explain --errors")
         })?;
         Ok(self.out.results(&text)?)
     }
@@ -273,18 +277,18 @@ impl Explain<'_> {
 }
 
 pub(super) fn no_bytes() -> Problem {
-    Problem::misuse("there are no bytes").next("give a frame: its size, its header and its body")
+    Problem::misuse("the input is empty").next("pass a frame: size prefix, header and body")
 }
 
 pub(super) fn api(name: &str) -> Result<ApiKey, Problem> {
     find_api(name).map_err(|error| {
         let problem = Problem::misuse(error.to_string());
         if Path::new(name).exists() {
-            return problem.next(format!("to read what is there, --file {name}"));
+            return problem.next(format!("to decode this path, use --file {name}"));
         }
         match error.similar.as_slice() {
-            [] => problem.next("klamm explain --list lists them"),
-            similar => problem.next(format!("perhaps it is {}", similar.join(", or "))),
+            [] => problem.next("list the APIs with klamm explain --list"),
+            similar => problem.next(format!("did you mean {}?", similar.join(", or "))),
         }
     })
 }
@@ -302,10 +306,10 @@ pub(super) fn version(key: ApiKey, version: Option<i16>) -> Result<i16, Problem>
 pub(super) fn no_version(key: ApiKey, version: i16) -> Problem {
     let coded = key.coded_versions();
     if coded.is_empty() {
-        return Problem::misuse(format!("{key} has no version any more"))
+        return Problem::misuse(format!("{key} is no longer supported"))
             .because("Apache Kafka removed it from the protocol in 4.0")
-            .next("klamm explain --list lists the APIs");
+            .next("list the APIs with klamm explain --list");
     }
     Problem::misuse(format!("{key} has no version {version}"))
-        .next(format!("its versions are {coded}"))
+        .next(format!("supported versions: {coded}"))
 }

@@ -47,14 +47,14 @@ impl Explain<'_> {
             Ok((listener, address))
         });
         let (listener, address) = address.map_err(|error| {
-            Problem::failure(format!("127.0.0.1:{port} cannot be listened on"))
+            Problem::failure(format!("failed to listen on 127.0.0.1:{port}"))
                 .because(error.to_string())
-                .next("give another --port, or leave it out for one that is free")
+                .next("choose another --port, or omit it to use any free port")
         })?;
         let mut closed = None;
         let exit = block_on(async {
             let listener = TcpListener::from_std(listener).map_err(|error| {
-                Problem::failure("the system gives klamm no event loop").because(error.to_string())
+                Problem::failure("failed to start the async runtime").because(error.to_string())
             })?;
             let server = Arc::new(Server::new(address.port(), show_secrets));
             // Print the address only after installing the signal handlers: a script may signal at

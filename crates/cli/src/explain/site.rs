@@ -48,9 +48,9 @@ fn list<'a>(paths: impl Iterator<Item = &'a String>) -> String {
 fn claim(folder: &Path) -> Result<BTreeSet<String>, Problem> {
     let name = folder.display();
     let trouble = |error: io::Error| {
-        Problem::failure(format!("pages cannot be written to {name}"))
+        Problem::failure(format!("failed to write the site to {name}"))
             .because(error.to_string())
-            .next("see whether the folder can be made and written to")
+            .next("check that the directory can be created and is writable")
     };
     fs::create_dir_all(folder).map_err(trouble)?;
     let path = folder.join(LIST);
@@ -63,9 +63,11 @@ fn claim(folder: &Path) -> Result<BTreeSet<String>, Problem> {
         return Ok(paths.map(str::to_owned).collect());
     }
     if fs::read_dir(folder).map_err(trouble)?.next().is_some() {
-        let problem = Problem::misuse(format!("{name} has files that are no pages of klamm"))
-            .because(format!("it is not empty, and has no {LIST}"))
-            .next("give a folder that is empty, or not there yet");
+        let problem = Problem::misuse(format!("{name} contains files that klamm did not generate"))
+            .because(format!(
+                "the directory is not empty and has no {LIST} manifest"
+            ))
+            .next("pass a new or empty directory");
         return Err(problem);
     }
     Ok(BTreeSet::new())
@@ -95,9 +97,9 @@ fn remove(folder: &Path, path: &str) -> Result<(), Problem> {
         Err(error) if error.kind() == ErrorKind::NotFound => {}
         Err(error) => {
             return Err(
-                Problem::failure(format!("{} cannot be removed", file.display()))
+                Problem::failure(format!("failed to remove {}", file.display()))
                     .because(error.to_string())
-                    .next("an earlier run wrote it; remove it by hand"),
+                    .next("delete this obsolete page manually"),
             );
         }
     }
@@ -119,10 +121,10 @@ fn store(folder: &Path, path: &str, content: &str) -> Result<(), Problem> {
     made.and_then(|()| fs::write(&path, content))
         .map_err(|error| {
             let next = match error.kind() {
-                ErrorKind::StorageFull => "make room on its disk",
-                _ => "see whether the file can be written",
+                ErrorKind::StorageFull => "free some disk space",
+                _ => "check that the file is writable",
             };
-            Problem::failure(format!("{} cannot be written", path.display()))
+            Problem::failure(format!("failed to write {}", path.display()))
                 .because(error.to_string())
                 .next(next)
         })

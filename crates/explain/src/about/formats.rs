@@ -5,23 +5,25 @@ const FIELDS: &[(&str, &str, &str)] = &[
     (
         "RecordBatch v2",
         "",
-        "Records that were produced together (KIP-98): 61 bytes about them, then the records.",
+        "A batch of records that were produced together (KIP-98): a 61-byte header, then \
+         the records.",
     ),
     (
         "Message v1",
         "",
-        "A record with a timestamp in the format before KIP-98, or several that are compressed (KIP-32).",
+        "A legacy message with a timestamp (KIP-32), used before KIP-98; it may wrap \
+         compressed messages.",
     ),
     (
         "Message v0",
         "",
-        "A record in the format before KIP-32, or several that are compressed.",
+        "A legacy message from before KIP-32; it may wrap compressed messages.",
     ),
-    ("frame", "size", "How many bytes follow: header and body."),
+    ("frame", "size", "Size of the header and body, in bytes."),
     (
         "RecordBatch",
         "BaseOffset",
-        "The offset of the first record that the batch was written with; a producer sends 0.",
+        "Offset of the batch's original first record; producers send 0.",
     ),
     (
         "RecordBatch",
@@ -31,7 +33,7 @@ const FIELDS: &[(&str, &str, &str)] = &[
     (
         "RecordBatch",
         "PartitionLeaderEpoch",
-        "The epoch of the leader that appended the batch; -1 before one did.",
+        "Epoch of the leader that appended the batch; -1 = not appended yet.",
     ),
     ("RecordBatch", "Magic", "The format of the batch: 2."),
     (
@@ -42,22 +44,23 @@ const FIELDS: &[(&str, &str, &str)] = &[
     (
         "RecordBatch",
         "Attributes",
-        "Bits: 0-2 compression, 3 timestamps are of the append, 4 transactional, 5 control, 6 base timestamp is the delete horizon.",
+        "Bits: 0-2 compression, 3 log append time, 4 transactional, 5 control, 6 base \
+         timestamp is the delete horizon.",
     ),
     (
         "RecordBatch",
         "LastOffsetDelta",
-        "The last record's offset less the base offset; it stays when compaction removes that record.",
+        "Last record's offset minus the base offset; unchanged if compaction removes that record.",
     ),
     (
         "RecordBatch",
         "BaseTimestamp",
-        "What the records' timestamps count from, in milliseconds since 1970, or the delete horizon.",
+        "Base for the records' timestamp deltas, or the delete horizon, in ms since 1970.",
     ),
     (
         "RecordBatch",
         "MaxTimestamp",
-        "The largest timestamp of the records, or the time of the append, in milliseconds since 1970.",
+        "Largest record timestamp, or the log append time, in ms since 1970.",
     ),
     (
         "RecordBatch",
@@ -72,39 +75,31 @@ const FIELDS: &[(&str, &str, &str)] = &[
     (
         "RecordBatch",
         "BaseSequence",
-        "The sequence number of the first record; -1 where the producer does not count.",
+        "Sequence number of the first record; -1 = the producer is not idempotent.",
     ),
     (
         "RecordBatch",
         "RecordCount",
-        "How many records the batch has.",
+        "Number of records in the batch.",
     ),
-    ("Record", "Attributes", "No bit has a meaning yet."),
+    ("Record", "Attributes", "Currently unused."),
     (
         "Record",
         "TimestampDelta",
-        "The record's timestamp less the base timestamp, in milliseconds.",
+        "Record timestamp minus the base timestamp, in ms.",
     ),
     (
         "Record",
         "OffsetDelta",
-        "The record's offset less the base offset.",
+        "Record offset minus the base offset.",
     ),
     (
         "Record",
         "Key",
-        "What the record is about; it decides the partition and what compaction keeps.",
+        "Record key, used for partitioning and compaction.",
     ),
-    (
-        "Record",
-        "Value",
-        "What the record says; null says that the key is gone.",
-    ),
-    (
-        "Record",
-        "Headers",
-        "Names and values that travel with the record.",
-    ),
+    ("Record", "Value", "Record value; null = a tombstone."),
+    ("Record", "Headers", "Record headers, as key-value pairs."),
     (
         "Header",
         "Key",
@@ -114,30 +109,30 @@ const FIELDS: &[(&str, &str, &str)] = &[
     (
         "Message",
         "Offset",
-        "The message's offset; of a compressed one, that of the last message inside.",
+        "Message offset; for a compressed wrapper, the offset of the last inner message.",
     ),
     (
         "Message",
         "MessageSize",
         "How many bytes of the message follow this field.",
     ),
-    ("Message", "Crc", "CRC-32 of everything after it."),
+    ("Message", "Crc", "CRC-32 of the rest of the message."),
     ("Message", "Magic", "The format of the message: 0 or 1."),
     (
         "Message",
         "Attributes",
-        "Bits: 0-2 compression, 3 the timestamp is of the append.",
+        "Bits: 0-2 compression, 3 log append time.",
     ),
     (
         "Message",
         "Timestamp",
         "When the message was created or appended, in milliseconds since 1970.",
     ),
-    ("Message", "Key", "What the message is about."),
+    ("Message", "Key", "Message key."),
     (
         "Message",
         "Value",
-        "What the message says, or the messages that are compressed in it.",
+        "Message value, or the compressed inner messages.",
     ),
 ];
 

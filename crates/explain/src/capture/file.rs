@@ -17,7 +17,7 @@ const MAX_BLOCK_BYTES: usize = 16 << 20;
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum FileError {
     /// The file has no pcap or pcapng magic number.
-    #[error("it is neither a pcap nor a pcapng file")]
+    #[error("not a pcap or pcapng file")]
     NoCapture,
     /// The file is corrupt.
     #[error("byte {offset}: {what}")]
@@ -28,7 +28,7 @@ pub enum FileError {
         what: String,
     },
     /// The file is truncated.
-    #[error("it ends within the packet or block at byte {offset}: {there} of {needed} bytes")]
+    #[error("the packet or block at byte {offset} is truncated: {there} of {needed} bytes")]
     Cut {
         /// The byte offset of the incomplete packet or block.
         offset: u64,
@@ -142,7 +142,7 @@ impl File {
         };
         match needed {
             Ok(needed) if needed > MAX_BLOCK_BYTES => Err(self.broken(format!(
-                "says that {needed} bytes follow; the limit is {MAX_BLOCK_BYTES}"
+                "block size {needed} exceeds the limit of {MAX_BLOCK_BYTES} bytes"
             ))),
             Ok(needed) => Ok(needed),
             Err(what) => Err(self.broken(what)),

@@ -67,11 +67,11 @@ pub enum Fault {
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::EndsEarly => f.write_str("it ends before its last field"),
+            Self::EndsEarly => f.write_str("truncated before its last field"),
             Self::LeftOver(count) => {
                 write!(f, "{} follow{} its last field", bytes(*count), does(*count))
             }
-            Self::Broken => f.write_str("a length in it cannot be"),
+            Self::Broken => f.write_str("invalid length field"),
         }
     }
 }
@@ -196,7 +196,7 @@ impl fmt::Display for Finding {
             }
             What::Skipped { bytes } => write!(
                 f,
-                "{} {from} {} passed over, to where the next message begins",
+                "{} {from} {} skipped to reach the next message",
                 count(bytes, "byte"),
                 are(bytes)
             ),

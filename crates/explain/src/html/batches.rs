@@ -22,8 +22,8 @@ pub(super) fn page(shell: Shell) -> String {
     html.leaf("h1", &[], "Record batches");
     html.element("p", &[("class", "lead")], |html| {
         html.prose(
-            "What is in a `records` field and in a log segment. Produce and Fetch carry magic 2 \
-             only; the older formats are still in logs that were written before.",
+            "The format of `records` fields and log segments. Produce and Fetch carry only \
+             magic 2, but old logs may still contain the earlier formats.",
         );
     });
     for (id, title, text, bytes) in examples() {
@@ -44,36 +44,36 @@ fn examples() -> [(&'static str, &'static str, &'static str, Bytes); 6] {
         (
             "magic-2",
             "Magic 2",
-            "A batch with one record, as a log has it. Everything in a record is a varint, or has \
-             one as its length.",
+            "A batch with one record, as stored in a log. Record fields are varints or have \
+             a varint length prefix.",
             batch(Compression::None),
         ),
         (
             "empty",
             "Without records",
-            "61 bytes: what is left of a batch whose records compaction removed, if it has to \
-             remember a producer's sequence numbers.",
+            "A 61-byte header. Compaction retains an empty batch when it must preserve a \
+             producer's sequence numbers.",
             Bytes::from_static(&EMPTY_BATCH),
         ),
         (
             "compressed",
             "Compressed",
-            "The records are compressed as one, with gzip, snappy, lz4 or zstd; what is before \
-             them is not.",
+            "The records are compressed together with gzip, snappy, lz4 or zstd. The batch \
+             header is not compressed.",
             batch(Compression::Gzip),
         ),
         (
             "control",
             "Control batch",
-            "The end of a transaction. Its one record is not for consumers: the key says what it \
-             is, here a commit, the value is an EndTxnMarker.",
+            "Marks the end of a transaction and is hidden from applications. The record's \
+             key gives the marker type, here a commit, and its value is an EndTxnMarker.",
             control(),
         ),
         (
             "magic-1",
             "Magic 1",
-            "A message with a timestamp (KIP-32). There are no batches: messages stand one after \
-             the other, or are compressed as the value of another.",
+            "A message with a timestamp (KIP-32). This format has no batches: messages are \
+             concatenated, or compressed into the value of a wrapper message.",
             legacy(1),
         ),
         (

@@ -14,11 +14,12 @@ pub(super) fn page(shell: Shell, result: &str) -> String {
     html.leaf("h1", &[], "Decode bytes");
     html.element("p", &[("class", "lead")], |html| {
         html.text(
-            "Paste a request or a response, or drop a file: frames, a capture (pcap, pcapng), or \
-             any file of a log directory. klamm on this machine decodes it; nothing leaves it. ",
+            "Paste a request or response, or drop a file: frames, a capture (pcap, pcapng), \
+             or any file from a log directory. The data is decoded locally and never leaves \
+             this machine. ",
         );
         html.text(&format!(
-            "It may have up to {} MiB.",
+            "The size limit is {} MiB.",
             MOST_INPUT_BYTES >> 20
         ));
     });
@@ -71,20 +72,20 @@ fn form(html: &mut Html) {
                 "response-no-size",
                 "a response without size prefix (--no-size)",
             ),
-            ("request-body", "a request's body"),
-            ("response-body", "a response's body"),
+            ("request-body", "a request body"),
+            ("response-body", "a response body"),
         ];
-        choice("They are", "kind", &kinds, html);
+        choice("Input type", "kind", &kinds, html);
         let digits = [
-            ("auto", "either"),
+            ("auto", "detect"),
             ("hex", "hexadecimal"),
             ("base64", "base64"),
         ];
-        choice("Text is", "digits", &digits, html);
+        choice("Text encoding", "digits", &digits, html);
         let keys: Vec<(String, &str)> = apis()
             .map(|key| (key.0.to_string(), key.name().unwrap_or_default()))
             .collect();
-        let mut names: Vec<(&str, &str)> = vec![("", "as it says itself")];
+        let mut names: Vec<(&str, &str)> = vec![("", "from the request header")];
         names.extend(keys.iter().map(|(key, name)| (key.as_str(), *name)));
         choice("API of a response or body", "api", &names, html);
         html.element("label", &[], |html| {
@@ -98,9 +99,9 @@ fn form(html: &mut Html) {
             ];
             html.void("input", &attributes);
         });
-        let mut topics = vec![("", "as its records look")];
+        let mut topics = vec![("", "detect from the records")];
         topics.extend(Contents::TOPICS.iter().map(|(_, topic)| (*topic, *topic)));
-        topics.push(("other", "another"));
+        topics.push(("other", "a user topic"));
         choice("Topic of a log", "topic", &topics, html);
         html.element("label", &[("class", "check")], |html| {
             let attributes = [("type", "checkbox"), ("name", "secrets"), ("value", "show")];
@@ -112,7 +113,7 @@ fn form(html: &mut Html) {
         html.leaf("button", &[("type", "submit")], "Decode");
         // Hidden by default, because file uploads need JavaScript.
         html.element("label", &[("class", "file"), ("hidden", "")], |html| {
-            html.leaf("span", &[], "or a file, which may be dropped here");
+            html.leaf("span", &[], "or choose or drop a file");
             html.void("input", &[("type", "file")]);
         });
     });

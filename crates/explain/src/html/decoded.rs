@@ -181,7 +181,7 @@ impl Shown {
     }
 
     fn connections(&mut self, summary: &capture::Summary) {
-        let headings = ["Connection", "Client and server", "Carries", "Client ids"];
+        let headings = ["Connection", "Client and server", "Protocol", "Client ids"];
         self.html.leaf("h2", &[], "Connections");
         table("list", "Connections", &headings, &mut self.html, |html| {
             for connection in summary.connections.iter().take(MOST_LINES) {
@@ -190,10 +190,10 @@ impl Shown {
                     let ends = format!("{} → {}", connection.client, connection.server);
                     html.leaf("th", &[("scope", "row")], &ends);
                     let carries = match connection.carries {
-                        Carries::Kafka => "Kafka's protocol",
+                        Carries::Kafka => "Kafka protocol",
                         Carries::Tls => "TLS",
-                        Carries::Other => "something else",
-                        Carries::Unknown => "too little to say",
+                        Carries::Other => "other protocol",
+                        Carries::Unknown => "not enough data",
                     };
                     html.leaf("td", &[], carries);
                     let ids: Vec<&str> = connection.client_ids.iter().map(|id| &**id).collect();

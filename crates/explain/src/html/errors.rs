@@ -14,15 +14,15 @@ pub(super) fn page(shell: Shell) -> String {
     html.leaf("h1", &[], "Error codes");
     html.element("p", &[("class", "lead")], |html| {
         html.text(
-            "What the int16 in a response says went wrong, whether clients may send the request \
-             again, and what to do about it.",
+            "The meaning of each int16 error code, whether the request can be retried, and \
+             the recommended action.",
         );
     });
     let headings = [
         "Code",
         "Error",
         "Retriable",
-        "Fetch metadata first",
+        "Refresh metadata",
         "Next step",
     ];
     table("list errors", "Error codes", &headings, html, |html| {

@@ -13,9 +13,9 @@ pub(super) fn page(shell: Shell) -> String {
     html.leaf("h1", &[], "Feature levels");
     html.element("p", &[("class", "lead")], |html| {
         html.prose(
-            "What a cluster may do is decided by levels that it has finalized, in \
-             FeatureLevelRecord, and not by the version of its software. ApiVersions tells them; \
-             UpdateFeatures, `kafka-features.sh` behind it, changes them.",
+            "A cluster's capabilities depend on its finalized feature levels, stored in \
+             FeatureLevelRecord, and not on its software version. ApiVersions reports the \
+             levels; UpdateFeatures, which `kafka-features.sh` sends, changes them.",
         );
     });
     html.leaf(
@@ -23,7 +23,12 @@ pub(super) fn page(shell: Shell) -> String {
         &[("id", "metadata.version")],
         MetadataVersion::FEATURE,
     );
-    let headings = ["Level", "Name", "Records changed", "New clusters also have"];
+    let headings = [
+        "Level",
+        "Name",
+        "Records changed",
+        "Defaults for new clusters",
+    ];
     table("list", MetadataVersion::FEATURE, &headings, html, |html| {
         for version in MetadataVersion::all().rev() {
             level(version, html);
@@ -76,7 +81,7 @@ const fn rule(holds: fn(MetadataVersion) -> bool, text: &'static str) -> Rule {
 const RULES: [Rule; 11] = [
     rule(
         MetadataVersion::allows_zk_migration,
-        "Brokers say whether they migrate from ZooKeeper (KIP-866).",
+        "Brokers report whether they are migrating from ZooKeeper (KIP-866).",
     ),
     rule(
         MetadataVersion::allows_scram,
@@ -84,11 +89,11 @@ const RULES: [Rule; 11] = [
     ),
     rule(
         |version| !version.isr_shrink_bumps_leader_epoch(),
-        "A shrunk ISR keeps its leader epoch.",
+        "Shrinking the ISR no longer bumps the leader epoch.",
     ),
     rule(
         MetadataVersion::allows_transactions,
-        "Changes that need many records are transactions of the metadata log (KIP-868).",
+        "Large changes use metadata transactions (KIP-868).",
     ),
     rule(
         MetadataVersion::allows_delegation_tokens,
@@ -125,10 +130,10 @@ fn news(version: MetadataVersion, before: Option<MetadataVersion>) -> Vec<&'stat
     let is_new = |rule: &&Rule| (rule.holds)(version) && !before.is_some_and(rule.holds);
     let mut news: Vec<&str> = RULES.iter().filter(is_new).map(|rule| rule.text).collect();
     if version == MetadataVersion::MINIMUM {
-        news.push("The least that a cluster of Apache Kafka 4 may have.");
+        news.push("The minimum level for Apache Kafka 4.");
     }
     if version == MetadataVersion::LATEST_PRODUCTION {
-        news.push("What new clusters of 4.4.0 have.");
+        news.push("The default for new 4.4.0 clusters.");
     }
     if !version.is_production() {
         news.push("Not for production yet.");
@@ -144,7 +149,7 @@ fn other(feature: Feature, html: &mut Html) {
             .filter_map(|level| {
                 let mut versions = MetadataVersion::all();
                 let first = versions.find(|each| feature.default_level(*each) >= level)?;
-                Some(format!("{level} from {first} on"))
+                Some(format!("{level} since {first}"))
             })
             .collect();
         html.leaf("td", &[("class", "long")], &defaults.join(", "));
@@ -154,19 +159,19 @@ fn other(feature: Feature, html: &mut Html) {
 fn meaning(feature: Feature) -> &'static str {
     match feature {
         Feature::KRAFT_VERSION => {
-            "The quorum's own protocol: from 1 on voters can be added and removed (KIP-853). Its \
-             level is in the log's control records."
+            "The KRaft protocol. Level 1 allows adding and removing voters (KIP-853). The \
+             level is stored in control records."
         }
         Feature::TRANSACTION_VERSION => {
-            "Transactions: from 1 on their records have tagged fields, from 2 on each transaction \
-             has a producer epoch of its own (KIP-890)."
+            "Level 1 adds tagged fields to transaction state records. Level 2 bumps the \
+             producer epoch for every transaction (KIP-890)."
         }
-        Feature::GROUP_VERSION => "From 1 on there are consumer groups of KIP-848.",
+        Feature::GROUP_VERSION => "Level 1 enables the consumer rebalance protocol of KIP-848.",
         Feature::ELIGIBLE_LEADER_REPLICAS_VERSION => {
-            "From 1 on partitions keep eligible leader replicas (KIP-966)."
+            "Level 1 enables eligible leader replicas (KIP-966)."
         }
-        Feature::SHARE_VERSION => "From 1 on there are share groups (KIP-932).",
-        Feature::STREAMS_VERSION => "From 1 on there are streams groups (KIP-1071).",
+        Feature::SHARE_VERSION => "Level 1 enables share groups (KIP-932).",
+        Feature::STREAMS_VERSION => "Level 1 enables streams groups (KIP-1071).",
         _ => "",
     }
 }

@@ -13,8 +13,9 @@ pub(super) fn page(shell: Shell) -> String {
     html.leaf("h1", &[], "The Kafka protocol, byte by byte");
     html.element("p", &[("class", "lead")], |html| {
         html.text(&format!(
-            "Every message of Apache Kafka 4.4.0: {} APIs in {versions} versions, each with its \
-             smallest request and response, what every byte is for, and what changed.",
+            "Every message of Apache Kafka 4.4.0: {} APIs in {versions} versions, each with \
+             its smallest request and response, the meaning of every byte, and the changes \
+             between versions.",
             apis().count(),
         ));
     });
@@ -41,7 +42,7 @@ fn row(key: ApiKey, html: &mut Html) {
         let link = (!is_gone).then_some(path.as_str());
         named(name, link, about::message(name).unwrap_or_default(), html);
         let versions = match schema.valid_versions {
-            _ if is_gone => "none any more".to_owned(),
+            _ if is_gone => "removed".to_owned(),
             valid if schema.latest_version_unstable => {
                 format!("{valid} ({} unstable)", valid.max)
             }

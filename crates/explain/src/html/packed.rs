@@ -18,14 +18,18 @@ pub(super) fn packed<'a>(
     html: &mut Html,
 ) {
     let mut encoder = DeflateEncoder::new(Vec::new(), Compression::best());
-    let mut write = |bytes: &[u8]| encoder.write_all(bytes).expect("a Vec takes all bytes");
+    let mut write = |bytes: &[u8]| {
+        encoder
+            .write_all(bytes)
+            .expect("writing to a Vec cannot fail")
+    };
     for (index, piece) in pieces.enumerate() {
         if index > 0 {
             write(&[SEPARATOR]);
         }
         write(piece.as_str().as_bytes());
     }
-    let bytes = encoder.finish().expect("a Vec takes all bytes");
+    let bytes = encoder.finish().expect("writing to a Vec cannot fail");
     html.leaf(
         "script",
         &[("type", "text/plain"), ("id", id)],

@@ -24,8 +24,8 @@ struct Group {
 const GROUPS: [Group; 5] = [
     Group {
         title: "Metadata log",
-        text: "Values of records in `__cluster_metadata`, behind three unsigned varints: the \
-               format 1, the record's type, and its version.",
+        text: "Record values in `__cluster_metadata`, prefixed by three unsigned varints: \
+             frame version 1, record type and record version.",
         kinds: &[Kind::Metadata],
         folder: Some("metadata"),
     },
@@ -38,21 +38,22 @@ const GROUPS: [Group; 5] = [
     },
     Group {
         title: "Coordinators",
-        text: "Keys and values of records in `__consumer_offsets`, `__transaction_state` and \
-               `__share_group_state`, behind an int16: of a key its type, of a value its version.",
+        text: "Record keys and values in `__consumer_offsets`, `__transaction_state` and \
+             `__share_group_state`. Keys start with an int16 type, and values with an int16 \
+             version.",
         kinds: &[Kind::CoordinatorKey, Kind::CoordinatorValue],
         folder: None,
     },
     Group {
-        title: "Control records, snapshots and the like",
-        text: "What is in control records, in snapshots, in the files of a log directory and \
-               inside of requests.",
+        title: "Control records, snapshots and embedded data",
+        text: "Structures used in control records, snapshots and log directory files, or \
+             embedded in requests.",
         kinds: &[Kind::Data],
         folder: None,
     },
     Group {
         title: "Headers",
-        text: "What stands before every request and response.",
+        text: "The headers that precede every request and response body.",
         kinds: &[Kind::Header],
         folder: None,
     },
@@ -85,7 +86,10 @@ pub(super) fn list(shell: Shell) -> String {
     let html = &mut content;
     html.leaf("h1", &[], "Records");
     html.element("p", &[("class", "lead")], |html| {
-        html.text("What Kafka keeps in its own topics and files, encoded as messages are.");
+        html.text(
+            "The data in Kafka's internal topics and files, which uses the same encoding as \
+             protocol messages.",
+        );
     });
     for group in GROUPS {
         html.leaf("h2", &[], group.title);
@@ -131,7 +135,7 @@ pub(super) fn page(of: &'static Schema, shell: Shell) -> String {
         if list.is_empty() {
             list.push(Change {
                 sign: Sign::Same,
-                text: "the same fields".to_owned(),
+                text: "no field changes".to_owned(),
             });
         }
         changes(&of.name, &list, html);

@@ -29,7 +29,7 @@ impl Versions {
     /// Renders the version picker, which needs JavaScript.
     fn picker(&self, html: &mut Html) {
         let shown = self.all[self.shown];
-        let text = format!("This is version {shown}; a script shows the others.");
+        let text = format!("This is version {shown}; enable JavaScript to see the others.");
         html.leaf("p", &[("class", "quiet alone")], &text);
         let attributes = [("class", "versions"), ("hidden", "")];
         html.element("fieldset", &attributes, |html| {
@@ -105,7 +105,7 @@ pub(super) fn changes_section<E>(
 ) -> Result<(), E> {
     let attributes = [("id", "changes"), ("data-tab", "Changes")];
     html.element("section", &attributes, |html| {
-        html.leaf("h2", &[], "What each version changed");
+        html.leaf("h2", &[], "Version history");
         if first == last {
             let text = format!("There is only version {first}.");
             html.leaf("p", &[], &text);

@@ -27,7 +27,7 @@ impl Batch {
                 is_cut,
             }),
             Some(Err(error)) => Err(error.to_string()),
-            None => Err("too little of a batch to say anything".to_owned()),
+            None => Err("the batch header is truncated".to_owned()),
         }
     }
 

@@ -160,13 +160,13 @@ fn batch_len(bytes: &[u8]) -> Result<Option<usize>, String> {
     let said = said.copied().map_or(0, i32::from_be_bytes);
     let Some(&least) = LEAST.get(usize::from(*magic)) else {
         let magic = *magic as i8;
-        return Err(format!("magic {magic}, which is none of 0, 1 and 2"));
+        return Err(format!("invalid magic {magic}; expected 0, 1 or 2"));
     };
     let len = match usize::try_from(said) {
         Ok(len) if len >= least => BEFORE_LENGTH + len,
         _ => {
             return Err(format!(
-                "a batch that says that {} follow{} its length, at least {least} must",
+                "batch length declares that {} follow{}; the minimum is {least}",
                 words::bytes(said),
                 does(said)
             ));
@@ -174,7 +174,7 @@ fn batch_len(bytes: &[u8]) -> Result<Option<usize>, String> {
     };
     if len > MAX_BATCH_BYTES {
         return Err(format!(
-            "a batch that says that it has {len} bytes, the limit is {MAX_BATCH_BYTES}"
+            "batch size {len} is too large; the limit is {MAX_BATCH_BYTES}"
         ));
     }
     Ok(Some(len))
@@ -237,7 +237,7 @@ mod tests {
             assert_eq!(cut(&zeros, step).1, Some(Tail::Zeros { at: 61, len: 100 }));
             let mut broken = EMPTY_BATCH.repeat(2);
             broken[61 + 16] = 9;
-            let why = "magic 9, which is none of 0, 1 and 2".to_owned();
+            let why = "invalid magic 9; expected 0, 1 or 2".to_owned();
             let expected = Tail::Broken {
                 at: 61,
                 len: 61,

@@ -17,7 +17,7 @@ pub struct Filter {
 
 /// The error for an unknown record type name.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("there is no type of record {0:?}")]
+#[error("unknown record type {0:?}")]
 pub struct UnknownKind(pub String);
 
 /// The type name for records of user topics.
@@ -87,9 +87,6 @@ mod tests {
         let expected = ["TopicRecord", "OffsetCommit", "COMMIT", "control", "data"];
         assert_eq!(filter.kinds, expected);
         let error = filter.add_kind("TopicRecords").unwrap_err();
-        assert_eq!(
-            error.to_string(),
-            r#"there is no type of record "TopicRecords""#
-        );
+        assert_eq!(error.to_string(), r#"unknown record type "TopicRecords""#);
     }
 }

@@ -11,7 +11,7 @@ const CRC_COVERS_FROM: usize = 6;
 
 /// Decodes a producer state snapshot (`.snapshot`).
 pub fn producers(bytes: Bytes, options: &Options) -> Tree {
-    let schema = schema("ProducerSnapshot").expect("the schemas have it");
+    let schema = schema("ProducerSnapshot").expect("the schema is built in");
     let mut tree = decode::opened(bytes, Opening::Versioned(schema), options);
     let said = tree.bytes.get(CRC..CRC_COVERS_FROM);
     let Some(said) = said.and_then(|said| said.first_chunk()) else {
@@ -21,11 +21,11 @@ pub fn producers(bytes: Bytes, options: &Options) -> Tree {
     let computed = crc32c::crc32c(&tree.bytes[CRC_COVERS_FROM..]);
     if let Some(node) = find(&mut tree.root, "Crc") {
         let fits = if said == computed {
-            "fits"
+            "matches"
         } else {
-            "does not fit"
+            "does not match"
         };
-        node.note = Some(format!("{said:#010x}, {fits} the bytes").into());
+        node.note = Some(format!("{said:#010x}, {fits} the data").into());
     }
     if said != computed {
         tree.problems.push(Problem {
@@ -33,7 +33,7 @@ pub fn producers(bytes: Bytes, options: &Options) -> Tree {
             offset: CRC,
             region: None,
             path: "Crc".to_owned(),
-            what: format!("checksum is {said:#010x}, the bytes have {computed:#010x}"),
+            what: format!("checksum mismatch: stored {said:#010x}, computed {computed:#010x}"),
         });
     }
     tree

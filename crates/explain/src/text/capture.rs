@@ -110,7 +110,7 @@ pub fn summary(summary: &Summary, look: Look) -> String {
         .filter(|connection| !is_kafka(connection))
         .collect();
     if !others.is_empty() {
-        out.push_str(&format!("\n{}\n", look.bold("Without Kafka's protocol")));
+        out.push_str(&format!("\n{}\n", look.bold("Other connections")));
         out.push_str(&without_kafka(&others, look));
     }
     out
@@ -130,7 +130,7 @@ fn packets(summary: &Summary, look: Look) -> String {
         last,
         ..
     } = summary.packets;
-    let mut out = format!("{}, {tcp} of TCP", words::count(all, "packet"));
+    let mut out = format!("{}, {tcp} TCP", words::count(all, "packet"));
     if let Some((first, last)) = first.zip(last) {
         let nanos = last.since(first);
         out.push_str(&format!(", in {} s", seconds(nanos)));
@@ -149,23 +149,23 @@ fn packets(summary: &Summary, look: Look) -> String {
             ));
         }
     };
-    note(dropped, " dropped by the program that captured");
-    note(fragments, " in fragments, which are not put together");
-    note(cut, " cut off within the headers");
+    note(dropped, " dropped by the capture tool");
+    note(fragments, " ignored: IP fragments are not reassembled");
+    note(cut, " truncated within the headers");
     note(
         too_many,
-        " of more connections than the 50000 that are told apart",
+        " ignored: the limit of 50000 connections was reached",
     );
     if let Some(link) = unknown_link {
         let text = format!(
-            "packets of link type {link}, which is not known: Ethernet, Linux cooked, loopback and \
-             raw IP are"
+            "unsupported link type {link}; Ethernet, Linux cooked, loopback and raw IP are \
+             supported"
         );
         out.push_str(&format!("{}\n", look.bad(&text)));
     }
     if filtered > 0 {
         out.push_str(&format!(
-            "{} of other ports\n",
+            "{} on other ports\n",
             words::count(filtered, "packet")
         ));
     }
@@ -213,8 +213,8 @@ fn kafka(connection: &ConnectionSummary, start: Time, look: Look) -> String {
     let mut missing = Vec::new();
     for (count, what) in [
         (totals.lost_bytes, "missing"),
-        (totals.cut_bytes, "cut off by the snap length"),
-        (totals.skipped_bytes, "passed over"),
+        (totals.cut_bytes, "truncated by the snap length"),
+        (totals.skipped_bytes, "skipped"),
     ] {
         if count > 0 {
             missing.push(format!("{} {what}", bytes(count)));
@@ -223,7 +223,7 @@ fn kafka(connection: &ConnectionSummary, start: Time, look: Look) -> String {
     for (count, what) in [
         (totals.unanswered, "without a response"),
         (totals.unmatched, "without a request"),
-        (totals.malformed, "not as their schema says"),
+        (totals.malformed, "malformed"),
     ] {
         if count > 0 {
             missing.push(format!("{} {what}", words::count(count, "message")));
@@ -243,10 +243,7 @@ fn kafka(connection: &ConnectionSummary, start: Time, look: Look) -> String {
         out.push_str(&format!("{line}\n"));
     }
     if connection.more_findings > 0 {
-        out.push_str(&format!(
-            "  and {} more like these\n",
-            connection.more_findings
-        ));
+        out.push_str(&format!("  and {} more\n", connection.more_findings));
     }
     out
 }
@@ -284,13 +281,13 @@ fn api_row(key: ApiKey, counts: &ApiCounts) -> Vec<(String, &'static str)> {
 
 fn without_kafka(connections: &[&ConnectionSummary], look: Look) -> String {
     let mut table = Table::new(
-        &["CONN", "FROM", "TO", "BYTES", "BYTES BACK", "WHAT"],
+        &["CONN", "FROM", "TO", "BYTES", "BYTES BACK", "PROTOCOL"],
         &[0, 3, 4],
     );
     for connection in connections {
         let what = match connection.carries {
-            Carries::Tls => "TLS: what is inside cannot be read",
-            Carries::Other => "not Kafka's protocol",
+            Carries::Tls => "TLS (encrypted, not decoded)",
+            Carries::Other => "not the Kafka protocol",
             _ if connection.client_bytes + connection.server_bytes == 0 => "nothing was sent",
             _ => "no request was recognised",
         };

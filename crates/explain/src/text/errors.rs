@@ -10,7 +10,7 @@ const WIDEST: usize = 100;
 
 /// The error for an unknown error code or name.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("there is no error {0:?}")]
+#[error("unknown error code or name {0:?}")]
 pub struct UnknownError(pub String);
 
 /// Formats a table of all error codes.

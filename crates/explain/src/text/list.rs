@@ -22,7 +22,7 @@ pub fn list(look: Look) -> String {
             continue;
         };
         let versions = match schema.valid_versions {
-            valid if valid.is_empty() => "none any more".to_owned(),
+            valid if valid.is_empty() => "removed".to_owned(),
             valid if schema.latest_version_unstable => format!("{valid} ({} unstable)", valid.max),
             valid => valid.to_string(),
         };

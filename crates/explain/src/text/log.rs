@@ -11,7 +11,7 @@ const WIDTHS: [usize; 3] = [10, 5, 28];
 pub fn log_headings(look: Look) -> String {
     let [offset, epoch, kind] = WIDTHS;
     let line = format!(
-        "{:>offset$}  {:>epoch$}  {:<24}  {:<kind$}  SAYS",
+        "{:>offset$}  {:>epoch$}  {:<24}  {:<kind$}  CONTENT",
         "OFFSET", "EPOCH", "TIME", "TYPE"
     );
     look.bold(&line) + "\n"
@@ -82,10 +82,7 @@ pub(crate) fn tail_says(tail: &Tail) -> (Severity, String) {
                 None => count(there, "byte"),
             };
             let verb = are(piece.bytes.len());
-            let what = format!(
-                "byte {}: the start of a batch: {there} {verb} here",
-                piece.at
-            );
+            let what = format!("byte {}: truncated batch: {there} {verb} present", piece.at);
             (Severity::Broken, what)
         }
         Tail::Broken { at, len, why } => {
@@ -98,10 +95,7 @@ pub(crate) fn tail_says(tail: &Tail) -> (Severity, String) {
 
 fn room(len: u64) -> String {
     let verb = are(len);
-    format!(
-        "{} that {verb} 0, room that was not written to yet",
-        bytes(len)
-    )
+    format!("{} {verb} zero (preallocated space)", bytes(len))
 }
 
 fn severity_line(severity: Severity, what: &str, look: Look) -> String {
@@ -134,7 +128,7 @@ pub fn index_entry(entry: &IndexEntry) -> String {
         }
         IndexEntry::Time { timestamp, offset } => {
             let time = utc(*timestamp).unwrap_or_else(|| timestamp.to_string());
-            format!("{time} is the largest time up to offset {offset}\n")
+            format!("{time} is the largest timestamp up to offset {offset}\n")
         }
         IndexEntry::Aborted {
             version,
@@ -163,7 +157,7 @@ pub(crate) fn rest_says(rest: &[u8]) -> Option<(Severity, String)> {
     let len = rest.len() as u64;
     if rest.iter().any(|byte| *byte != 0) {
         let verb = are(len);
-        let what = format!("{} at the end {verb} no entry", bytes(len));
+        let what = format!("{} at the end {verb} not a complete entry", bytes(len));
         return Some((Severity::Broken, what));
     }
     (len > 0).then(|| (Severity::Notice, room(len)))

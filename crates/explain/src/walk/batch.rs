@@ -57,7 +57,7 @@ impl Walk {
                 self.problem(
                     Severity::Broken,
                     length.offset,
-                    "is null, which it may not be in this version",
+                    "must not be null in this version",
                 );
             }
             return self.push(out, node);
@@ -73,7 +73,12 @@ impl Walk {
             if there < len {
                 return walk.halt(
                     walk.at,
-                    format!("needs {}, {} {} there", bytes(len), there, are(there)),
+                    format!(
+                        "needs {}, but only {} {} present",
+                        bytes(len),
+                        there,
+                        are(there)
+                    ),
                 );
             }
             Ok(())
@@ -94,7 +99,7 @@ impl Walk {
         let start = self.at;
         let (Some(said), Some([magic])) = (self.peek(LENGTH), self.peek(MAGIC)) else {
             let what = format!(
-                "the start of a batch: {} of it {} here",
+                "truncated batch: only {} {} present",
                 bytes(self.left()),
                 are(self.left())
             );
@@ -108,7 +113,7 @@ impl Walk {
             1 => (22, "Message v1"),
             2 => (BatchHeader::LEN - BEFORE_LENGTH, "RecordBatch v2"),
             _ => {
-                let what = format!("magic {}, which is none of 0, 1 and 2", magic as i8);
+                let what = format!("invalid magic {}; expected 0, 1 or 2", magic as i8);
                 return self.halt(start + MAGIC, what);
             }
         };
@@ -116,7 +121,7 @@ impl Walk {
             Ok(len) if len >= least => BEFORE_LENGTH + len,
             _ => {
                 let what = format!(
-                    "says that {} follow{} its length, at least {least} must",
+                    "batch length declares that {} follow{}; the minimum is {least}",
                     bytes(said),
                     does(said)
                 );
@@ -126,7 +131,7 @@ impl Walk {
         let there = len.min(self.left());
         let cut = there < len;
         if cut {
-            let what = format!("the start of a batch: {there} of {len} bytes are here");
+            let what = format!("truncated batch: {there} of {len} bytes are present");
             self.problem(Severity::Notice, start, what);
         }
         let was_quiet = self.quiet;
@@ -211,11 +216,11 @@ impl Walk {
     /// Returns the note for a checksum field, and reports a mismatch.
     pub(super) fn crc_note(&mut self, said: u32, computed: u32, offset: usize) -> String {
         if said == computed {
-            return format!("{said:#010x}, fits the bytes");
+            return format!("{said:#010x}, matches the data");
         }
-        let what = format!("checksum is {said:#010x}, the bytes have {computed:#010x}");
+        let what = format!("checksum mismatch: stored {said:#010x}, computed {computed:#010x}");
         self.problem(Severity::Broken, offset, what);
-        format!("{said:#010x}, but the bytes have {computed:#010x}")
+        format!("{said:#010x}, but computed {computed:#010x}")
     }
 
     fn compressed(
@@ -338,7 +343,7 @@ pub(super) fn attributes_note(attributes: Attributes) -> String {
     let mut words = vec![match attributes.compression() {
         Ok(Compression::None) => "not compressed".to_owned(),
         Ok(compression) => compression.to_string(),
-        Err(_) => "compression without a meaning".to_owned(),
+        Err(_) => "unknown compression".to_owned(),
     }];
     words.push(
         match attributes.timestamp_type() {

@@ -252,11 +252,7 @@ impl Walk {
     }
 
     fn not_nullable(&mut self, offset: usize) {
-        self.problem(
-            Severity::Broken,
-            offset,
-            "is null, which it may not be in this version",
-        );
+        self.problem(Severity::Broken, offset, "must not be null in this version");
     }
 
     /// Remembers a string that affects how later fields are decoded.

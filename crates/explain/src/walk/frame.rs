@@ -63,7 +63,7 @@ impl Walk {
         self.problem(
             Severity::Notice,
             self.position(),
-            "the server does not know the request's version and answers in version 0",
+            "the server does not support the request version and responded with version 0",
         );
         ApiVersion { version: 0, ..api }
     }
@@ -80,7 +80,7 @@ impl Walk {
         // An unknown message may contain secrets.
         self.set_sensitive();
         let at = self.position();
-        self.halt(at, "the request that it answers is not known")
+        self.halt(at, "cannot decode the body without the matching request")
     }
 
     /// Reads a raw SASL token.
@@ -172,12 +172,12 @@ impl Walk {
         // An unknown message may contain secrets.
         self.set_sensitive();
         let what = match api.key.name() {
-            None => format!("there is no API with key {}", api.key.0),
+            None => format!("unknown API key {}", api.key.0),
             Some(_) if is_removed(api) => {
                 format!("{api} was removed from Apache Kafka 4; its body is not decoded")
             }
             Some(name) if coded.is_empty() => {
-                format!("{name} ({}) has no version any more", api.key.0)
+                format!("{name} ({}) is no longer supported", api.key.0)
             }
             Some(name) => format!(
                 "{name} ({}) has versions {coded}, not {}",

@@ -131,7 +131,7 @@ impl Walk {
             }
             Opening::SelfVersioned(schema) => match self.peek(0) {
                 Some(version) => self.versioned(schema, i16::from_be_bytes(version).into(), out),
-                None => self.halt(self.at, "has no version"),
+                None => self.halt(self.at, "the version prefix is missing"),
             },
             Opening::Metadata => {
                 let format = self.number(out, ("format", "uvarint"), Part::Body)?;
@@ -237,7 +237,7 @@ const METADATA_FORMAT: i64 = 1;
 
 fn no_type(contents: Contents, code: i64) -> String {
     let topic = contents.topic().unwrap_or("the topic");
-    format!("records of {topic} have no type {code}")
+    format!("unknown record type {code} for {topic}")
 }
 
 /// The format of a record key, if known.

@@ -145,7 +145,7 @@ impl Walk {
         let mut value = 0u64;
         for index in 0..max_len {
             let Some(&byte) = self.bytes[..self.end].get(offset + index) else {
-                return self.halt(offset, "varint has no end");
+                return self.halt(offset, "varint is truncated");
             };
             let group = u64::from(byte & 0x7f);
             let shift = 7 * index as u32;

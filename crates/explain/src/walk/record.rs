@@ -27,7 +27,7 @@ impl Walk {
                 return self.halt(
                     self.at,
                     format!(
-                        "says that it has {}, ends after {index}",
+                        "the batch declares {} but ends after {index}",
                         words::count(count, "record")
                     ),
                 );

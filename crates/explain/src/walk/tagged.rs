@@ -119,7 +119,7 @@ impl Walk {
                         len: size,
                         value: Value::Bytes(walk.take(size)?),
                         encoding: "raw",
-                        note: Some("a tag that this version of the schema does not know".into()),
+                        note: Some("unknown tag in this version".into()),
                         ..super::node("unknown", "bytes", Role::Unknown, Part::Tagged)
                     };
                     walk.push(out, data)

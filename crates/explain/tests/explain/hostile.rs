@@ -140,7 +140,7 @@ fn what_no_schema_knows_is_named() {
         assert_tiles(&tree, "unknown");
         tree.problems[0].to_string()
     };
-    assert_eq!(request(999, 0), "byte 4: there is no API with key 999");
+    assert_eq!(request(999, 0), "byte 4: unknown API key 999");
     assert_eq!(
         request(43, 7),
         "byte 4: ElectLeaders (43) has versions 0-2, not 7"

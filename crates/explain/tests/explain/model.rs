@@ -118,7 +118,7 @@ fn a_stream_is_split_into_frames() {
     assert_eq!(tree.problems[0].severity, Severity::Broken);
     assert_eq!(
         tree.problems[0].what,
-        "says that 25 bytes follow, 6 are here"
+        "size prefix declares that 25 bytes follow, but only 6 are present"
     );
     let negative = Bytes::from_static(&[0xff; 7]);
     let frames: Vec<_> = decode::Frames::new(negative.clone()).collect();

@@ -65,13 +65,13 @@ fn versions_are_compared() {
         ~ header version 1 becomes 2
         ~ lengths become compact, structs end with tagged fields
         + ElectionType: int8
-        ~ the smallest has 29 bytes instead of 32
+        ~ smallest instance: 29 bytes instead of 32
 
         ElectLeadersResponse
         ~ header version 0 becomes 1
         ~ lengths become compact, structs end with tagged fields
         + ErrorCode: int16
-        ~ the smallest has 28 bytes instead of 30
+        ~ smallest instance: 28 bytes instead of 30
     "#]]
     .assert_eq(&text);
     let error = text::changes(
@@ -81,7 +81,10 @@ fn versions_are_compared() {
         Look::default(),
     )
     .unwrap_err();
-    assert_eq!(error.to_string(), "there is no ElectLeaders (43) version 9");
+    assert_eq!(
+        error.to_string(),
+        "ElectLeaders (43) version 9 is not supported"
+    );
 }
 
 #[test]
@@ -123,8 +126,8 @@ fn broken_frames_show_where_they_stop() {
 fn errors_have_a_page() {
     expect![[r#"
         ELECTION_NOT_NEEDED (84)
-        The wanted leader leads already.
-        Nothing: do not try again, although Kafka counts it as retriable.
+        The partition already has the requested leader.
+        No action is needed: do not retry, although Kafka counts it as retriable.
 
         retriable         yes
         refresh metadata  yes

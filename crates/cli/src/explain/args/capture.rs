@@ -103,8 +103,8 @@ fn range(text: &str, parse: impl Fn(&str) -> Option<u64>) -> Result<Range, Strin
     };
     match ends {
         Some((from, to)) if from <= to => Ok(Range(from, to)),
-        Some(_) => Err("it ends before it begins".into()),
-        None => Err("it is no range: give FROM..TO, FROM.. or ..TO".into()),
+        Some(_) => Err("the end of the range must not be before its start".into()),
+        None => Err("expected FROM..TO, FROM.. or ..TO".into()),
     }
 }
 

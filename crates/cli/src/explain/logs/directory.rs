@@ -87,9 +87,9 @@ pub(super) fn list(path: &Path) -> Result<Listing, Problem> {
     listing.directories.sort();
     listing.unknown.sort();
     if listing.files.is_empty() && listing.directories.is_empty() {
-        return Err(Problem::misuse(format!("{name} is no log directory"))
-            .because("no file in it has the name of a log segment, an index or a checkpoint")
-            .next("give the directory of a partition, such as __cluster_metadata-0"));
+        return Err(Problem::misuse(format!("{name} is not a log directory"))
+            .because("it contains no segment, index or checkpoint files")
+            .next("pass a partition directory, such as __cluster_metadata-0"));
     }
     Ok(listing)
 }
@@ -119,7 +119,7 @@ impl Listing {
     pub(super) fn others(&self) -> String {
         let mut text = String::new();
         if !self.directories.is_empty() {
-            text.push_str("directories (give one of them):\n");
+            text.push_str("subdirectories (pass one to --file):\n");
             for name in &self.directories {
                 text.push_str(&format!("  {}\n", printable(name)));
             }

@@ -76,7 +76,7 @@ impl Explain<'_> {
     pub(super) fn text(&self, source: Source) -> Result<Exit, End> {
         let name = source.name().to_owned();
         let bytes = source.read_at_most(MOST_TEXT_BYTES).map_err(|error| {
-            Problem::failure(format!("{name} cannot be shown"))
+            Problem::failure(format!("failed to read {name}"))
                 .because(error.to_string())
                 .next("read it with a pager")
         })?;

@@ -58,14 +58,14 @@ impl Server {
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
         let mut response = if !self.is_for_us(&request) {
-            let text = "This server answers to 127.0.0.1 and to localhost only.\n";
+            let text = "The Host header must be 127.0.0.1 or localhost, with this server's port.\n";
             plain(StatusCode::MISDIRECTED_REQUEST, text)
         } else if request.method() == Method::POST {
             self.post(request).await
         } else if request.method() == Method::GET || request.method() == Method::HEAD {
             self.page(request.uri().path())
         } else {
-            let text = "Pages are asked for with GET, bytes sent with POST.\n";
+            let text = "Method not allowed; use GET, HEAD or POST.\n";
             let mut response = plain(StatusCode::METHOD_NOT_ALLOWED, text);
             let allowed = HeaderValue::from_static("GET, HEAD, POST");
             response.headers_mut().insert(header::ALLOW, allowed);
@@ -111,7 +111,7 @@ impl Server {
         }
         match self.assets.get(path) {
             Some((media_type, content)) => content_of(StatusCode::OK, media_type, content.clone()),
-            None => plain(StatusCode::NOT_FOUND, "There is no such page.\n"),
+            None => plain(StatusCode::NOT_FOUND, "Page not found.\n"),
         }
     }
 
@@ -121,10 +121,10 @@ impl Server {
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
         if request.uri().path() != "/decode.html" {
-            return plain(StatusCode::NOT_FOUND, "There is no such page.\n");
+            return plain(StatusCode::NOT_FOUND, "Page not found.\n");
         }
         if !self.is_from_us(&request) {
-            let text = "Bytes are taken from pages of this server only.\n";
+            let text = "Cross-origin requests are not allowed.\n";
             return plain(StatusCode::FORBIDDEN, text);
         }
         let (head, body) = request.into_parts();
@@ -146,7 +146,7 @@ impl Server {
         let Ok(Ok(_permit)) = permit else {
             let result = problem(
                 "The server is busy",
-                "Others are being decoded",
+                "Other uploads are still being decoded",
                 "Try again.",
             );
             return reply(StatusCode::SERVICE_UNAVAILABLE, result);
@@ -165,7 +165,11 @@ impl Server {
         match work.await {
             Ok(result) => reply(StatusCode::OK, result),
             Err(_) => {
-                let result = problem("These bytes broke the decoder", "", "Please report them.");
+                let result = problem(
+                    "The decoder crashed",
+                    "",
+                    "Please report this bug and include the input.",
+                );
                 reply(StatusCode::INTERNAL_SERVER_ERROR, result)
             }
         }
@@ -190,7 +194,7 @@ where
 {
     let body = Limited::new(body, MOST_INPUT_BYTES);
     let Ok(read) = tokio::time::timeout(INPUT_TIME, body.collect()).await else {
-        let result = problem("The bytes did not come in time", "", "Try again.");
+        let result = problem("The upload timed out", "", "Try again.");
         return Err((StatusCode::REQUEST_TIMEOUT, result));
     };
     read.map(|body| body.to_bytes()).map_err(|error| {
@@ -198,7 +202,7 @@ where
             (StatusCode::PAYLOAD_TOO_LARGE, too_much())
         } else {
             let result = problem(
-                "The bytes did not all come",
+                "The upload was interrupted",
                 &error.to_string(),
                 "Try again.",
             );
@@ -209,9 +213,9 @@ where
 
 fn too_much() -> String {
     problem(
-        "That is more than this page takes",
-        &format!("It takes {} MiB", MOST_INPUT_BYTES >> 20),
-        "Decode it with klamm explain --file, which takes more.",
+        "The input is too large",
+        &format!("The limit is {} MiB", MOST_INPUT_BYTES >> 20),
+        "Use klamm explain --file for larger input.",
     )
 }
 

@@ -138,12 +138,17 @@ fn api(pairs: &Pairs, direction: Direction) -> Result<ApiVersion, String> {
     let name = pairs.value("api").ok_or_else(|| {
         problem(
             "The API is missing",
-            "A response or a body does not say which API it belongs to",
-            "Choose it, and the version if it is not the latest.",
+            "A response or body does not contain its API key",
+            "Select the API, and the version unless it is the latest.",
         )
     })?;
-    let key = find_api(name)
-        .map_err(|error| problem("The API is unknown", &error.to_string(), "Choose one."))?;
+    let key = find_api(name).map_err(|error| {
+        problem(
+            "The API is unknown",
+            &error.to_string(),
+            "Select an API from the list.",
+        )
+    })?;
     let coded = key.coded_versions();
     let version = match pairs.value("version") {
         None => Some(key.stable_versions().max),
@@ -155,13 +160,17 @@ fn api(pairs: &Pairs, direction: Direction) -> Result<ApiVersion, String> {
         None => Err(problem(
             &format!("{key} has no such version"),
             "",
-            &format!("Its versions are {coded}."),
+            &format!("Supported versions are {coded}."),
         )),
     }
 }
 
 fn nothing() -> String {
-    problem("There are no bytes", "", "Paste some, or choose a file.")
+    problem(
+        "The input is empty",
+        "",
+        "Paste the data to decode, or choose a file.",
+    )
 }
 
 fn invalid_text(notation: &str, error: impl ToString) -> String {
@@ -212,7 +221,7 @@ mod tests {
     fn what_cannot_be_read_is_said() {
         let of = |text: &str| Asked::of_form(text.as_bytes(), Pairs::default());
         for (text, said) in [
-            ("text=", "There are no bytes"),
+            ("text=", "The input is empty"),
             ("text=0g&digits=hex", "not valid hex"),
             ("text=0g!", "not valid hex, base64"),
             ("text=<b>&digits=base64", "&#39;&lt;&#39; at character 1"),

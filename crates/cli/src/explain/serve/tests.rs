@@ -62,7 +62,7 @@ async fn bytes_that_do_not_come_are_not_waited_for() {
     client.write_all(post(100).as_bytes()).await.unwrap();
     let text = answer(client).await;
     assert!(text.starts_with("HTTP/1.1 408"), "{text}");
-    assert!(text.contains("The bytes did not come in time"), "{text}");
+    assert!(text.contains("The upload timed out"), "{text}");
     connection.await.unwrap();
 }
 

@@ -48,7 +48,7 @@ impl Pcap {
             let (endian, unit) = block
                 .first_chunk()
                 .and_then(|bytes| magic(*bytes))
-                .ok_or("has no magic number")?;
+                .ok_or("invalid pcap magic number")?;
             // Masks out the upper bits, which describe the frame check sequence.
             const LINK_TYPE: u32 = 0x0fff_ffff;
             *self = Self {

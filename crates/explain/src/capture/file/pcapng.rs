@@ -61,10 +61,7 @@ impl Pcapng {
         };
         let len = endian.u32(bytes, 4) as usize;
         if len < BLOCK_BYTES || !len.is_multiple_of(4) {
-            return Err(format!(
-                "a block cannot have a length of {}",
-                words::bytes(len)
-            ));
+            return Err(format!("invalid block length {}", words::bytes(len)));
         }
         Ok(len)
     }
@@ -78,7 +75,7 @@ impl Pcapng {
         let len = self.endian.u32(block, block.len() - 4);
         if len as usize != block.len() {
             return Err(format!(
-                "a block says {} in front and {len} behind",
+                "leading block length ({}) differs from trailing length ({len})",
                 words::bytes(block.len())
             ));
         }
@@ -95,10 +92,10 @@ impl Pcapng {
 
     fn interface<'a>(&mut self, body: &[u8]) -> Result<Block<'a>, String> {
         if body.len() < 8 {
-            return Err("the description of an interface is too short".into());
+            return Err("interface description block is too short".into());
         }
         if self.interfaces.len() == MAX_INTERFACES {
-            return Err(format!("has more than {MAX_INTERFACES} interfaces"));
+            return Err(format!("more than {MAX_INTERFACES} interfaces"));
         }
         let mut interface = Interface {
             link_type: self.endian.u16(body, 0).into(),
@@ -135,7 +132,7 @@ impl Pcapng {
         let data = body.get(at..).and_then(|data| data.get(..captured));
         let Some(data) = data else {
             return Err(format!(
-                "a packet of {} in a block of {}",
+                "a packet of {} does not fit in a block of {}",
                 words::bytes(captured),
                 body.len()
             ));
@@ -194,7 +191,7 @@ impl Pcapng {
     fn find(&self, index: u32) -> Result<&Interface, String> {
         self.interfaces
             .get(index as usize)
-            .ok_or_else(|| format!("a packet of interface {index}, which is not described"))
+            .ok_or_else(|| format!("packet refers to undefined interface {index}"))
     }
 
     /// Iterates over option codes and values, stopping at a truncated option.
@@ -217,7 +214,7 @@ fn section_endian(block: &[u8]) -> Result<Endian, String> {
     [Endian::Little, Endian::Big]
         .into_iter()
         .find(|endian| endian.u32(block, 8) == ORDER)
-        .ok_or_else(|| "a section without its byte order".into())
+        .ok_or_else(|| "section header has an invalid byte-order magic".into())
 }
 
 impl Interface {

@@ -27,7 +27,7 @@ function startDecode() {
     if (turn !== latest) return;
     result.removeAttribute("aria-busy");
     if (html === null) {
-      result.textContent = "The server did not answer: see whether klamm explain --serve still runs.";
+      result.textContent = "The server did not respond. Check that klamm explain --serve is still running.";
     } else {
       result.innerHTML = html; // Escaped by the server, which made it.
       startMessages(result);

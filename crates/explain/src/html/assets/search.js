@@ -99,6 +99,6 @@ function result({ name, about, path }, box) {
 
 function nothing() {
   const item = document.createElement("li");
-  item.textContent = "Nothing has that name.";
+  item.textContent = "No matches.";
   return item;
 }

@@ -63,7 +63,7 @@ impl Shown {
     fn guessed(&mut self, bytes: &[u8]) -> Contents {
         let contents = Contents::guess(bytes);
         if let Some(topic) = contents.topic() {
-            let what = format!("the records look like those of {topic}, and are read as these");
+            let what = format!("detected {topic} records, and decoded them in that format");
             self.line(Severity::Notice, &what);
         }
         contents
@@ -75,7 +75,7 @@ impl Shown {
         let mut entries = IndexEntries::new(kind, base, bytes);
         let headings: &[&str] = match kind {
             IndexKind::Offset => &["Offset", "Batch at byte"],
-            IndexKind::Time => &["Largest time", "Up to offset"],
+            IndexKind::Time => &["Max timestamp", "Up to offset"],
             IndexKind::Transaction => &[
                 "Producer id",
                 "First offset",

@@ -226,27 +226,21 @@ fn every_truncation_of_a_pcapng_file() {
 #[test]
 fn files_that_make_no_sense() {
     let end = |file: &[u8]| read(file).end.unwrap_err().to_string();
-    assert_eq!(
-        end(b"something else"),
-        "it is neither a pcap nor a pcapng file"
-    );
+    assert_eq!(end(b"something else"), "not a pcap or pcapng file");
     let mut file = pcap(&segments());
     file[24 + 8..24 + 12].fill(0xff);
     assert_eq!(
         end(&file),
-        "byte 24: says that 4294967311 bytes follow; the limit is 16777216"
+        "byte 24: block size 4294967311 exceeds the limit of 16777216 bytes"
     );
     let order = Order(false);
     let mut file = order.section();
     file.extend(order.packet(3, 0, b""));
     assert_eq!(
         end(&file),
-        "byte 28: a packet of interface 3, which is not described"
+        "byte 28: packet refers to undefined interface 3"
     );
     let mut file = order.section();
     file.extend([order.u32(6), order.u32(13), order.u32(0)].concat());
-    assert_eq!(
-        end(&file),
-        "byte 28: a block cannot have a length of 13 bytes"
-    );
+    assert_eq!(end(&file), "byte 28: invalid block length 13 bytes");
 }

@@ -150,7 +150,7 @@ fn bytes_are_decoded_and_broken_ones_said_to_be() {
         capture.body
     );
     let empty = asked("POST", "/decode.html?part=result", &[HOST], "");
-    assert!(empty.body.contains("There are no bytes"));
+    assert!(empty.body.contains("The input is empty"));
 }
 
 #[test]
