@@ -3,13 +3,13 @@
 
 mod args;
 mod captures;
-mod fit;
 mod frames;
 mod input;
 mod logs;
 mod run;
 mod serve;
 mod site;
+mod validate;
 
 pub(crate) use args::ExplainArgs;
 pub(crate) use run::run;

@@ -85,12 +85,12 @@ pub struct Options {
 #[derive(Debug)]
 pub struct Capture {
     file: File,
-    rest: Rest,
+    rest: Connections,
 }
 
 /// Connection state, separate from the file reader so that packets can borrow the reader's buffer.
 #[derive(Debug)]
-struct Rest {
+struct Connections {
     port: Option<u16>,
     connections: Vec<Connection>,
     /// The latest connection for each sorted pair of addresses.
@@ -107,7 +107,7 @@ impl Capture {
     pub fn new(options: Options) -> Self {
         Self {
             file: File::default(),
-            rest: Rest {
+            rest: Connections {
                 port: options.port,
                 connections: Vec::new(),
                 latest: BTreeMap::new(),
@@ -144,7 +144,7 @@ impl Capture {
     }
 }
 
-impl Rest {
+impl Connections {
     fn packet(&mut self, packet: &file::Packet<'_>, sink: &mut dyn FnMut(Event)) {
         let (packets, time) = (&mut self.packets, packet.time);
         packets.all += 1;

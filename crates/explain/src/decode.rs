@@ -6,7 +6,7 @@ use klamm_schema::Schema;
 
 use crate::capture::{RequestHead, Tokens};
 use crate::node::{Node, Part, Place, Problem, Role, Severity, Subject, Tree, Value};
-use crate::walk::{Context, Halt, Opening, Options, Walk, node};
+use crate::walk::{Context, Embedded, Halt, Options, Walk, node};
 use crate::words::{are, bytes, does};
 use crate::{Contents, Direction};
 
@@ -94,10 +94,10 @@ pub fn records(bytes: Bytes, contents: Contents, options: &Options) -> Tree {
 }
 
 /// Decodes the key or value of a record.
-pub(crate) fn opened(bytes: Bytes, opening: Opening, options: &Options) -> Tree {
+pub(crate) fn opened(bytes: Bytes, embedded: Embedded, options: &Options) -> Tree {
     let root = node("message", "message", Role::Group, Part::Body);
     whole(bytes, root, options, |walk, subject, out| {
-        let result = walk.opened(opening, out);
+        let result = walk.opened(embedded, out);
         if let Some((message, version)) = walk.message_found() {
             (subject.message, subject.message_version) = (Some(message), Some(version));
         }
@@ -258,7 +258,7 @@ impl Stream {
     fn explain(&mut self, frame: Bytes) -> Tree {
         let options = &self.options;
         if let Some(api) = self.answered {
-            if self.tokens.may_come() {
+            if self.tokens.are_expected() {
                 return token(frame, Direction::Response, options);
             }
             self.tokens.requested(api);

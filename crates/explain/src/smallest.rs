@@ -51,8 +51,8 @@ pub fn smallest_frame(api: ApiVersion, direction: Direction) -> Result<Bytes, No
     let mut header: StructValue = smallest(header_schema, header_version);
     if direction == Direction::Request {
         // The header starts with the API key and version.
-        let said = [api.key.0, api.version].map(|number| Value::Int(number.into()));
-        header.fields.splice(..said.len(), said);
+        let declared = [api.key.0, api.version].map(|number| Value::Int(number.into()));
+        header.fields.splice(..declared.len(), declared);
     }
     let header = encode(header_schema, header_version, &header);
     let value = smallest_with_records(schema, api.version, &EMPTY_BATCH);

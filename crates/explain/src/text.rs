@@ -19,11 +19,11 @@ pub use errors::{UnknownError, error, errors};
 pub use layout::layout;
 pub(crate) use layout::runs;
 pub use list::list;
+pub(crate) use log::{describe_rest, describe_tail};
 pub use log::{
     in_short, index_end, index_entry, log_entry, log_file, log_headings, log_problem, log_tail,
     log_total,
 };
-pub(crate) use log::{rest_says, tail_says};
 pub(crate) use page::title;
 pub use page::{decoded, page};
 pub use records::{record_list, record_page};

@@ -26,7 +26,7 @@ use crate::words::{are, bytes, count};
 
 pub use options::{Limits, Options};
 
-pub(crate) use opened::{Opening, coordinator_type, key_opening, value_opening};
+pub(crate) use opened::{Embedded, coordinator_type, key_format, value_format};
 
 /// The nesting limit for embedded data: Envelope contents, record values and decompressed records.
 const MAX_NESTING: usize = 3;
@@ -86,7 +86,7 @@ pub(crate) struct Walk {
     /// The format of record keys and values.
     contents: Contents,
     /// Whether the last protocol type decoded was `consumer`.
-    of_consumers: bool,
+    is_consumer_group: bool,
     /// The API embedded in an Envelope: found in a request, or supplied for a response.
     inner: Option<ApiVersion>,
     /// The name and version of the outermost version-prefixed message.
@@ -111,7 +111,7 @@ impl Walk {
             sensitive: false,
             last_name: None,
             contents: Contents::Opaque,
-            of_consumers: false,
+            is_consumer_group: false,
             inner: None,
             message: None,
             quiet: false,

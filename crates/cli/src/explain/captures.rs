@@ -1,6 +1,6 @@
 mod chunks;
+mod printer;
 mod progress;
-mod shown;
 
 use klamm_explain::capture::{Capture, FileError, Filter, Options};
 
@@ -10,34 +10,34 @@ use crate::exit::Exit;
 use crate::interrupt::{Interrupt, Interrupted};
 
 use super::input::{Source, unreadable};
-use super::run::{End, Explain, api};
+use super::run::{EarlyExit, Explain, api};
 
 use chunks::Chunks;
+use printer::Printer;
 use progress::Progress;
-use shown::Shown;
 
 /// The reason why reading a capture stopped.
 enum Outcome {
     /// The end of the input was reached.
     Read,
     /// Standard output is closed or failed.
-    Unwanted,
+    OutputClosed,
     Broken(FileError),
     Interrupted(Interrupted),
 }
 
 impl Explain<'_> {
     /// Prints the connection summary or the messages of a capture.
-    pub(super) fn capture(&self, source: Source) -> Result<Exit, End> {
+    pub(super) fn capture(&self, source: Source) -> Result<Exit, EarlyExit> {
         let filter = self.filter()?;
-        let mut shown = Shown::new(self, filter.clone());
+        let mut printer = Printer::new(self, filter.clone());
         let mut capture = Capture::new(Options {
             port: self.args.capture.port,
             filter,
-            keeps_bytes: shown.needs_bytes(),
+            keeps_bytes: printer.needs_bytes(),
         });
         let name = source.name().to_owned();
-        let progress = Progress::new(self.out, source.length(), shown.lists());
+        let progress = Progress::new(self.out, source.length(), printer.lists());
         // Check for signals between chunks, so that an interrupted run still prints its summary.
         let outcome = block_on(async {
             let mut interrupt = Interrupt::new();
@@ -49,27 +49,27 @@ impl Explain<'_> {
                     Ok(Some(Err(error))) => return Err(unreadable(&name, &error)),
                     Ok(Some(Ok(chunk))) => chunk,
                 };
-                if let Err(error) = capture.push(chunk.bytes(), |event| shown.event(event)) {
+                if let Err(error) = capture.push(chunk.bytes(), |event| printer.event(event)) {
                     return Ok(Outcome::Broken(error));
                 }
-                if !shown.flush() {
-                    return Ok(Outcome::Unwanted);
+                if !printer.flush() {
+                    return Ok(Outcome::OutputClosed);
                 }
                 progress.advance(chunk.bytes().len());
-                chunks.give_back(chunk);
+                chunks.recycle(chunk);
             }
         });
         progress.clear();
         let outcome = outcome?;
         let is_read = matches!(outcome, Outcome::Read);
-        let (summary, end) = capture.finish(is_read, |event| shown.event(event));
+        let (summary, end) = capture.finish(is_read, |event| printer.event(event));
         // Print no summary if the input is not a capture.
         if let (Outcome::Broken(error), _) | (_, Err(error)) = (&outcome, &end)
             && *error == FileError::NoCapture
         {
             return Err(broken(&name, error).into());
         }
-        let is_sound = shown.finish(&summary)? && summary.is_sound();
+        let is_sound = printer.finish(&summary)? && summary.is_sound();
         let problem = match outcome {
             Outcome::Interrupted(by) => {
                 Problem::interrupted(by, format!("{name} was only partly read"))

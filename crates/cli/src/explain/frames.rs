@@ -7,14 +7,14 @@ use crate::exit::Exit;
 
 use super::args::Format;
 use super::input::Source;
-use super::run::{End, Explain, api, no_bytes, no_version, version};
+use super::run::{EarlyExit, Explain, api, no_bytes, no_version, version};
 
 impl Explain<'_> {
     /// Decodes and prints a sequence of frames, or a single body.
-    pub(super) fn frames(&self, source: Source) -> Result<Exit, End> {
+    pub(super) fn frames(&self, source: Source) -> Result<Exit, EarlyExit> {
         let args = self.args;
         let options = self.options();
-        let api = self.announced()?;
+        let api = self.api_from_flags()?;
         let bytes = self.read_frames(source)?;
         if args.body_only {
             let Some(api) = api else {
@@ -54,7 +54,7 @@ impl Explain<'_> {
     }
 
     /// The API and version from the flags, for responses and bodies, which do not contain them.
-    pub(super) fn announced(&self) -> Result<Option<ApiVersion>, Problem> {
+    pub(super) fn api_from_flags(&self) -> Result<Option<ApiVersion>, Problem> {
         let args = self.args;
         let Some(name) = &args.api else {
             if args.response {
@@ -84,7 +84,7 @@ impl Explain<'_> {
     }
 
     /// Prints a decoded tree. Malformed input is printed too, but yields a failure exit code.
-    pub(super) fn show(&self, tree: &Tree, place: Option<usize>) -> Result<Exit, End> {
+    pub(super) fn show(&self, tree: &Tree, place: Option<usize>) -> Result<Exit, EarlyExit> {
         match self.args.output {
             Format::Json => self.out.results(&json::decoded(tree, place))?,
             Format::Text | Format::Html => {

@@ -12,7 +12,7 @@ use super::args::ExplainArgs;
 
 /// The limit for input that is loaded into memory: over ten times a broker's default maximum
 /// request size.
-const MOST_BYTES: u64 = 1 << 30;
+const MAX_BYTES: u64 = 1 << 30;
 
 /// The input selected on the command line.
 pub(super) enum Input {
@@ -172,17 +172,17 @@ impl Source {
     /// Reads the whole input, up to the size limit.
     pub(super) fn read_all(self) -> Result<Vec<u8>, Problem> {
         let name = self.name.clone();
-        self.read_at_most(MOST_BYTES)
+        self.read_at_most(MAX_BYTES)
             .map_err(|error| unreadable(&name, &error))
     }
 
-    /// Reads the whole input, or fails if it exceeds `most` bytes.
-    pub(super) fn read_at_most(self, most: u64) -> io::Result<Vec<u8>> {
+    /// Reads the whole input, or fails if it exceeds `limit` bytes.
+    pub(super) fn read_at_most(self, limit: u64) -> io::Result<Vec<u8>> {
         // Reject an oversized file without reading it.
-        if self.length.is_some_and(|length| length > most) {
-            return Err(too_long(most));
+        if self.length.is_some_and(|length| length > limit) {
+            return Err(too_long(limit));
         }
-        limited(self, most)
+        limited(self, limit)
     }
 }
 
@@ -237,7 +237,7 @@ mod tests {
             path: None,
             start: Cursor::default(),
             rest: Box::new(Unread),
-            length: Some(MOST_BYTES + 1),
+            length: Some(MAX_BYTES + 1),
             is_packets: false,
         };
         assert!(source.read_all().is_err());

@@ -16,18 +16,18 @@ use crate::exit::Exit;
 
 use super::args::Format;
 use super::input::Source;
-use super::run::{End, Explain};
+use super::run::{EarlyExit, Explain};
 
 impl Explain<'_> {
     /// Prints every recognised file in a log directory.
-    pub(super) fn directory(&self, path: &Path) -> Result<Exit, End> {
-        self.fits_directory(path)?;
+    pub(super) fn directory(&self, path: &Path) -> Result<Exit, EarlyExit> {
+        self.check_directory_flags(path)?;
         let filter = self.log_filter()?;
         let listing = directory::list(path)?;
-        if listing.is_cut {
-            let (name, most) = (path.display(), directory::MOST_FILES);
+        if listing.is_truncated {
+            let (name, limit) = (path.display(), directory::MAX_FILES);
             self.out.warn(&format!(
-                "{name} has more than {most} files; the rest are ignored, so pass them \
+                "{name} has more than {limit} files; the rest are ignored, so pass them \
                  individually"
             ));
         }
@@ -61,12 +61,12 @@ impl Explain<'_> {
     }
 
     /// Prints a single file from a log directory.
-    pub(super) fn log_file(&self, source: Source, form: Form) -> Result<Exit, End> {
+    pub(super) fn log_file(&self, source: Source, form: Form) -> Result<Exit, EarlyExit> {
         let filter = self.log_filter()?;
         self.file_of_log(source, form, &filter)
     }
 
-    fn file_of_log(&self, source: Source, form: Form, filter: &Filter) -> Result<Exit, End> {
+    fn file_of_log(&self, source: Source, form: Form, filter: &Filter) -> Result<Exit, EarlyExit> {
         match form {
             Form::Log | Form::Snapshot => {
                 let contents = self.contents(&source, form);

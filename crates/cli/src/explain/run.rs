@@ -17,25 +17,25 @@ pub(crate) fn run(args: &ExplainArgs, out: &Output) -> Result<Exit, Problem> {
     let result = Explain { args, out }.run();
     match result {
         Ok(exit) => Ok(exit),
-        Err(End::Closed) => Ok(Exit::Done),
-        Err(End::Problem(problem)) => Err(problem),
+        Err(EarlyExit::Closed) => Ok(Exit::Done),
+        Err(EarlyExit::Problem(problem)) => Err(problem),
     }
 }
 
 /// The reason for an early exit.
-pub(super) enum End {
+pub(super) enum EarlyExit {
     /// Standard output was closed.
     Closed,
     Problem(Problem),
 }
 
-impl From<Problem> for End {
+impl From<Problem> for EarlyExit {
     fn from(problem: Problem) -> Self {
         Self::Problem(problem)
     }
 }
 
-impl From<WriteError> for End {
+impl From<WriteError> for EarlyExit {
     fn from(error: WriteError) -> Self {
         match error {
             WriteError::Closed => Self::Closed,
@@ -50,9 +50,9 @@ pub(super) struct Explain<'a> {
 }
 
 impl Explain<'_> {
-    fn run(&self) -> Result<Exit, End> {
+    fn run(&self) -> Result<Exit, EarlyExit> {
         let args = self.args;
-        self.fits_subject()?;
+        self.check_subject_flags()?;
         if args.output == Format::Html {
             return self.html();
         }
@@ -118,7 +118,7 @@ impl Explain<'_> {
         }
     }
 
-    fn page(&self, api: ApiVersion) -> Result<(), End> {
+    fn page(&self, api: ApiVersion) -> Result<(), EarlyExit> {
         let text = match self.args.output {
             Format::Text | Format::Html => text::page(api, self.directions(), self.look()),
             Format::Json => self
@@ -132,7 +132,7 @@ impl Explain<'_> {
     }
 
     /// Prints the reference page of a record type.
-    fn record(&self, kind: &'static RecordType) -> Result<(), End> {
+    fn record(&self, kind: &'static RecordType) -> Result<(), EarlyExit> {
         let args = self.args;
         if args.diff.is_some() || args.request || args.response {
             return Err(Problem::misuse(format!("{} is a record type", kind.name))
@@ -152,7 +152,7 @@ impl Explain<'_> {
         Ok(self.out.results(&text)?)
     }
 
-    fn all(&self) -> Result<(), End> {
+    fn all(&self) -> Result<(), EarlyExit> {
         let mut is_first = true;
         for key in apis() {
             for version in key.coded_versions().iter() {
@@ -166,7 +166,7 @@ impl Explain<'_> {
         Ok(())
     }
 
-    fn diff(&self, key: ApiKey, versions: (i16, i16)) -> Result<(), End> {
+    fn diff(&self, key: ApiKey, versions: (i16, i16)) -> Result<(), EarlyExit> {
         let text = match self.args.output {
             Format::Text | Format::Html => {
                 text::changes(key, versions, self.directions(), self.look())
@@ -182,7 +182,7 @@ impl Explain<'_> {
     }
 
     /// Prints a self-contained HTML page.
-    fn html(&self) -> Result<Exit, End> {
+    fn html(&self) -> Result<Exit, EarlyExit> {
         let args = self.args;
         if args.has_bytes() {
             return self.decoded_page();
@@ -210,7 +210,7 @@ impl Explain<'_> {
         Ok(Exit::Done)
     }
 
-    fn decoded_page(&self) -> Result<Exit, End> {
+    fn decoded_page(&self) -> Result<Exit, EarlyExit> {
         let args = self.args;
         let source = match input::open(args, self.out)? {
             Input::Directory(path) => return self.directory(&path),
@@ -218,7 +218,7 @@ impl Explain<'_> {
         };
         let form = self.input_form(&source)?;
         let api = match form {
-            Form::Frames => self.announced()?,
+            Form::Frames => self.api_from_flags()?,
             _ => None,
         };
         let ask = html::Ask {
@@ -242,7 +242,7 @@ impl Explain<'_> {
         })
     }
 
-    fn error(&self, name: &str) -> Result<(), End> {
+    fn error(&self, name: &str) -> Result<(), EarlyExit> {
         let text = match self.args.output {
             Format::Text | Format::Html => text::error(name, self.look()),
             Format::Json => json::error(name),
@@ -255,7 +255,7 @@ impl Explain<'_> {
     }
 
     /// Opens the input and dispatches on its format.
-    fn decode(&self) -> Result<Exit, End> {
+    fn decode(&self) -> Result<Exit, EarlyExit> {
         let source = match input::open(self.args, self.out)? {
             Input::Directory(path) => return self.directory(&path),
             Input::Source(source) => source,

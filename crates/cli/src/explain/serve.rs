@@ -3,8 +3,8 @@
 //! It listens only on loopback, checks `Host` to prevent DNS rebinding, and rejects cross-origin
 //! form posts. All content is compiled in, so no request path reaches the file system.
 
-mod answer;
-mod asked;
+mod form;
+mod handler;
 
 use std::convert::Infallible;
 use std::net::Ipv4Addr;
@@ -25,8 +25,8 @@ use crate::exit::Exit;
 use crate::interrupt::{Interrupt, Interrupted};
 use crate::output::WriteError;
 
-use super::run::{End, Explain};
-use answer::Server;
+use super::run::{EarlyExit, Explain};
+use handler::Server;
 
 /// Connection limits and timeouts.
 const LIMITS: HttpLimits = HttpLimits {
@@ -38,7 +38,7 @@ const LIMITS: HttpLimits = HttpLimits {
 
 impl Explain<'_> {
     /// Serves requests until SIGINT or SIGTERM.
-    pub(super) fn serve(&self) -> Result<Exit, End> {
+    pub(super) fn serve(&self) -> Result<Exit, EarlyExit> {
         let (port, show_secrets) = (self.args.capture.port.unwrap_or(0), self.args.show_secrets);
         let bound = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, port));
         let address = bound.and_then(|listener| {
@@ -81,7 +81,7 @@ impl Explain<'_> {
 
 impl HttpServer for Server {
     async fn answer(&self, request: Request<Incoming>) -> Response<Full<Bytes>> {
-        self.answer(request).await
+        self.handle(request).await
     }
 }
 

@@ -9,11 +9,12 @@ use crate::errors::Problem;
 use crate::input::{limited, text};
 
 /// The manifest of generated files. Only these may be replaced or removed.
-const LIST: &str = ".klamm-site";
+const MANIFEST: &str = ".klamm-site";
 /// The manifest's first line. One path per line follows.
-const LIST_HEAD: &str = "# klamm explain --site wrote these files; it replaces and removes them.\n";
+const MANIFEST_HEADER: &str =
+    "# klamm explain --site wrote these files; it replaces and removes them.\n";
 /// The size limit for the manifest.
-const MOST_LIST_BYTES: u64 = 1 << 20;
+const MAX_MANIFEST_BYTES: u64 = 1 << 20;
 
 /// Writes the site and returns the number of pages. Creates the directory if needed, refuses one
 /// that klamm did not generate, and removes obsolete pages.
@@ -24,7 +25,7 @@ pub(super) fn write(folder: &Path) -> Result<usize, Problem> {
     let mut paths: BTreeSet<String> = pages.iter().map(|page| page.path()).collect();
     paths.extend(assets.iter().map(|asset| asset.path.to_owned()));
     // List old and new files first, so that an interrupted run leaves a complete manifest.
-    store(folder, LIST, &list(before.union(&paths)))?;
+    store(folder, MANIFEST, &list(before.union(&paths)))?;
     let count = pages.len();
     for page in pages {
         store(folder, &page.path(), &site.render(page))?;
@@ -35,13 +36,13 @@ pub(super) fn write(folder: &Path) -> Result<usize, Problem> {
     for path in before.difference(&paths) {
         remove(folder, path)?;
     }
-    store(folder, LIST, &list(paths.iter()))?;
+    store(folder, MANIFEST, &list(paths.iter()))?;
     Ok(count)
 }
 
 fn list<'a>(paths: impl Iterator<Item = &'a String>) -> String {
     let lines = paths.map(|path| format!("{path}\n"));
-    LIST_HEAD.to_owned() + &lines.collect::<String>()
+    MANIFEST_HEADER.to_owned() + &lines.collect::<String>()
 }
 
 /// Checks that the directory is empty or has a manifest, and returns the files in the manifest.
@@ -53,10 +54,10 @@ fn claim(folder: &Path) -> Result<BTreeSet<String>, Problem> {
             .next("check that the directory can be created and is writable")
     };
     fs::create_dir_all(folder).map_err(trouble)?;
-    let path = folder.join(LIST);
+    let path = folder.join(MANIFEST);
     if path.is_file() {
         let file = fs::File::open(&path).map_err(trouble)?;
-        let listed = limited(file, MOST_LIST_BYTES)
+        let listed = limited(file, MAX_MANIFEST_BYTES)
             .and_then(text)
             .map_err(trouble)?;
         let paths = listed.lines().filter(|line| is_below(line));
@@ -65,7 +66,7 @@ fn claim(folder: &Path) -> Result<BTreeSet<String>, Problem> {
     if fs::read_dir(folder).map_err(trouble)?.next().is_some() {
         let problem = Problem::misuse(format!("{name} contains files that klamm did not generate"))
             .because(format!(
-                "the directory is not empty and has no {LIST} manifest"
+                "the directory is not empty and has no {MANIFEST} manifest"
             ))
             .next("pass a new or empty directory");
         return Err(problem);
@@ -144,7 +145,7 @@ mod tests {
         // Simulate extra pages from another release, and a manually edited manifest.
         let other = root.join("other.html");
         fs::write(&other, "mine").unwrap();
-        let list = fs::read_to_string(site.join(LIST)).unwrap();
+        let list = fs::read_to_string(site.join(MANIFEST)).unwrap();
         let mut listed = list.clone();
         for path in ["apis/Gone.html", "gone/deep/page.html", "kept/page.html"] {
             store(&site, path, "old").unwrap();
@@ -160,7 +161,7 @@ mod tests {
         ] {
             listed += &format!("{path}\n");
         }
-        fs::write(site.join(LIST), &listed).unwrap();
+        fs::write(site.join(MANIFEST), &listed).unwrap();
         store(&site, "kept/notes.txt", "mine").unwrap();
         store(&site, "apis/notes.txt", "mine").unwrap();
         assert_eq!(write(&site).unwrap(), count);
@@ -175,7 +176,7 @@ mod tests {
         ] {
             assert!(there(path), "{path}");
         }
-        assert_eq!(fs::read_to_string(site.join(LIST)).unwrap(), list);
+        assert_eq!(fs::read_to_string(site.join(MANIFEST)).unwrap(), list);
         fs::remove_dir_all(&root).unwrap();
     }
 
@@ -189,7 +190,7 @@ mod tests {
         fs::create_dir_all(&site).unwrap();
         fs::write(mine.join("page.html"), "mine").unwrap();
         std::os::unix::fs::symlink(&mine, site.join("old")).unwrap();
-        fs::write(site.join(LIST), "old/page.html\n").unwrap();
+        fs::write(site.join(MANIFEST), "old/page.html\n").unwrap();
         write(&site).unwrap();
         assert!(mine.join("page.html").exists());
         fs::remove_dir_all(&root).unwrap();

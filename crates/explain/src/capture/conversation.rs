@@ -11,14 +11,14 @@ use klamm_protocol::{ApiVersion, SmallString};
 use super::head;
 use super::message::Message;
 use super::scan::Scan;
-use super::shared::{Kept, Shared};
+use super::shared::{MessageBuffer, Shared};
 use super::statistics::Counts;
 use super::tcp::{Missing, Side};
 use super::{Event, Finding, Time, Tokens, What};
 use guesses::Guess;
 
 /// The maximum number of in-flight requests tracked per connection.
-const MAX_WAITING: usize = 10_000;
+const MAX_IN_FLIGHT: usize = 10_000;
 /// The maximum number of distinct client IDs recorded per connection.
 const MAX_CLIENT_IDS: usize = 16;
 /// A connection is classified as non-Kafka after this many bytes without a request.
@@ -47,7 +47,7 @@ pub(super) struct Conversation {
     /// Which side sends the requests, once it is known.
     pub(super) client: Option<Side>,
     incoming: [Incoming; 2],
-    waiting: VecDeque<Waiting>,
+    waiting: VecDeque<InFlight>,
     tokens: Tokens,
     undecided: u64,
     pub(super) client_ids: Vec<SmallString>,
@@ -97,12 +97,12 @@ struct Frame {
     left: u64,
     message: Message,
     plan: Option<usize>,
-    kept: Option<Kept>,
+    kept: Option<MessageBuffer>,
 }
 
 /// An in-flight request.
 #[derive(Debug)]
-struct Waiting {
+struct InFlight {
     /// The API and correlation ID; `None` for a SASL token.
     head: Option<(ApiVersion, i32)>,
     sent: Time,
@@ -153,7 +153,7 @@ impl Conversation {
         sink: &mut dyn FnMut(Event),
     ) {
         if self.carries == Carries::Unknown {
-            self.look_for_kafka(from, data);
+            self.detect_protocol(from, data);
             if self.carries == Carries::Unknown && self.client.is_some_and(|side| side != from) {
                 // Data that the server sends before any request cannot be matched.
                 self.incoming(from).lost = Some(0);
@@ -200,7 +200,7 @@ impl Conversation {
             return;
         }
         if why == Missing::Lost {
-            self.find_out(from, What::Lost { bytes: len }, time, sink);
+            self.report(from, What::Lost { bytes: len }, time, sink);
         }
         let incoming = self.incoming(from);
         let Some(frame) = &mut incoming.frame else {
@@ -232,20 +232,20 @@ impl Conversation {
                 (None, len) => Some((len as u64, incoming.head_time)),
             };
             if let Some((bytes, time)) = there.filter(|_| self.carries == Carries::Kafka) {
-                self.find_out(side, What::Ends { bytes }, time, sink);
+                self.report(side, What::Ends { bytes }, time, sink);
             }
             if let Some(bytes) = self.incoming(side).lost.filter(|bytes| *bytes > 0)
                 && self.carries == Carries::Kafka
             {
                 self.totals.skipped_bytes += bytes;
-                self.find_out(side, What::Skipped { bytes }, time, sink);
+                self.report(side, What::Skipped { bytes }, time, sink);
             }
         }
         self.unanswered(self.waiting.len(), sink);
     }
 
     /// Tries to detect the protocol from these bytes.
-    fn look_for_kafka(&mut self, from: Side, data: &[u8]) {
+    fn detect_protocol(&mut self, from: Side, data: &[u8]) {
         self.undecided += data.len() as u64;
         let is_client = self.client.is_none_or(|client| client == from);
         let is_lost = self.incoming(from).lost.is_some();
@@ -263,16 +263,16 @@ impl Conversation {
         self.incoming(from).lost = None;
         if skipped > 0 {
             self.totals.skipped_bytes += skipped;
-            self.find_out(from, What::Skipped { bytes: skipped }, time, sink);
+            self.report(from, What::Skipped { bytes: skipped }, time, sink);
         }
     }
 
     /// Starts resynchronising after an invalid frame header.
-    fn lose_track(&mut self, from: Side, len: usize) {
+    fn lose_sync(&mut self, from: Side, len: usize) {
         self.incoming(from).lost = Some(len as u64);
     }
 
-    fn find_out(&self, from: Side, what: What, time: Time, sink: &mut dyn FnMut(Event)) {
+    fn report(&self, from: Side, what: What, time: Time, sink: &mut dyn FnMut(Event)) {
         let is_from_client = self.client.map(|client| client == from);
         sink(Event::Finding(Finding {
             connection: self.id,

@@ -19,7 +19,7 @@ const MAX_CODES: usize = 32;
 
 /// A field that the scanner extracts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kept {
+pub(super) enum Target {
     ErrorCode,
     Acks,
     ClientId,
@@ -31,7 +31,7 @@ pub(super) enum Kept {
 
 /// The values extracted from one message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Findings {
+pub(super) struct Extracted {
     /// Non-zero error codes and their counts.
     pub(super) errors: Vec<(i16, u32)>,
     pub(super) acks: Option<i16>,
@@ -66,13 +66,13 @@ pub(super) struct Scan {
     /// The number of bytes left to skip.
     skip: u64,
     /// The string being extracted and its remaining length.
-    text: Option<(Kept, u64)>,
+    text: Option<(Target, u64)>,
     kept_text: Vec<u8>,
     /// The first bytes of an integer that is split across chunks.
     carry: [u8; 10],
     carried: usize,
     pub(super) progress: Progress,
-    pub(super) findings: Findings,
+    pub(super) findings: Extracted,
 }
 
 impl Scan {
@@ -189,7 +189,7 @@ impl Scan {
                 Some(bytes) => {
                     const UNSUPPORTED_VERSION: i16 = 35;
                     let code = i16::from_be_bytes(bytes);
-                    self.keep_number(Kept::ErrorCode, code);
+                    self.keep_number(Target::ErrorCode, code);
                     if code == UNSUPPORTED_VERSION {
                         // The rest of the response is encoded as version 0.
                         self.progress = Progress::Lost;
@@ -277,9 +277,9 @@ impl Scan {
         *input = &input[len - from_carry..];
     }
 
-    fn keep_number(&mut self, kept: Kept, value: i16) {
+    fn keep_number(&mut self, kept: Target, value: i16) {
         match kept {
-            Kept::Acks => self.findings.acks = Some(value),
+            Target::Acks => self.findings.acks = Some(value),
             _ if value == 0 => {}
             _ => {
                 let errors = &mut self.findings.errors;
@@ -292,8 +292,8 @@ impl Scan {
         }
     }
 
-    fn keep_text(&mut self, kept: Kept) {
-        if kept == Kept::Inner {
+    fn keep_text(&mut self, kept: Target) {
+        if kept == Target::Inner {
             self.findings.inner = self
                 .kept_text
                 .first_chunk()
@@ -307,8 +307,8 @@ impl Scan {
         let text = SmallString::from(&*String::from_utf8_lossy(&self.kept_text));
         self.kept_text.clear();
         let place = match kept {
-            Kept::ClientId => &mut self.findings.client_id,
-            Kept::SoftwareName => &mut self.findings.software_name,
+            Target::ClientId => &mut self.findings.client_id,
+            Target::SoftwareName => &mut self.findings.software_name,
             _ => &mut self.findings.software_version,
         };
         *place = Some(text);

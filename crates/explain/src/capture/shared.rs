@@ -50,12 +50,12 @@ impl Shared {
     }
 
     /// Returns a buffer for a new message if its bytes may be needed.
-    pub(super) fn begin(&self, message: &Message) -> Option<Kept> {
+    pub(super) fn begin(&self, message: &Message) -> Option<MessageBuffer> {
         let is_kept = self.keeps_bytes && self.filter.may_pass(message, self.number);
-        is_kept.then(Kept::default)
+        is_kept.then(MessageBuffer::default)
     }
 
-    pub(super) fn keep(&mut self, kept: &mut Option<Kept>, data: &[u8]) {
+    pub(super) fn keep(&mut self, kept: &mut Option<MessageBuffer>, data: &[u8]) {
         let Some(kept) = kept.as_mut().filter(|kept| !kept.is_closed) else {
             return;
         };
@@ -67,13 +67,13 @@ impl Shared {
     }
 
     /// Takes a buffer's bytes and releases its share of the memory budget.
-    pub(super) fn release(&mut self, kept: Kept) -> Vec<u8> {
+    pub(super) fn release(&mut self, kept: MessageBuffer) -> Vec<u8> {
         self.kept_bytes -= kept.bytes.len();
         kept.bytes
     }
 
     /// Discards the buffer of a rejected candidate.
-    pub(super) fn forget(&mut self, kept: Option<Kept>) {
+    pub(super) fn forget(&mut self, kept: Option<MessageBuffer>) {
         kept.map(|kept| self.release(kept));
     }
 
@@ -86,7 +86,7 @@ impl Shared {
 
 /// The retained prefix of a message.
 #[derive(Debug, Default)]
-pub(super) struct Kept {
+pub(super) struct MessageBuffer {
     bytes: Vec<u8>,
     /// Set after a gap or at the size limit; no more bytes are appended.
     pub(super) is_closed: bool,

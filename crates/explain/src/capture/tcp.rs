@@ -8,7 +8,7 @@ mod stream;
 
 use super::Time;
 use super::packet::Segment;
-use stream::{Front, Held, Stream};
+use stream::{Buffered, Front, Stream};
 
 /// The limit for out-of-order bytes buffered per connection.
 const MAX_HELD_BYTES: usize = 4 << 20;
@@ -75,12 +75,12 @@ impl Flow {
     /// Whether a SYN opens a new connection between the same addresses.
     pub(super) fn is_another(&self, from: Side, segment: &Segment<'_>) -> bool {
         let stream = &self.streams[from as usize];
-        let place = stream.place(segment.sequence.wrapping_add(1));
-        match place.zip(stream.next) {
+        let position = stream.position(segment.sequence.wrapping_add(1));
+        match position.zip(stream.next) {
             _ if !segment.syn => false,
             // A SYN at or just before the stream's start is reordered or retransmitted.
-            Some((place, _)) if stream.is_whole => place != stream.start,
-            Some((place, _)) => !(stream.start - 65_536..=stream.start).contains(&place),
+            Some((position, _)) if stream.is_whole => position != stream.start,
+            Some((position, _)) => !(stream.start - 65_536..=stream.start).contains(&position),
             None => false,
         }
     }
@@ -96,26 +96,26 @@ impl Flow {
     ) {
         self.order += 1;
         let ack = segment.ack;
-        let ack = ack.and_then(|ack| self.stream(from.other()).show(ack));
+        let ack = ack.and_then(|ack| self.stream(from.other()).record_sent(ack));
         let stream = self.stream(from);
         let mut sequence = segment.sequence;
         if segment.syn {
             // SYN consumes a sequence number.
             sequence = sequence.wrapping_add(1);
-            let place = stream.place_or_anchor(sequence);
+            let position = stream.position_or_anchor(sequence);
             if stream.next.is_none() {
-                stream.begin(place, true);
+                stream.begin(position, true);
             }
         }
         let is_empty = segment.len == 0;
         if segment.fin && (stream.anchor.is_some() || !is_empty) {
-            let end = stream.place_or_anchor(sequence) + i64::from(segment.len);
+            let end = stream.position_or_anchor(sequence) + i64::from(segment.len);
             stream.fin = Some(end);
         }
         if is_empty {
             // A pure ACK still reveals how much its sender has sent.
             if segment.ack.is_some() && !segment.fin {
-                stream.show(sequence);
+                stream.record_sent(sequence);
             }
             // A late SYN can unblock buffered segments.
             if self.held_segments > 0 {
@@ -123,22 +123,22 @@ impl Flow {
             }
             return;
         }
-        let place = stream.place_or_anchor(sequence);
-        let end = place + i64::from(segment.len);
+        let position = stream.position_or_anchor(sequence);
+        let end = position + i64::from(segment.len);
         if let Some(next) = stream.next {
             if end <= next {
                 self.repeated += 1;
                 return;
             }
-            if place - next > MAX_DISTANCE {
+            if position - next > MAX_DISTANCE {
                 self.strays += 1;
                 return;
             }
-            let is_next = place <= next && stream.held.is_empty();
+            let is_next = position <= next && stream.held.is_empty();
             if is_next && self.streams[from.other() as usize].has_reached(ack) {
                 self.deliver(
                     from,
-                    next - place,
+                    next - position,
                     segment.data,
                     segment.len,
                     time,
@@ -152,8 +152,8 @@ impl Flow {
         }
         self.hold(
             from,
-            place,
-            Held {
+            position,
+            Buffered {
                 data: segment.data.to_vec(),
                 len: segment.len,
                 ack,
@@ -163,7 +163,7 @@ impl Flow {
         );
         self.advance(receiver);
         while self.held_bytes > MAX_HELD_BYTES.min(room) || self.held_segments > MAX_HELD_SEGMENTS {
-            self.give_up(receiver);
+            self.skip_gap(receiver);
         }
     }
 
@@ -175,14 +175,14 @@ impl Flow {
     /// Delivers all buffered segments at the end of the connection.
     pub(super) fn finish(&mut self, time: Time, receiver: &mut impl Receive) {
         while self.held_segments > 0 {
-            self.give_up(receiver);
+            self.skip_gap(receiver);
         }
         for side in Side::BOTH {
             let stream = self.stream(side);
             let Some(next) = stream.next else { continue };
             // FIN consumes a sequence number, so a difference of one is not a gap.
-            let shown = stream.shown.filter(|shown| shown - next > 1);
-            let end = stream.fin.or(shown).map_or(next, |end| end.max(next));
+            let sent_up_to = stream.sent_up_to.filter(|sent_up_to| sent_up_to - next > 1);
+            let end = stream.fin.or(sent_up_to).map_or(next, |end| end.max(next));
             if end > next && end - next <= MAX_DISTANCE {
                 stream.advance_to(end);
                 let len = end.abs_diff(next);
@@ -191,9 +191,9 @@ impl Flow {
         }
     }
 
-    fn hold(&mut self, side: Side, place: i64, held: Held) {
+    fn hold(&mut self, side: Side, position: i64, held: Buffered) {
         let stream = &mut self.streams[side as usize];
-        match stream.held.get(&place) {
+        match stream.held.get(&position) {
             Some(other) if other.len >= held.len && other.data.len() >= held.data.len() => {
                 self.repeated += 1;
                 return;
@@ -202,7 +202,7 @@ impl Flow {
         }
         self.held_bytes += held.weight();
         self.held_segments += 1;
-        if let Some(shorter) = stream.held.insert(place, held) {
+        if let Some(shorter) = stream.held.insert(position, held) {
             self.repeated += 1;
             self.let_go(&shorter);
         }
@@ -212,7 +212,7 @@ impl Flow {
         }
     }
 
-    fn let_go(&mut self, held: &Held) {
+    fn let_go(&mut self, held: &Buffered) {
         self.held_bytes -= held.weight();
         self.held_segments -= 1;
     }
@@ -222,9 +222,9 @@ impl Flow {
         let mut has_begun = false;
         for stream in &mut self.streams {
             if stream.next.is_none()
-                && let Some((&place, _)) = stream.held.first_key_value()
+                && let Some((&position, _)) = stream.held.first_key_value()
             {
-                stream.begin(place, false);
+                stream.begin(position, false);
                 has_begun = true;
             }
         }
@@ -248,11 +248,12 @@ impl Flow {
 
     fn advance_one(&mut self, side: Side, receiver: &mut impl Receive) -> bool {
         let stream = &self.streams[side as usize];
-        let Some((next, (&place, held))) = stream.next.zip(stream.held.first_key_value()) else {
+        let Some((next, (&position, held))) = stream.next.zip(stream.held.first_key_value()) else {
             return false;
         };
-        let end = place + i64::from(held.len);
-        if place > next || !self.streams[side.other() as usize].has_reached(held.ack) && end > next
+        let end = position + i64::from(held.len);
+        if position > next
+            || !self.streams[side.other() as usize].has_reached(held.ack) && end > next
         {
             return false;
         }
@@ -265,7 +266,7 @@ impl Flow {
         } else {
             self.deliver(
                 side,
-                next - place,
+                next - position,
                 &held.data,
                 held.len,
                 held.time,
@@ -302,7 +303,7 @@ impl Flow {
     }
 
     /// Declares one gap lost so that reassembly can continue.
-    fn give_up(&mut self, receiver: &mut impl Receive) {
+    fn skip_gap(&mut self, receiver: &mut impl Receive) {
         if !self.begin() {
             self.skip(receiver);
         }
@@ -313,11 +314,12 @@ impl Flow {
         let mut fronts: Vec<Front> = Vec::with_capacity(2);
         for side in Side::BOTH {
             let stream = self.stream(side);
-            if let Some((next, (&place, held))) = stream.next.zip(stream.held.first_key_value()) {
+            if let Some((next, (&position, held))) = stream.next.zip(stream.held.first_key_value())
+            {
                 fronts.push(Front {
                     side,
                     next,
-                    place,
+                    position,
                     order: held.order,
                     ack: held.ack,
                     time: held.time,
@@ -329,15 +331,16 @@ impl Flow {
             return;
         };
         // An in-order segment that is blocked on its ACK indicates a gap in the other stream.
-        let (blocked, waiting): (Vec<Front>, Vec<Front>) =
-            fronts.iter().partition(|front| front.place <= front.next);
+        let (blocked, waiting): (Vec<Front>, Vec<Front>) = fronts
+            .iter()
+            .partition(|front| front.position <= front.next);
         match (blocked.as_slice(), waiting.first()) {
             ([one], front) => {
                 let other = one.side.other();
                 let until = one
                     .ack
                     .into_iter()
-                    .chain(front.map(|front| front.place))
+                    .chain(front.map(|front| front.position))
                     .min();
                 let Stream { next, fin, .. } = *self.stream(other);
                 // The ACK of a FIN is one past the last data byte.
@@ -356,16 +359,19 @@ impl Flow {
             }
             ([], Some(_)) => {
                 let Front {
-                    side, next, place, ..
+                    side,
+                    next,
+                    position,
+                    ..
                 } = earliest;
-                return self.lose(side, next, place, earliest.time, receiver);
+                return self.lose(side, next, position, earliest.time, receiver);
             }
             _ => {}
         }
         // Both streams are blocked on each other, which valid TCP cannot cause.
-        if let Some((place, held)) = self.stream(earliest.side).held.pop_first() {
+        if let Some((position, held)) = self.stream(earliest.side).held.pop_first() {
             self.let_go(&held);
-            let known = earliest.next - place;
+            let known = earliest.next - position;
             self.deliver(
                 earliest.side,
                 known,

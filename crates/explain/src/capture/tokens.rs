@@ -6,7 +6,7 @@ use super::head::RequestHead;
 /// request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tokens {
-    may_come: bool,
+    are_expected: bool,
 }
 
 impl Tokens {
@@ -16,17 +16,17 @@ impl Tokens {
         version: 0,
     };
 
-    pub(crate) fn may_come(self) -> bool {
-        self.may_come
+    pub(crate) fn are_expected(self) -> bool {
+        self.are_expected
     }
 
     /// Whether a frame is a SASL token. `head` is `None` if the frame is too short for a request.
     pub(crate) fn is_token(self, head: Option<&RequestHead>) -> bool {
-        self.may_come && !head.is_some_and(RequestHead::is_likely)
+        self.are_expected && !head.is_some_and(RequestHead::is_likely)
     }
 
     /// Updates the state after a request.
     pub(crate) fn requested(&mut self, api: ApiVersion) {
-        self.may_come = api == Self::HANDSHAKE;
+        self.are_expected = api == Self::HANDSHAKE;
     }
 }

@@ -19,10 +19,10 @@ pub(super) struct Bytes<'a> {
     pub(super) label: &'a str,
 }
 
-/// Renders a hex table of up to `most` bytes, coloured by part, with secrets as `**`. `text` adds
+/// Renders a hex table of up to `limit` bytes, coloured by part, with secrets as `**`. `text` adds
 /// an ASCII column.
-pub(super) fn table(of: &Bytes<'_>, text: bool, most: usize, html: &mut Html) {
-    let shown = &of.bytes[..of.bytes.len().min(most)];
+pub(super) fn table(of: &Bytes<'_>, text: bool, limit: usize, html: &mut Html) {
+    let shown = &of.bytes[..of.bytes.len().min(limit)];
     let classes = classes(of.nodes, shown.len());
     let is_hidden = |at: usize| {
         let index = of.hidden.partition_point(|range| range.end <= at);

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use klamm_protocol::ApiVersion;
 
 use super::element::Html;
-use super::message::{Room, message};
+use super::message::{HexOptions, message};
 use super::shell::{Section, Shell};
 use super::table::table;
 use super::tree::Rows;
@@ -17,11 +17,11 @@ use crate::words::count;
 use crate::{Contents, Direction, Options, Severity, Tree};
 
 /// Per-page limits for messages, tree rows and bytes.
-const MOST_MESSAGES: usize = 200;
-const MOST_ROWS: usize = 20_000;
-const MOST_BYTES: usize = 64 << 10;
+const MAX_MESSAGES: usize = 200;
+const MAX_ROWS: usize = 20_000;
+const MAX_BYTES: usize = 64 << 10;
 /// The maximum number of connections, findings or problems listed.
-const MOST_LINES: usize = 200;
+const MAX_LINES: usize = 200;
 
 /// Describes the input and how to decode it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -52,7 +52,7 @@ pub struct Decoded {
 
 /// Decodes input into an HTML fragment.
 pub fn decoded(bytes: Bytes, ask: &Ask) -> Decoded {
-    let mut shown = Shown::new(ask.options);
+    let mut shown = Renderer::new(ask.options);
     shown.decode(bytes, ask);
     Decoded {
         html: shown.html.into_string(),
@@ -62,7 +62,7 @@ pub fn decoded(bytes: Bytes, ask: &Ask) -> Decoded {
 
 /// Decodes input into a self-contained HTML page.
 pub fn decoded_page(bytes: Bytes, ask: &Ask) -> Decoded {
-    let mut shown = Shown::new(ask.options);
+    let mut shown = Renderer::new(ask.options);
     shown.html.leaf("h1", &[], "Decoded");
     shown.decode(bytes, ask);
     let title = "Decoded — Kafka protocol";
@@ -73,7 +73,7 @@ pub fn decoded_page(bytes: Bytes, ask: &Ask) -> Decoded {
 }
 
 /// The HTML rendered so far and the remaining page limits.
-struct Shown {
+struct Renderer {
     html: Html,
     options: Options,
     rows: Rows,
@@ -83,13 +83,13 @@ struct Shown {
     is_sound: bool,
 }
 
-impl Shown {
+impl Renderer {
     fn new(options: Options) -> Self {
         Self {
             html: Html::new(),
             options,
-            rows: Rows::new(MOST_ROWS),
-            bytes: MOST_BYTES,
+            rows: Rows::new(MAX_ROWS),
+            bytes: MAX_BYTES,
             messages: 0,
             dropped: 0,
             is_sound: true,
@@ -128,7 +128,7 @@ impl Shown {
         }
         let mut stream = Stream::new(bytes, ask.api, &self.options);
         let is_single = stream.is_single();
-        for (offset, tree) in stream.by_ref().take(MOST_MESSAGES) {
+        for (offset, tree) in stream.by_ref().take(MAX_MESSAGES) {
             let place = format!("At byte {offset}: ");
             self.add(&tree, (!is_single).then_some(&place));
         }
@@ -146,7 +146,7 @@ impl Shown {
         let mut sink = |event| match event {
             Event::Start(_) => {}
             // Render immediately, so that only one message is in memory.
-            Event::Message(message) if self.messages < MOST_MESSAGES => {
+            Event::Message(message) if self.messages < MAX_MESSAGES => {
                 let place = format!("{} on connection {}: ", message.number, message.connection);
                 if let Some(tree) = message.explain(&self.options) {
                     self.add(&tree, Some(&place));
@@ -155,7 +155,7 @@ impl Shown {
             Event::Message(_) => self.dropped += 1,
             Event::Finding(finding) => {
                 is_bad |= finding.is_bad();
-                if findings.len() < MOST_LINES {
+                if findings.len() < MAX_LINES {
                     findings.push(finding);
                 }
             }
@@ -184,7 +184,7 @@ impl Shown {
         let headings = ["Connection", "Client and server", "Protocol", "Client ids"];
         self.html.leaf("h2", &[], "Connections");
         table("list", "Connections", &headings, &mut self.html, |html| {
-            for connection in summary.connections.iter().take(MOST_LINES) {
+            for connection in summary.connections.iter().take(MAX_LINES) {
                 html.element("tr", &[], |html| {
                     html.leaf("td", &[], &connection.number.to_string());
                     let ends = format!("{} → {}", connection.client, connection.server);
@@ -212,12 +212,12 @@ impl Shown {
         self.html.leaf("h2", &[], &heading);
         if !tree.problems.is_empty() {
             self.html.element("ul", &[("class", "problems")], |html| {
-                for problem in tree.problems.iter().take(MOST_LINES) {
+                for problem in tree.problems.iter().take(MAX_LINES) {
                     line(problem.severity, &problem.to_string(), "li", html);
                 }
             });
         }
-        let room = Room {
+        let room = HexOptions {
             bytes: self.bytes,
             text: true,
         };

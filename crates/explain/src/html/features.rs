@@ -53,7 +53,7 @@ fn level(version: MetadataVersion, html: &mut Html) {
     let before = MetadataVersion::from_level(version.level() - 1);
     html.element("tr", &[("id", &name)], |html| {
         html.leaf("td", &[], &version.level().to_string());
-        named(&name, None, &news(version, before).join(" "), html);
+        named(&name, None, &additions(version, before).join(" "), html);
         let changed = before.is_none_or(|before| version.metadata_changed_since(before));
         html.leaf("td", &[], if changed { "yes" } else { "no" });
         let defaults: Vec<String> = Feature::ALL
@@ -126,19 +126,19 @@ const RULES: [Rule; 11] = [
 ];
 
 /// Describes the capabilities that a level adds to the previous one.
-fn news(version: MetadataVersion, before: Option<MetadataVersion>) -> Vec<&'static str> {
+fn additions(version: MetadataVersion, before: Option<MetadataVersion>) -> Vec<&'static str> {
     let is_new = |rule: &&Rule| (rule.holds)(version) && !before.is_some_and(rule.holds);
-    let mut news: Vec<&str> = RULES.iter().filter(is_new).map(|rule| rule.text).collect();
+    let mut additions: Vec<&str> = RULES.iter().filter(is_new).map(|rule| rule.text).collect();
     if version == MetadataVersion::MINIMUM {
-        news.push("The minimum level for Apache Kafka 4.");
+        additions.push("The minimum level for Apache Kafka 4.");
     }
     if version == MetadataVersion::LATEST_PRODUCTION {
-        news.push("The default for new 4.4.0 clusters.");
+        additions.push("The default for new 4.4.0 clusters.");
     }
     if !version.is_production() {
-        news.push("Not for production yet.");
+        additions.push("Not for production yet.");
     }
-    news
+    additions
 }
 
 fn other(feature: Feature, html: &mut Html) {

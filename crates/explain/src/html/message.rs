@@ -7,7 +7,7 @@ use crate::{Node, Part, Tree};
 
 /// Display options for hex tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Room {
+pub(super) struct HexOptions {
     /// The maximum number of bytes across all tables.
     pub(super) bytes: usize,
     /// Whether to add an ASCII column.
@@ -16,7 +16,7 @@ pub(super) struct Room {
 
 /// Renders a built-in example without size limits.
 pub(super) fn whole(tree: &Tree, label: &str, text: bool, html: &mut Html) {
-    let room = Room {
+    let room = HexOptions {
         bytes: usize::MAX,
         text,
     };
@@ -27,7 +27,7 @@ pub(super) fn whole(tree: &Tree, label: &str, text: bool, html: &mut Html) {
 pub(super) fn message(
     tree: &Tree,
     label: &str,
-    room: Room,
+    room: HexOptions,
     rows: &mut Rows,
     html: &mut Html,
 ) -> usize {
@@ -55,7 +55,7 @@ pub(super) fn message(
     room.bytes - left.bytes
 }
 
-impl Room {
+impl HexOptions {
     fn add(&mut self, bytes: &Bytes<'_>, html: &mut Html) {
         bytes::table(bytes, self.text, self.bytes, html);
         self.bytes -= bytes.bytes.len().min(self.bytes);
@@ -75,7 +75,7 @@ fn legend(root: &Node, html: &mut Html) {
 }
 
 /// Renders a hex table for each decompressed region, in tree order.
-fn regions<'a>(node: &'a Node, path: &mut Vec<&'a str>, room: &mut Room, html: &mut Html) {
+fn regions<'a>(node: &'a Node, path: &mut Vec<&'a str>, room: &mut HexOptions, html: &mut Html) {
     path.push(&node.name);
     for child in &node.children {
         regions(child, path, room, html);

@@ -5,7 +5,7 @@ use crate::words::count;
 use crate::{Node, Role};
 
 /// The maximum indentation level.
-pub(super) const DEEPEST: usize = 20;
+pub(super) const MAX_DEPTH: usize = 20;
 
 /// Renders field tables within a per-page row limit.
 pub(super) struct Rows {
@@ -18,9 +18,9 @@ pub(super) struct Rows {
 }
 
 impl Rows {
-    pub(super) fn new(most: usize) -> Self {
+    pub(super) fn new(limit: usize) -> Self {
         Self {
-            left: most,
+            left: limit,
             dropped: 0,
             regions: 0,
         }
@@ -125,7 +125,7 @@ fn attributed(
     html: &mut Html,
     content: impl FnOnce(&mut Html),
 ) {
-    let class = format!("{class} d{}", depth.min(DEEPEST));
+    let class = format!("{class} d{}", depth.min(MAX_DEPTH));
     let region = region.to_string();
     let attributes = [("class", class.as_str()), ("data-region", &region)];
     // Omit the region attribute for region 0, which nearly all rows use.

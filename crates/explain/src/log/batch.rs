@@ -4,7 +4,7 @@ use klamm_protocol::records::{self, ControlKey, DecompressLimit, Record};
 use super::cut::BEFORE_LENGTH;
 use super::says;
 use crate::text::bytes_shown;
-use crate::walk::{coordinator_type, key_opening, value_opening};
+use crate::walk::{coordinator_type, key_format, value_format};
 use crate::{Contents, Options, Severity, Tree, decode};
 
 /// A record batch from a log.
@@ -91,12 +91,12 @@ impl Batch {
         let is_control = self.batch.is_control();
         let key = Content::new(
             record.key_bytes(),
-            |_| key_opening(self.contents, is_control),
+            |_| key_format(self.contents, is_control),
             options,
         );
         let value = Content::new(
             record.value_bytes(),
-            |_| value_opening(self.contents, is_control, record.key()),
+            |_| value_format(self.contents, is_control, record.key()),
             options,
         );
         let (kind, version) = match (&value, is_control) {
@@ -236,14 +236,14 @@ pub enum Content {
 impl Content {
     fn new(
         bytes: Option<Bytes>,
-        opening: impl FnOnce(&Bytes) -> Option<crate::walk::Opening>,
+        embedded: impl FnOnce(&Bytes) -> Option<crate::walk::Embedded>,
         options: &Options,
     ) -> Self {
         let Some(bytes) = bytes else {
             return Self::Null;
         };
-        match opening(&bytes) {
-            Some(opening) => Self::Opened(Box::new(decode::opened(bytes, opening, options))),
+        match embedded(&bytes) {
+            Some(embedded) => Self::Opened(Box::new(decode::opened(bytes, embedded, options))),
             None => Self::Bytes(bytes),
         }
     }

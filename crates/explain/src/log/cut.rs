@@ -11,7 +11,7 @@ pub(super) const BEFORE_LENGTH: usize = 12;
 /// The end of the magic byte, which has the same position in every format.
 const MAGIC_END: usize = 17;
 /// The minimum value of the length field, indexed by magic.
-const LEAST: [usize; 3] = [14, 22, BatchHeader::LEN - BEFORE_LENGTH];
+const MIN_LENGTHS: [usize; 3] = [14, 22, BatchHeader::LEN - BEFORE_LENGTH];
 
 /// Splits a segment into batches.
 ///
@@ -156,19 +156,19 @@ fn batch_len(bytes: &[u8]) -> Result<Option<usize>, String> {
     let Some((before, [magic])) = bytes.get(..MAGIC_END).and_then(|b| b.split_last_chunk()) else {
         return Ok(None);
     };
-    let said = before[BEFORE_LENGTH - 4..].first_chunk();
-    let said = said.copied().map_or(0, i32::from_be_bytes);
-    let Some(&least) = LEAST.get(usize::from(*magic)) else {
+    let declared = before[BEFORE_LENGTH - 4..].first_chunk();
+    let declared = declared.copied().map_or(0, i32::from_be_bytes);
+    let Some(&least) = MIN_LENGTHS.get(usize::from(*magic)) else {
         let magic = *magic as i8;
         return Err(format!("invalid magic {magic}; expected 0, 1 or 2"));
     };
-    let len = match usize::try_from(said) {
+    let len = match usize::try_from(declared) {
         Ok(len) if len >= least => BEFORE_LENGTH + len,
         _ => {
             return Err(format!(
                 "batch length declares that {} follow{}; the minimum is {least}",
-                words::bytes(said),
-                does(said)
+                words::bytes(declared),
+                does(declared)
             ));
         }
     };

@@ -2,15 +2,15 @@ use super::{Batch, Content, Cutter, Entry};
 use crate::{Contents, Options};
 
 /// The limits on bytes and records to sample.
-const MOST_BYTES: usize = 1 << 20;
-const MOST_RECORDS: usize = 20;
+const MAX_BYTES: usize = 1 << 20;
+const MAX_RECORDS: usize = 20;
 
 impl Contents {
     /// Detects the internal topic whose format decodes all of a segment's first records. Returns
     /// [`Contents::Opaque`] unless exactly one does.
     pub fn guess(segment: &[u8]) -> Self {
         let mut cutter = Cutter::default();
-        cutter.feed(&segment[..segment.len().min(MOST_BYTES)]);
+        cutter.feed(&segment[..segment.len().min(MAX_BYTES)]);
         let mut batches = Vec::new();
         while let Some(piece) = cutter.next_batch() {
             batches.push(piece.bytes);
@@ -18,7 +18,7 @@ impl Contents {
         let fits = |contents: &Self| {
             let mut records = 0;
             for bytes in &batches {
-                if records >= MOST_RECORDS {
+                if records >= MAX_RECORDS {
                     break;
                 }
                 let Ok(batch) = Batch::new(bytes.clone(), *contents, false) else {

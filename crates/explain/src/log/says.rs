@@ -4,14 +4,14 @@ use crate::text::shown_value;
 use crate::{Node, Role, Value};
 
 /// The maximum length of a record summary, in characters.
-const LONGEST: usize = 1_000;
+const MAX_CHARS: usize = 1_000;
 
 /// Formats fields on one line as `name=value`, with structs in braces, arrays in brackets, and
 /// nulls omitted.
 pub(crate) fn fields(nodes: &[Node]) -> String {
     let mut out = String::new();
     add_fields(nodes, &mut out);
-    if let Some((end, _)) = out.char_indices().nth(LONGEST) {
+    if let Some((end, _)) = out.char_indices().nth(MAX_CHARS) {
         out.truncate(end);
         out.push('…');
     }
@@ -20,7 +20,7 @@ pub(crate) fn fields(nodes: &[Node]) -> String {
 
 fn add_fields(nodes: &[Node], out: &mut String) {
     for node in nodes {
-        if out.len() > LONGEST * 4 {
+        if out.len() > MAX_CHARS * 4 {
             return;
         }
         match node.role {
@@ -47,7 +47,7 @@ fn add_value(node: &Node, out: &mut String) {
                 .iter()
                 .filter(|node| node.role == Role::Element);
             for (index, element) in elements.enumerate() {
-                if out.len() > LONGEST * 4 {
+                if out.len() > MAX_CHARS * 4 {
                     break;
                 }
                 if index > 0 {

@@ -2,7 +2,7 @@ use bytes::Bytes;
 use klamm_schema::Schema;
 use klamm_schema::value::{encode, smallest};
 
-use crate::walk::Opening;
+use crate::walk::Embedded;
 use crate::{Contents, Options, RecordType, Tree, decode};
 
 /// The smallest instance of a type of record.
@@ -22,26 +22,26 @@ pub fn smallest_record(kind: &RecordType, version: i16) -> Option<SmallestRecord
     }
     let message =
         |schema: &'static Schema, version| encode(schema, version, &smallest(schema, version));
-    let explained = |front: Vec<u8>, schema, version, opening| {
+    let explained = |front: Vec<u8>, schema, version, embedded| {
         let bytes = Bytes::from([front, message(schema, version)].concat());
-        decode::opened(bytes, opening, &Options::default())
+        decode::opened(bytes, embedded, &Options::default())
     };
     let numbers = [kind.code, version].map(|number| number as u8);
-    let (front, opening) = match kind.contents {
+    let (front, embedded) = match kind.contents {
         // Types and versions are below 128, so each varint is one byte.
-        Contents::Metadata => ([&[1], &numbers[..]].concat(), Opening::Metadata),
-        Contents::RemoteLog => (numbers.to_vec(), Opening::RemoteLog),
+        Contents::Metadata => ([&[1], &numbers[..]].concat(), Embedded::Metadata),
+        Contents::RemoteLog => (numbers.to_vec(), Embedded::RemoteLog),
         _ => (
             version.to_be_bytes().to_vec(),
-            Opening::Versioned(kind.value),
+            Embedded::Versioned(kind.value),
         ),
     };
     Some(SmallestRecord {
         key: kind.key.map(|schema| {
             let front = kind.code.to_be_bytes().to_vec();
-            explained(front, schema, 0, Opening::Key(kind.contents))
+            explained(front, schema, 0, Embedded::Key(kind.contents))
         }),
-        value: explained(front, kind.value, version, opening),
+        value: explained(front, kind.value, version, embedded),
     })
 }
 

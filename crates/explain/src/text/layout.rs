@@ -6,9 +6,9 @@ use crate::{Node, Part, Region, Tree, words};
 /// Bytes per row.
 const ROW: usize = 16;
 /// The maximum number of bytes in a hex dump; the rest are only counted.
-const MOST: usize = 64 << 10;
+const MAX_BYTES: usize = 64 << 10;
 /// The maximum number of byte ranges in the legend.
-const MOST_RUNS: usize = 12;
+const MAX_RUNS: usize = 12;
 
 /// Formats a hex dump coloured by message part, followed by any decompressed regions. Secrets
 /// appear as `**`.
@@ -47,7 +47,7 @@ fn regions<'a>(node: &'a Node, path: &mut Vec<&'a str>, look: Look, out: &mut St
 fn rows(bytes: &[u8], nodes: &[Node], hidden: &[Range<usize>], look: Look) -> String {
     let runs = runs(nodes);
     let mut out = legend(&runs, look);
-    let shown = &bytes[..bytes.len().min(MOST)];
+    let shown = &bytes[..bytes.len().min(MAX_BYTES)];
     let width = if shown.len() > 0x10000 - ROW { 6 } else { 4 };
     let mut painter = Painter {
         runs: &runs,
@@ -89,7 +89,7 @@ pub(crate) fn runs(nodes: &[Node]) -> Vec<(Range<usize>, Part)> {
 
 /// Formats `frame 0-3, header 4-14, …`, or only the part names if there are too many ranges.
 fn legend(runs: &[(Range<usize>, Part)], look: Look) -> String {
-    let words: Vec<String> = if runs.len() <= MOST_RUNS {
+    let words: Vec<String> = if runs.len() <= MAX_RUNS {
         runs.iter()
             .map(|(range, part)| {
                 let (first, last) = (range.start, range.end - 1);

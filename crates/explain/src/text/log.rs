@@ -67,12 +67,12 @@ fn problem_line(what: &str, look: Look) -> String {
 
 /// Formats the data after a segment's last complete batch.
 pub fn log_tail(tail: &Tail, look: Look) -> String {
-    let (severity, what) = tail_says(tail);
+    let (severity, what) = describe_tail(tail);
     severity_line(severity, &what, look)
 }
 
 /// The severity and description of a segment's trailing data.
-pub(crate) fn tail_says(tail: &Tail) -> (Severity, String) {
+pub(crate) fn describe_tail(tail: &Tail) -> (Severity, String) {
     match tail {
         Tail::Zeros { at, len } => (Severity::Notice, format!("byte {at}: {}", room(*len))),
         Tail::Cut { piece, needed } => {
@@ -145,7 +145,7 @@ pub fn index_entry(entry: &IndexEntry) -> String {
 
 /// Formats an index's entry count and trailing data.
 pub fn index_end(entries: usize, rest: &[u8], look: Look) -> String {
-    let text = match rest_says(rest) {
+    let text = match describe_rest(rest) {
         Some((severity, what)) => severity_line(severity, &what, look),
         None => String::new(),
     };
@@ -153,7 +153,7 @@ pub fn index_end(entries: usize, rest: &[u8], look: Look) -> String {
 }
 
 /// The severity and description of an index's trailing data.
-pub(crate) fn rest_says(rest: &[u8]) -> Option<(Severity, String)> {
+pub(crate) fn describe_rest(rest: &[u8]) -> Option<(Severity, String)> {
     let len = rest.len() as u64;
     if rest.iter().any(|byte| *byte != 0) {
         let verb = are(len);

@@ -6,7 +6,7 @@ use crate::words::count;
 use crate::{Node, Value};
 
 /// The maximum number of characters shown per value.
-const LONGEST: usize = 60;
+const MAX_CHARS: usize = 60;
 
 /// Formats a node's value followed by its note.
 pub(crate) fn shown(node: &Node) -> String {
@@ -49,7 +49,7 @@ fn plain(node: &Node) -> Cow<'static, str> {
 fn quoted(text: &str) -> String {
     let mut out = String::from("\"");
     for (index, c) in text.chars().enumerate() {
-        if index == LONGEST {
+        if index == MAX_CHARS {
             out.push_str(&format!("\"… ({})", count(text.len(), "byte")));
             return out;
         }
@@ -89,10 +89,10 @@ pub(crate) fn bytes_shown(bytes: &[u8]) -> String {
     match std::str::from_utf8(bytes) {
         Ok(text) if is_text(text) => quoted(text),
         _ if bytes.is_empty() => "empty".to_owned(),
-        _ if bytes.len() > LONGEST / 3 => {
+        _ if bytes.len() > MAX_CHARS / 3 => {
             format!(
                 "{}… ({})",
-                hex(&bytes[..LONGEST / 3]),
+                hex(&bytes[..MAX_CHARS / 3]),
                 count(bytes.len(), "byte")
             )
         }

@@ -97,7 +97,7 @@ impl Walk {
 
     fn any_batch(&mut self, index: usize, out: &mut Vec<Node>) -> Result<(), Halt> {
         let start = self.at;
-        let (Some(said), Some([magic])) = (self.peek(LENGTH), self.peek(MAGIC)) else {
+        let (Some(declared), Some([magic])) = (self.peek(LENGTH), self.peek(MAGIC)) else {
             let what = format!(
                 "truncated batch: only {} {} present",
                 bytes(self.left()),
@@ -107,7 +107,7 @@ impl Walk {
             self.rest(out);
             return Ok(());
         };
-        let said = i32::from_be_bytes(said);
+        let declared = i32::from_be_bytes(declared);
         let (least, ty) = match magic {
             0 => (14, "Message v0"),
             1 => (22, "Message v1"),
@@ -117,13 +117,13 @@ impl Walk {
                 return self.halt(start + MAGIC, what);
             }
         };
-        let len = match usize::try_from(said) {
+        let len = match usize::try_from(declared) {
             Ok(len) if len >= least => BEFORE_LENGTH + len,
             _ => {
                 let what = format!(
                     "batch length declares that {} follow{}; the minimum is {least}",
-                    bytes(said),
-                    does(said)
+                    bytes(declared),
+                    does(declared)
                 );
                 return self.halt(start + LENGTH, what);
             }
@@ -154,7 +154,7 @@ impl Walk {
     /// truncated.
     fn batch(&mut self, range: std::ops::Range<usize>, out: &mut Vec<Node>) -> Result<(), Halt> {
         let whole = (range.end <= self.end).then(|| self.bytes.slice(range.clone()));
-        let mut facts = Facts::default();
+        let mut facts = BatchContext::default();
         for (name, ty, width) in HEADER {
             let node = self.named(name, |walk| {
                 walk.header_field((name, ty, *width), whole.as_ref(), &mut facts)
@@ -179,7 +179,7 @@ impl Walk {
         &mut self,
         (name, ty, width): (&'static str, &'static str, usize),
         whole: Option<&Bytes>,
-        facts: &mut Facts,
+        facts: &mut BatchContext,
     ) -> Result<Node, Halt> {
         let offset = self.at;
         let mut value = self.integer(width)?;
@@ -214,13 +214,13 @@ impl Walk {
     }
 
     /// Returns the note for a checksum field, and reports a mismatch.
-    pub(super) fn crc_note(&mut self, said: u32, computed: u32, offset: usize) -> String {
-        if said == computed {
-            return format!("{said:#010x}, matches the data");
+    pub(super) fn crc_note(&mut self, declared: u32, computed: u32, offset: usize) -> String {
+        if declared == computed {
+            return format!("{declared:#010x}, matches the data");
         }
-        let what = format!("checksum mismatch: stored {said:#010x}, computed {computed:#010x}");
+        let what = format!("checksum mismatch: stored {declared:#010x}, computed {computed:#010x}");
         self.problem(Severity::Broken, offset, what);
-        format!("{said:#010x}, but computed {computed:#010x}")
+        format!("{declared:#010x}, but computed {computed:#010x}")
     }
 
     fn compressed(
@@ -310,7 +310,7 @@ impl Walk {
 
 /// The header values needed to decode a batch's records.
 #[derive(Default)]
-struct Facts {
+struct BatchContext {
     attributes: Attributes,
 }
 

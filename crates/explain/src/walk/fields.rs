@@ -219,8 +219,8 @@ impl Walk {
         };
         let start = self.at;
         let content = self.bytes.slice(start..start + len);
-        if let Some(opening) = self.opening(context.schema, field).filter(|_| len > 0) {
-            return self.open(opening, length, content, node, context.part, out);
+        if let Some(embedded) = self.embedded(context.schema, field).filter(|_| len > 0) {
+            return self.open(embedded, length, content, node, context.part, out);
         }
         let is_secret = secrets::is_secret(
             &context.schema.name,
@@ -264,7 +264,7 @@ impl Walk {
             self.contents = Contents::of_topic(text);
         }
         if field.name.eq_ignore_ascii_case("ProtocolType") {
-            self.of_consumers = &**text == CONSUMERS;
+            self.is_consumer_group = &**text == CONSUMERS;
         }
     }
 

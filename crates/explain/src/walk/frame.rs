@@ -47,14 +47,14 @@ impl Walk {
         subject.correlation_id = self.peek_i32(0);
         let header = Direction::Response.header_version(api.key, api.version);
         self.header(Direction::Response, header, subject, out)?;
-        let api = self.answered(api);
+        let api = self.response_version(api);
         self.check_api(api, start)?;
         self.body(api, Direction::Response, subject, out)
     }
 
     /// The version in which to decode the response body. For an unsupported ApiVersions version,
     /// which klamm may not know either, servers respond with version 0 (KIP-511).
-    fn answered(&mut self, api: ApiVersion) -> ApiVersion {
+    fn response_version(&mut self, api: ApiVersion) -> ApiVersion {
         const UNSUPPORTED_VERSION: i16 = 35;
         let says_unsupported = self.peek_i16(0) == Some(UNSUPPORTED_VERSION);
         if api.key != ApiKey::API_VERSIONS || api.version == 0 || !says_unsupported {
@@ -111,7 +111,7 @@ impl Walk {
         out: &mut Vec<Node>,
     ) -> Result<(), Halt> {
         if direction == Direction::Response {
-            api = self.answered(api);
+            api = self.response_version(api);
         }
         self.check_api(api, self.position())?;
         let Some(schema) = message_schema(api.key, direction) else {

@@ -33,11 +33,11 @@ impl Walk {
         }
         let compression = Attributes::from_bits(attributes as i16).compression();
         let is_compressed = !matches!(compression, Ok(Compression::None));
-        let opening = self.key_opening(false).filter(|_| !is_compressed);
-        let key = self.blob("Message", "Key", LengthForm::Int32, opening, out)?;
-        let opening = self.record_opening(false, key.as_deref());
-        let opening = opening.filter(|_| !is_compressed);
-        self.blob("Message", "Value", LengthForm::Int32, opening, out)?;
+        let embedded = self.key_format(false).filter(|_| !is_compressed);
+        let key = self.blob("Message", "Key", LengthForm::Int32, embedded, out)?;
+        let embedded = self.record_value_format(false, key.as_deref());
+        let embedded = embedded.filter(|_| !is_compressed);
+        self.blob("Message", "Value", LengthForm::Int32, embedded, out)?;
         let Some(whole) = whole.filter(|_| is_compressed && self.nesting < MAX_NESTING) else {
             return Ok(());
         };

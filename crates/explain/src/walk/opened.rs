@@ -13,7 +13,7 @@ use crate::{Contents, RecordType};
 
 /// The format of an embedded message.
 #[derive(Clone, Copy)]
-pub(crate) enum Opening {
+pub(crate) enum Embedded {
     /// A request with its header, without a size.
     Request,
     /// A response with its header, without a size.
@@ -35,32 +35,32 @@ pub(crate) enum Opening {
 
 impl Walk {
     /// The format embedded in a field, if known.
-    pub(super) fn opening(&self, message: &Schema, field: &Field) -> Option<Opening> {
+    pub(super) fn embedded(&self, message: &Schema, field: &Field) -> Option<Embedded> {
         if self.nesting >= MAX_NESTING {
             return None;
         }
-        let subscription = || schema("ConsumerProtocolSubscription").map(Opening::Lenient);
-        let assignment = || schema("ConsumerProtocolAssignment").map(Opening::Lenient);
+        let subscription = || schema("ConsumerProtocolSubscription").map(Embedded::Lenient);
+        let assignment = || schema("ConsumerProtocolAssignment").map(Embedded::Lenient);
         match (message.name.as_str(), field.name.as_str()) {
-            ("EnvelopeRequest", "RequestData") if self.nesting == 0 => Some(Opening::Request),
+            ("EnvelopeRequest", "RequestData") if self.nesting == 0 => Some(Embedded::Request),
             ("EnvelopeResponse", "ResponseData") if self.nesting == 0 => {
-                self.inner.map(Opening::Response)
+                self.inner.map(Embedded::Response)
             }
             ("EnvelopeRequest", "RequestPrincipal") => {
-                schema("DefaultPrincipalData").map(Opening::Versioned)
+                schema("DefaultPrincipalData").map(Embedded::Versioned)
             }
             ("ConsumerGroupMemberMetadataValue", "Metadata") => subscription(),
             ("JoinGroupRequest" | "JoinGroupResponse", "Metadata")
             | ("DescribeGroupsResponse", "MemberMetadata")
             | ("GroupMetadataValue", "subscription")
-                if self.of_consumers =>
+                if self.is_consumer_group =>
             {
                 subscription()
             }
             ("SyncGroupRequest" | "SyncGroupResponse", "Assignment")
             | ("DescribeGroupsResponse", "MemberAssignment")
             | ("GroupMetadataValue", "assignment")
-                if self.of_consumers =>
+                if self.is_consumer_group =>
             {
                 assignment()
             }
@@ -69,25 +69,29 @@ impl Walk {
     }
 
     /// The format of a record key, if known.
-    pub(super) fn key_opening(&self, is_control: bool) -> Option<Opening> {
+    pub(super) fn key_format(&self, is_control: bool) -> Option<Embedded> {
         if self.nesting >= MAX_NESTING {
             return None;
         }
-        key_opening(self.contents, is_control)
+        key_format(self.contents, is_control)
     }
 
     /// The format of a record value, if known.
-    pub(super) fn record_opening(&self, is_control: bool, key: Option<&[u8]>) -> Option<Opening> {
+    pub(super) fn record_value_format(
+        &self,
+        is_control: bool,
+        key: Option<&[u8]>,
+    ) -> Option<Embedded> {
         if self.nesting >= MAX_NESTING {
             return None;
         }
-        value_opening(self.contents, is_control, key)
+        value_format(self.contents, is_control, key)
     }
 
     /// Decodes an embedded message after its length prefix. The window must contain all of it.
     pub(super) fn open(
         &mut self,
-        opening: Opening,
+        embedded: Embedded,
         length: Length,
         content: Bytes,
         mut node: Node,
@@ -101,26 +105,26 @@ impl Walk {
         let result = self.group(out, node, |walk, out| {
             walk.at = length.offset + length.taken;
             walk.push(out, length.node("length", part))?;
-            walk.window(out, len, |walk, out| walk.opened(opening, out))
+            walk.window(out, len, |walk, out| walk.opened(embedded, out))
         });
         self.nesting -= 1;
         result
     }
 
-    pub(crate) fn opened(&mut self, opening: Opening, out: &mut Vec<Node>) -> Result<(), Halt> {
-        match opening {
-            Opening::Request => {
+    pub(crate) fn opened(&mut self, embedded: Embedded, out: &mut Vec<Node>) -> Result<(), Halt> {
+        match embedded {
+            Embedded::Request => {
                 let mut subject = Subject::default();
                 let result = self.request(&mut subject, out);
                 self.inner = subject.api;
                 result
             }
-            Opening::Response(api) => self.response(api, &mut Subject::default(), out),
-            Opening::Versioned(schema) => {
+            Embedded::Response(api) => self.response(api, &mut Subject::default(), out),
+            Embedded::Versioned(schema) => {
                 let version = self.number(out, ("version", "int16"), Part::Body)?;
                 self.versioned(schema, version, out)
             }
-            Opening::Lenient(schema) => {
+            Embedded::Lenient(schema) => {
                 let version = self.number(out, ("version", "int16"), Part::Body)?;
                 let latest = schema.valid_versions.max;
                 if version > latest.into() {
@@ -129,11 +133,11 @@ impl Walk {
                 }
                 self.versioned(schema, version.min(latest.into()), out)
             }
-            Opening::SelfVersioned(schema) => match self.peek(0) {
+            Embedded::SelfVersioned(schema) => match self.peek(0) {
                 Some(version) => self.versioned(schema, i16::from_be_bytes(version).into(), out),
                 None => self.halt(self.at, "the version prefix is missing"),
             },
-            Opening::Metadata => {
+            Embedded::Metadata => {
                 let format = self.number(out, ("format", "uvarint"), Part::Body)?;
                 if format != METADATA_FORMAT {
                     self.set_sensitive();
@@ -143,8 +147,8 @@ impl Walk {
                 }
                 self.typed(Contents::Metadata, out)
             }
-            Opening::RemoteLog => self.typed(Contents::RemoteLog, out),
-            Opening::Key(contents) => {
+            Embedded::RemoteLog => self.typed(Contents::RemoteLog, out),
+            Embedded::Key(contents) => {
                 let code = self.number(out, ("type", "int16"), Part::Body)?;
                 match contents.record_type(code).and_then(|kind| kind.key) {
                     Some(schema) => self.versioned(schema, 0, out),
@@ -241,46 +245,46 @@ fn no_type(contents: Contents, code: i64) -> String {
 }
 
 /// The format of a record key, if known.
-pub(crate) fn key_opening(contents: Contents, is_control: bool) -> Option<Opening> {
+pub(crate) fn key_format(contents: Contents, is_control: bool) -> Option<Embedded> {
     match contents {
-        _ if is_control => schema("ControlRecordTypeSchema").map(Opening::Lenient),
+        _ if is_control => schema("ControlRecordTypeSchema").map(Embedded::Lenient),
         Contents::Groups | Contents::Transactions | Contents::ShareStates => {
-            Some(Opening::Key(contents))
+            Some(Embedded::Key(contents))
         }
         Contents::Opaque | Contents::Metadata | Contents::RemoteLog => None,
     }
 }
 
 /// The format of the value that belongs to this key, if known.
-pub(crate) fn value_opening(
+pub(crate) fn value_format(
     contents: Contents,
     is_control: bool,
     key: Option<&[u8]>,
-) -> Option<Opening> {
+) -> Option<Embedded> {
     if is_control {
         return match ControlKey::parse(key).ok()?.kind {
             ControlType::Abort | ControlType::Commit => {
-                schema("EndTxnMarker").map(Opening::Versioned)
+                schema("EndTxnMarker").map(Embedded::Versioned)
             }
-            ControlType::LeaderChange => schema("LeaderChangeMessage").map(Opening::SelfVersioned),
+            ControlType::LeaderChange => schema("LeaderChangeMessage").map(Embedded::SelfVersioned),
             ControlType::SnapshotHeader => {
-                schema("SnapshotHeaderRecord").map(Opening::SelfVersioned)
+                schema("SnapshotHeaderRecord").map(Embedded::SelfVersioned)
             }
             ControlType::SnapshotFooter => {
-                schema("SnapshotFooterRecord").map(Opening::SelfVersioned)
+                schema("SnapshotFooterRecord").map(Embedded::SelfVersioned)
             }
-            ControlType::KRaftVersion => schema("KRaftVersionRecord").map(Opening::SelfVersioned),
-            ControlType::KRaftVoters => schema("VotersRecord").map(Opening::SelfVersioned),
+            ControlType::KRaftVersion => schema("KRaftVersionRecord").map(Embedded::SelfVersioned),
+            ControlType::KRaftVoters => schema("VotersRecord").map(Embedded::SelfVersioned),
             _ => None,
         };
     }
     match contents {
         Contents::Opaque => None,
-        Contents::Metadata => Some(Opening::Metadata),
-        Contents::RemoteLog => Some(Opening::RemoteLog),
+        Contents::Metadata => Some(Embedded::Metadata),
+        Contents::RemoteLog => Some(Embedded::RemoteLog),
         Contents::Groups | Contents::Transactions | Contents::ShareStates => {
             let kind = coordinator_type(contents, key)?;
-            Some(Opening::Versioned(kind.value))
+            Some(Embedded::Versioned(kind.value))
         }
     }
 }

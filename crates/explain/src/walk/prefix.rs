@@ -60,22 +60,22 @@ impl LengthForm {
 impl Walk {
     pub(super) fn length(&mut self, form: LengthForm) -> Result<Length, Halt> {
         let offset = self.at;
-        let (said, ty, encoding) = match form {
+        let (declared, ty, encoding) = match form {
             LengthForm::Compact => {
-                let said = i64::from(self.unsigned_varint()?) - 1;
-                (said, "uvarint", "compact, n+1")
+                let declared = i64::from(self.unsigned_varint()?) - 1;
+                (declared, "uvarint", "compact, n+1")
             }
             LengthForm::Int16 => (self.integer(2)?, "int16", "int16 len"),
             LengthForm::Int32 => (self.integer(4)?, "int32", "int32 len"),
             LengthForm::Zigzag => (i64::from(self.varint()?), "varint", "varint len"),
         };
-        let len = match said {
-            0.. => Some(said as usize),
+        let len = match declared {
+            0.. => Some(declared as usize),
             // Apache Kafka treats any negative length in a record as null.
-            _ if said == -1 || form == LengthForm::Zigzag => None,
+            _ if declared == -1 || form == LengthForm::Zigzag => None,
             _ => {
                 self.at = offset;
-                return self.halt(offset, format!("length {said} is negative"));
+                return self.halt(offset, format!("length {declared} is negative"));
             }
         };
         Ok(Length {

@@ -94,16 +94,16 @@ impl Walk {
             _ => format!("offset {}", offset_of(offset)),
         });
         let is_control = batch.attributes.is_control();
-        let opening = self.key_opening(is_control);
-        let key = self.blob("Record", "Key", LengthForm::Zigzag, opening, out)?;
+        let embedded = self.key_format(is_control);
+        let key = self.blob("Record", "Key", LengthForm::Zigzag, embedded, out)?;
         if is_control
             && let Ok(control) = ControlKey::parse(key.as_deref())
             && let Some(node) = out.last_mut()
         {
             node.note = Some(control.kind.to_string().into());
         }
-        let opening = self.record_opening(is_control, key.as_deref());
-        self.blob("Record", "Value", LengthForm::Zigzag, opening, out)?;
+        let embedded = self.record_value_format(is_control, key.as_deref());
+        self.blob("Record", "Value", LengthForm::Zigzag, embedded, out)?;
         self.named("Headers", |walk| walk.headers(out))
     }
 
@@ -140,7 +140,7 @@ impl Walk {
         format: &'static str,
         name: &'static str,
         form: LengthForm,
-        opening: Option<super::opened::Opening>,
+        embedded: Option<super::opened::Embedded>,
         out: &mut Vec<Node>,
     ) -> Result<Option<bytes::Bytes>, Halt> {
         self.named(name, |walk| {
@@ -166,8 +166,8 @@ impl Walk {
                 Some(len) => Some(walk.bytes.slice(walk.at..walk.at + len)),
                 None => None,
             };
-            if let (Some(opening), Some(content)) = (opening, &content) {
-                walk.open(opening, length, content.clone(), node, part, out)?;
+            if let (Some(embedded), Some(content)) = (embedded, &content) {
+                walk.open(embedded, length, content.clone(), node, part, out)?;
                 return Ok(Some(content.clone()));
             }
             walk.at += length.len.unwrap_or(0);

@@ -85,8 +85,8 @@ fn nanos(text: &str) -> Result<Range, String> {
     range(text, |text| {
         let seconds: f64 = text.parse().ok()?;
         // Larger than any capture timestamp.
-        const MOST_SECONDS: f64 = 1e10;
-        (0.0..=MOST_SECONDS)
+        const MAX_SECONDS: f64 = 1e10;
+        (0.0..=MAX_SECONDS)
             .contains(&seconds)
             .then_some((seconds * 1e9) as u64)
     })

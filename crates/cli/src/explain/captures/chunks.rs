@@ -57,7 +57,7 @@ impl Chunks {
     }
 
     /// Returns a chunk's buffer to the reader thread for reuse.
-    pub(super) fn give_back(&self, chunk: Chunk) {
+    pub(super) fn recycle(&self, chunk: Chunk) {
         // The reader thread exits at the end of the input.
         let _ = self.empty.send(chunk.buffer);
     }

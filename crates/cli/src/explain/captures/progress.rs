@@ -3,7 +3,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use crate::output::Output;
 
 /// Smaller files are read too quickly to need a progress bar.
-const WORTH_SHOWING_BYTES: u64 = 256 << 20;
+const MIN_PROGRESS_BYTES: u64 = 256 << 20;
 
 /// A progress bar for large files, hidden if results are streamed to the same terminal.
 pub(super) struct Progress {
@@ -13,7 +13,7 @@ pub(super) struct Progress {
 impl Progress {
     pub(super) fn new(out: &Output, bytes: Option<u64>, lists: bool) -> Self {
         let shows = out.stderr_is_terminal && !(lists && out.stdout_is_terminal);
-        let bytes = bytes.filter(|bytes| shows && *bytes >= WORTH_SHOWING_BYTES);
+        let bytes = bytes.filter(|bytes| shows && *bytes >= MIN_PROGRESS_BYTES);
         let bar = bytes.map(|bytes| {
             let bar = ProgressBar::with_draw_target(Some(bytes), ProgressDrawTarget::stderr());
             match ProgressStyle::with_template("{bar:20} {bytes} of {total_bytes}, {eta} left") {

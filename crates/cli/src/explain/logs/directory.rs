@@ -9,7 +9,7 @@ use crate::explain::input::unreadable;
 use crate::table::printable;
 
 /// The maximum number of directory entries to examine.
-pub(super) const MOST_FILES: usize = 100_000;
+pub(super) const MAX_FILES: usize = 100_000;
 
 /// The entries of a log directory, grouped by kind.
 pub(super) struct Listing {
@@ -19,7 +19,7 @@ pub(super) struct Listing {
     /// Names of unrecognised files.
     unknown: Vec<String>,
     /// Whether the listing stopped at the entry limit.
-    pub(super) is_cut: bool,
+    pub(super) is_truncated: bool,
 }
 
 /// A file in a recognised format.
@@ -39,15 +39,15 @@ pub(super) fn list(path: &Path) -> Result<Listing, Problem> {
         files: Vec::new(),
         directories: Vec::new(),
         unknown: Vec::new(),
-        is_cut: false,
+        is_truncated: false,
     };
     let entries = fs::read_dir(path).and_then(|mut entries| {
         let mut found = Vec::new();
-        for entry in entries.by_ref().take(MOST_FILES) {
+        for entry in entries.by_ref().take(MAX_FILES) {
             let entry = entry?;
             found.push((entry.path(), entry.metadata()?));
         }
-        listing.is_cut = entries.next().is_some();
+        listing.is_truncated = entries.next().is_some();
         io::Result::Ok(found)
     });
     for (path, metadata) in entries.map_err(|error| unreadable(&name, &error))? {

@@ -7,17 +7,17 @@ use crate::errors::Problem;
 use crate::exit::Exit;
 use crate::explain::args::Format;
 use crate::explain::input::Source;
-use crate::explain::run::{End, Explain};
+use crate::explain::run::{EarlyExit, Explain};
 use crate::table::printable;
 
 /// The size limit for text files.
-const MOST_TEXT_BYTES: u64 = 16 << 20;
+const MAX_TEXT_BYTES: u64 = 16 << 20;
 /// The output buffer size.
 const TEXT_BYTES: usize = 64 << 10;
 
 impl Explain<'_> {
     /// Prints an index's entry count, and its entries if `lists` is set.
-    pub(super) fn index(&self, source: Source, form: Form, lists: bool) -> Result<Exit, End> {
+    pub(super) fn index(&self, source: Source, form: Form, lists: bool) -> Result<Exit, EarlyExit> {
         let Some(kind) = form.index_kind() else {
             return Ok(Exit::Done);
         };
@@ -52,13 +52,13 @@ impl Explain<'_> {
     }
 
     /// Prints every field of a producer state snapshot.
-    pub(super) fn producers(&self, source: Source) -> Result<Exit, End> {
+    pub(super) fn producers(&self, source: Source) -> Result<Exit, EarlyExit> {
         let bytes = Bytes::from(source.read_all()?);
         self.show(&producers(bytes, &self.options()), None)
     }
 
     /// Prints a producer state snapshot on one line.
-    pub(super) fn producers_in_short(&self, source: Source) -> Result<Exit, End> {
+    pub(super) fn producers_in_short(&self, source: Source) -> Result<Exit, EarlyExit> {
         if self.args.output == Format::Json {
             return self.producers(source);
         }
@@ -73,9 +73,9 @@ impl Explain<'_> {
     }
 
     /// Prints a text file with control characters escaped.
-    pub(super) fn text(&self, source: Source) -> Result<Exit, End> {
+    pub(super) fn text(&self, source: Source) -> Result<Exit, EarlyExit> {
         let name = source.name().to_owned();
-        let bytes = source.read_at_most(MOST_TEXT_BYTES).map_err(|error| {
+        let bytes = source.read_at_most(MAX_TEXT_BYTES).map_err(|error| {
             Problem::failure(format!("failed to read {name}"))
                 .because(error.to_string())
                 .next("read it with a pager")

@@ -7,7 +7,7 @@ use crate::errors::Problem;
 use crate::exit::Exit;
 use crate::explain::args::Format;
 use crate::explain::input::{Source, unreadable};
-use crate::explain::run::{End, Explain};
+use crate::explain::run::{EarlyExit, Explain};
 
 /// The maximum length of the data after the last batch. Kafka's segments are smaller than this, even
 /// when preallocated, so only an input such as `/dev/zero` exceeds it.
@@ -24,8 +24,8 @@ impl Explain<'_> {
         mut source: Source,
         contents: Contents,
         filter: &Filter,
-    ) -> Result<Exit, End> {
-        let mut shown = Shown {
+    ) -> Result<Exit, EarlyExit> {
+        let mut shown = Printer {
             explain: self,
             contents,
             filter,
@@ -72,7 +72,7 @@ impl Explain<'_> {
 }
 
 /// Prints the batches of one segment and counts them.
-struct Shown<'a> {
+struct Printer<'a> {
     explain: &'a Explain<'a>,
     contents: Contents,
     filter: &'a Filter,
@@ -88,9 +88,9 @@ struct Counts {
     shown: u64,
 }
 
-impl Shown<'_> {
+impl Printer<'_> {
     /// Prints a batch. Returns `false` once the filter's offset range has been passed.
-    fn batch(&mut self, piece: Piece) -> Result<bool, End> {
+    fn batch(&mut self, piece: Piece) -> Result<bool, EarlyExit> {
         let batch = match Batch::new(piece.bytes.clone(), self.contents, false) {
             Ok(batch) => batch,
             Err(why) => {
@@ -116,7 +116,7 @@ impl Shown<'_> {
     }
 
     /// Prints one line per record.
-    fn lines(&mut self, batch: &Batch, at: u64) -> Result<(), End> {
+    fn lines(&mut self, batch: &Batch, at: u64) -> Result<(), EarlyExit> {
         let options = self.explain.options();
         let is_json = self.explain.args.output == Format::Json;
         let mut head = is_json.then(|| json::log_batch(batch, at));
@@ -157,13 +157,13 @@ impl Shown<'_> {
     }
 
     /// Prints every field of a batch if one of its records matches the filter.
-    fn tree(&mut self, batch: &Batch, piece: Piece) -> Result<(), End> {
+    fn tree(&mut self, batch: &Batch, piece: Piece) -> Result<(), EarlyExit> {
         let options = self.explain.options();
         let before = self.counts.shown;
         batch.entries(&options, &mut |entry| {
             self.counts.records += 1;
             self.counts.shown += u64::from(self.filter.takes(&entry));
-            Ok::<(), End>(())
+            Ok::<(), EarlyExit>(())
         })?;
         if !self.filter.kinds.is_empty() && self.counts.shown == before {
             return Ok(());
@@ -178,7 +178,7 @@ impl Shown<'_> {
     }
 
     /// Prints any trailing data and the segment totals.
-    fn end(mut self, tail: Option<Tail>, size: u64) -> Result<Exit, End> {
+    fn end(mut self, tail: Option<Tail>, size: u64) -> Result<Exit, EarlyExit> {
         if let Some(Tail::Cut { piece, .. }) = &tail {
             if self.explain.args.tree {
                 let options = self.explain.options();
@@ -227,9 +227,9 @@ impl Shown<'_> {
         self.text.push_str(&text);
     }
 
-    /// Flushes the output buffer if it holds at least `least` bytes.
-    fn write_if(&mut self, least: usize) -> Result<(), End> {
-        if self.text.len() >= least && !self.text.is_empty() {
+    /// Flushes the output buffer if it holds at least `threshold` bytes.
+    fn write_if(&mut self, threshold: usize) -> Result<(), EarlyExit> {
+        if self.text.len() >= threshold && !self.text.is_empty() {
             self.explain.out.results(&self.text)?;
             self.text.clear();
         }

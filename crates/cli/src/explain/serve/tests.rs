@@ -31,7 +31,7 @@ fn post(len: usize) -> String {
     )
 }
 
-async fn answer(mut client: DuplexStream) -> String {
+async fn handle(mut client: DuplexStream) -> String {
     let mut text = String::new();
     client.read_to_string(&mut text).await.unwrap();
     text
@@ -53,14 +53,14 @@ async fn a_client_that_does_not_read_is_let_go() {
     let (mut client, connection) = connect(&server());
     client.write_all(GET).await.unwrap();
     connection.await.unwrap();
-    assert!(answer(client).await.starts_with("HTTP/1.1 200"));
+    assert!(handle(client).await.starts_with("HTTP/1.1 200"));
 }
 
 #[tokio::test(start_paused = true)]
 async fn bytes_that_do_not_come_are_not_waited_for() {
     let (mut client, connection) = connect(&server());
     client.write_all(post(100).as_bytes()).await.unwrap();
-    let text = answer(client).await;
+    let text = handle(client).await;
     assert!(text.starts_with("HTTP/1.1 408"), "{text}");
     assert!(text.contains("The upload timed out"), "{text}");
     connection.await.unwrap();
@@ -73,7 +73,7 @@ async fn more_bytes_than_the_page_takes_are_refused_before_they_come() {
         .write_all(post((64 << 20) + 1).as_bytes())
         .await
         .unwrap();
-    let text = answer(client).await;
+    let text = handle(client).await;
     assert!(text.starts_with("HTTP/1.1 413"), "{text}");
     connection.await.unwrap();
 }
@@ -91,10 +91,10 @@ async fn inputs_that_wait_for_slow_ones_are_told_to_come_again() {
     }
     let (mut client, _) = connect(&server);
     client.write_all(post(1).as_bytes()).await.unwrap();
-    let text = answer(client).await;
+    let text = handle(client).await;
     assert!(text.starts_with("HTTP/1.1 503"), "{text}");
     for client in slow {
-        let text = answer(client).await;
+        let text = handle(client).await;
         assert!(text.starts_with("HTTP/1.1 408"), "{text}");
     }
 }

@@ -35,7 +35,7 @@ impl Conversation {
         };
         let mut used = 0;
         // A SASL token can be shorter than a request header.
-        let needed = if is_request && self.tokens.may_come() {
+        let needed = if is_request && self.tokens.are_expected() {
             used = self.collect(from, data, head::SIZE);
             let incoming = self.incoming(from);
             if incoming.head_len < head::SIZE {
@@ -177,7 +177,7 @@ impl Conversation {
                 number: message.number,
                 fault,
             };
-            self.find_out(from, what, message.time, sink);
+            self.report(from, what, message.time, sink);
         }
         message.bytes = kept.map(|kept| shared.release(kept)).map(Bytes::from);
         shared.emit(message, sink);

@@ -76,7 +76,7 @@ impl Conversation {
         let Some(head) = data.first_chunk().map(ResponseHead::parse) else {
             return;
         };
-        let Some(index) = self.waits_for(head.correlation_id) else {
+        let Some(index) = self.find_in_flight(head.correlation_id) else {
             return;
         };
         if !head.is_possible() {
@@ -84,7 +84,7 @@ impl Conversation {
         }
         self.incoming(from).head_time = time;
         let mut message = self.message(from, Kind::Message(Direction::Response), head.size);
-        self.waiting[index].is_answered_by(&mut message);
+        self.waiting[index].annotate_response(&mut message);
         let plan = message
             .api
             .and_then(|api| shared.plans.find(api, Direction::Response));
@@ -139,7 +139,7 @@ impl Conversation {
     fn adopt(&mut self, from: Side, guess: Guess, time: Time, sink: &mut dyn FnMut(Event)) {
         self.found(from, guess.skipped, time, sink);
         let id = guess.frame.message.correlation_id;
-        if let Some(index) = id.and_then(|id| self.waits_for(id)) {
+        if let Some(index) = id.and_then(|id| self.find_in_flight(id)) {
             self.unanswered(index, sink);
             self.waiting.pop_front();
         }

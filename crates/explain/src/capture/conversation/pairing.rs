@@ -2,18 +2,18 @@
 
 use klamm_protocol::SmallString;
 
-use super::{Carries, Conversation, MAX_CLIENT_IDS, MAX_WAITING, Waiting};
+use super::{Carries, Conversation, InFlight, MAX_CLIENT_IDS, MAX_IN_FLIGHT};
 use crate::Direction;
 use crate::capture::head::{self, RequestHead, ResponseHead};
 use crate::capture::message::{Kind, Message};
-use crate::capture::scan::Findings;
+use crate::capture::scan::Extracted;
 use crate::capture::shared::Shared;
 use crate::capture::tcp::Side;
 use crate::capture::{Event, Time, What};
 
-impl Waiting {
+impl InFlight {
     /// Copies this request's details into its response and computes the latency.
-    pub(super) fn is_answered_by(&self, response: &mut Message) {
+    pub(super) fn annotate_response(&self, response: &mut Message) {
         response.correlation_id = self.head.map(|(_, id)| id);
         response.api = self.head.map(|(api, _)| api);
         response.answers = (self.number > 0).then_some(self.number);
@@ -35,13 +35,13 @@ impl Conversation {
     ) {
         let head = RequestHead::parse(bytes);
         let is_full = len == head::REQUEST;
-        let is_due = match (self.carries, self.tokens.may_come()) {
+        let is_plausible = match (self.carries, self.tokens.are_expected()) {
             (Carries::Kafka, false) => head.is_possible(),
             _ => head.is_likely(),
         };
         if self.tokens.is_token(is_full.then_some(&head)) {
             let token = self.message(from, Kind::Token(Direction::Request), head.size);
-            self.waiting.push_back(Waiting {
+            self.waiting.push_back(InFlight {
                 head: None,
                 sent: token.time,
                 number: 0,
@@ -50,9 +50,9 @@ impl Conversation {
             });
             return self.begin(from, token, None, &bytes[..len], shared, sink);
         }
-        if !is_due {
+        if !is_plausible {
             if self.carries == Carries::Kafka {
-                return self.lose_track(from, len);
+                return self.lose_sync(from, len);
             }
             self.carries = Carries::Other;
             return;
@@ -63,10 +63,10 @@ impl Conversation {
         let mut message = self.message(from, Kind::Message(Direction::Request), head.size);
         message.api = Some(head.api);
         message.correlation_id = Some(head.correlation_id);
-        if self.waiting.len() == MAX_WAITING {
+        if self.waiting.len() == MAX_IN_FLIGHT {
             self.unanswered(1, sink);
         }
-        self.waiting.push_back(Waiting {
+        self.waiting.push_back(InFlight {
             head: Some((head.api, head.correlation_id)),
             sent: message.time,
             number: 0,
@@ -99,15 +99,15 @@ impl Conversation {
             return self.begin(from, token, None, &bytes[..len], shared, sink);
         }
         if !head.is_possible() {
-            return self.lose_track(from, len);
+            return self.lose_sync(from, len);
         }
         let mut message = self.message(from, Kind::Message(Direction::Response), head.size);
         message.correlation_id = Some(head.correlation_id);
         let mut plan = None;
-        if let Some(index) = self.waits_for(head.correlation_id) {
+        if let Some(index) = self.find_in_flight(head.correlation_id) {
             self.unanswered(index, sink);
             if let Some(waiting) = self.waiting.pop_front() {
-                waiting.is_answered_by(&mut message);
+                waiting.annotate_response(&mut message);
             }
             plan = message
                 .api
@@ -115,19 +115,19 @@ impl Conversation {
         } else {
             self.totals.unmatched += 1;
             let id = head.correlation_id;
-            self.find_out(from, What::Unmatched { correlation_id: id }, time, sink);
+            self.report(from, What::Unmatched { correlation_id: id }, time, sink);
         }
         self.begin(from, message, plan, &bytes[..len], shared, sink);
     }
 
     /// The index of the in-flight request with this correlation ID.
-    pub(super) fn waits_for(&self, correlation_id: i32) -> Option<usize> {
-        let has_id = |waiting: &Waiting| waiting.head.is_some_and(|(_, id)| id == correlation_id);
+    pub(super) fn find_in_flight(&self, correlation_id: i32) -> Option<usize> {
+        let has_id = |waiting: &InFlight| waiting.head.is_some_and(|(_, id)| id == correlation_id);
         self.waiting.iter().position(has_id)
     }
 
     /// Records the details of a completed request.
-    pub(super) fn requested(&mut self, message: &mut Message, mut found: Findings, time: Time) {
+    pub(super) fn requested(&mut self, message: &mut Message, mut found: Extracted, time: Time) {
         message.client_id = found.client_id.take().filter(|id| !id.is_empty());
         message.inner = found.inner;
         self.note_client(message, found.software_name, found.software_version);
@@ -186,7 +186,7 @@ impl Conversation {
                     correlation_id,
                 };
                 let client = self.client.unwrap_or(Side::A);
-                self.find_out(client, what, waiting.sent, sink);
+                self.report(client, what, waiting.sent, sink);
             }
         }
     }

@@ -1,6 +1,6 @@
 use klamm_schema::{Field, Kind, Schema, Struct, Type};
 
-use super::Kept;
+use super::Target;
 
 /// The encoding of a length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,11 +17,11 @@ pub(super) enum Op {
     /// Skip this many bytes.
     Skip(u32),
     /// Extract an int16.
-    Number(Kept),
+    Number(Target),
     /// Skip a length-prefixed value.
     Sized(Form),
     /// Extract a string.
-    Text(Form, Kept),
+    Text(Form, Target),
     /// Skip an array whose elements have this fixed size.
     FixedArray(Form, u32),
     /// For each array element, run the operations up to the [`Op::End`] at this index.
@@ -161,18 +161,18 @@ impl Planner<'_> {
     }
 
     /// Identifies a field that the scanner must extract.
-    fn kept(&self, field: &Field) -> Option<Kept> {
+    fn kept(&self, field: &Field) -> Option<Target> {
         match (self.schema.kind, field.name.as_str()) {
             (Kind::Response, name) if field.ty == Type::Int16 && name.ends_with("ErrorCode") => {
-                Some(Kept::ErrorCode)
+                Some(Target::ErrorCode)
             }
-            (Kind::Header, "ClientId") => Some(Kept::ClientId),
-            (Kind::Request, "Acks") if self.schema.name == "ProduceRequest" => Some(Kept::Acks),
+            (Kind::Header, "ClientId") => Some(Target::ClientId),
+            (Kind::Request, "Acks") if self.schema.name == "ProduceRequest" => Some(Target::Acks),
             (Kind::Request, "RequestData") if self.schema.name == "EnvelopeRequest" => {
-                Some(Kept::Inner)
+                Some(Target::Inner)
             }
-            (Kind::Request, "ClientSoftwareName") => Some(Kept::SoftwareName),
-            (Kind::Request, "ClientSoftwareVersion") => Some(Kept::SoftwareVersion),
+            (Kind::Request, "ClientSoftwareName") => Some(Target::SoftwareName),
+            (Kind::Request, "ClientSoftwareVersion") => Some(Target::SoftwareVersion),
             _ => None,
         }
     }

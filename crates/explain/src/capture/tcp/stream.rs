@@ -18,15 +18,15 @@ pub(super) struct Stream {
     /// Whether the capture includes the start of the stream.
     pub(super) is_whole: bool,
     /// Buffered segments by position.
-    pub(super) held: BTreeMap<i64, Held>,
+    pub(super) held: BTreeMap<i64, Buffered>,
     /// The highest position known to have been sent, from ACKs or sequence numbers.
-    pub(super) shown: Option<i64>,
+    pub(super) sent_up_to: Option<i64>,
     /// The position of the FIN.
     pub(super) fin: Option<i64>,
 }
 
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct Buffered {
     pub(super) data: Vec<u8>,
     pub(super) len: u32,
     pub(super) ack: Option<i64>,
@@ -40,56 +40,56 @@ pub(super) struct Held {
 pub(super) struct Front {
     pub(super) side: Side,
     pub(super) next: i64,
-    pub(super) place: i64,
+    pub(super) position: i64,
     pub(super) order: u64,
     pub(super) ack: Option<i64>,
     pub(super) time: Time,
 }
 
-impl Held {
+impl Buffered {
     pub(super) fn weight(&self) -> usize {
         self.data.len() + ENTRY_BYTES
     }
 }
 
 impl Stream {
-    pub(super) fn place(&self, sequence: u32) -> Option<i64> {
-        let (number, place) = self.anchor?;
+    pub(super) fn position(&self, sequence: u32) -> Option<i64> {
+        let (number, position) = self.anchor?;
         let distance = sequence.wrapping_sub(number).cast_signed();
-        Some(place + i64::from(distance))
+        Some(position + i64::from(distance))
     }
 
     /// Like [`Stream::place`], but assigns position 0 to the first sequence number seen.
-    pub(super) fn place_or_anchor(&mut self, sequence: u32) -> i64 {
-        self.place(sequence).unwrap_or_else(|| {
+    pub(super) fn position_or_anchor(&mut self, sequence: u32) -> i64 {
+        self.position(sequence).unwrap_or_else(|| {
             self.anchor = Some((sequence, 0));
             0
         })
     }
 
     /// Records that data up to `sequence` was sent. Returns the position if it is in range.
-    pub(super) fn show(&mut self, sequence: u32) -> Option<i64> {
-        let place = self.place(sequence)?;
-        let is_near = |next: i64| (place - next).abs() <= MAX_DISTANCE;
+    pub(super) fn record_sent(&mut self, sequence: u32) -> Option<i64> {
+        let position = self.position(sequence)?;
+        let is_near = |next: i64| (position - next).abs() <= MAX_DISTANCE;
         if !self.next.is_none_or(is_near) {
             return None;
         }
-        self.shown = self.shown.max(Some(place));
-        Some(place)
+        self.sent_up_to = self.sent_up_to.max(Some(position));
+        Some(position)
     }
 
-    pub(super) fn advance_to(&mut self, place: i64) {
+    pub(super) fn advance_to(&mut self, position: i64) {
         if let (Some((number, old)), Some(_)) = (self.anchor, self.next) {
             // Positions differ by less than one window, so the cast is safe.
-            let distance = (place - old) as u32;
-            self.anchor = Some((number.wrapping_add(distance), place));
+            let distance = (position - old) as u32;
+            self.anchor = Some((number.wrapping_add(distance), position));
         }
-        self.next = Some(place);
+        self.next = Some(position);
     }
 
-    pub(super) fn begin(&mut self, place: i64, is_whole: bool) {
-        self.next = Some(place);
-        self.start = place;
+    pub(super) fn begin(&mut self, position: i64, is_whole: bool) {
+        self.next = Some(position);
+        self.start = position;
         self.is_whole = is_whole;
     }
 

@@ -2,22 +2,22 @@
 
 use bytes::Bytes;
 
-use super::{Ask, MOST_BYTES, MOST_ROWS, Shown};
+use super::{Ask, MAX_BYTES, MAX_ROWS, Renderer};
 use crate::html::element::Html;
 use crate::html::table::table;
 use crate::input::base_offset;
 use crate::log::{Cutter, IndexEntries, IndexEntry, IndexKind, Tail};
-use crate::text::{printable, rest_says, tail_says};
+use crate::text::{describe_rest, describe_tail, printable};
 use crate::time::utc;
 use crate::words::count;
 use crate::{Contents, Severity, decode};
 
 /// How many batches a page shows.
-const MOST_BATCHES: usize = 1_000;
+const MAX_BATCHES: usize = 1_000;
 /// The chunk size for splitting a segment into batches.
 const STEP_BYTES: usize = 1 << 20;
 
-impl Shown {
+impl Renderer {
     /// Renders each batch of a segment or snapshot.
     pub(super) fn log(&mut self, bytes: &[u8], contents: Option<Contents>) {
         let contents = contents.unwrap_or_else(|| self.guessed(bytes));
@@ -40,7 +40,7 @@ impl Shown {
             self.batch(piece.at, piece.bytes.clone(), contents);
         }
         if let Some(tail) = &tail {
-            let (severity, what) = tail_says(tail);
+            let (severity, what) = describe_tail(tail);
             self.line(severity, &what);
         }
         let size = count(bytes.len(), "byte");
@@ -52,7 +52,7 @@ impl Shown {
     /// validated.
     fn batch(&mut self, at: u64, bytes: Bytes, contents: Contents) -> bool {
         let tree = decode::records(bytes, contents, &self.options);
-        if self.messages == MOST_BATCHES || self.rows.is_full() {
+        if self.messages == MAX_BATCHES || self.rows.is_full() {
             self.is_sound &= tree.is_sound();
             return false;
         }
@@ -85,7 +85,7 @@ impl Shown {
         };
         let mut shown = 0usize;
         table("list", "Entries", headings, &mut self.html, |html| {
-            for entry in entries.by_ref().take(MOST_ROWS) {
+            for entry in entries.by_ref().take(MAX_ROWS) {
                 shown += 1;
                 row(&entry, html);
             }
@@ -94,7 +94,7 @@ impl Shown {
         if dropped > 0 {
             self.more(&count(dropped, "entry"));
         }
-        if let Some((severity, what)) = rest_says(entries.rest()) {
+        if let Some((severity, what)) = describe_rest(entries.rest()) {
             self.line(severity, &what);
         }
         let total = count(shown + dropped, "entry");
@@ -103,7 +103,7 @@ impl Shown {
 
     /// Renders a text file.
     pub(super) fn text(&mut self, bytes: &[u8]) {
-        let shown = &bytes[..bytes.len().min(MOST_BYTES)];
+        let shown = &bytes[..bytes.len().min(MAX_BYTES)];
         let text = String::from_utf8_lossy(shown);
         let lines: Vec<String> = text.lines().map(printable).collect();
         self.html

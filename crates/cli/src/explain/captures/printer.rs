@@ -4,14 +4,14 @@ use klamm_explain::capture::{Event, Filter, Finding, Message, Summary, Time, Wha
 use klamm_explain::{json, text};
 
 use crate::explain::args::Format;
-use crate::explain::run::{End, Explain};
+use crate::explain::run::{EarlyExit, Explain};
 use crate::table::plural;
 
 /// Output is flushed at this size, and after each input chunk.
-const WORTH_WRITING_BYTES: usize = 64 << 10;
+const FLUSH_BYTES: usize = 64 << 10;
 
 /// Prints capture events as they occur.
-pub(super) struct Shown<'a> {
+pub(super) struct Printer<'a> {
     explain: &'a Explain<'a>,
     filter: Filter,
     content: Content,
@@ -21,7 +21,7 @@ pub(super) struct Shown<'a> {
     count: u64,
     is_sound: bool,
     /// The first output error.
-    end: Option<End>,
+    end: Option<EarlyExit>,
 }
 
 /// The level of detail to print.
@@ -37,7 +37,7 @@ enum Content {
     Json,
 }
 
-impl<'a> Shown<'a> {
+impl<'a> Printer<'a> {
     pub(super) fn new(explain: &'a Explain<'a>, filter: Filter) -> Self {
         let args = explain.args;
         let content = match args.output {
@@ -77,7 +77,7 @@ impl<'a> Shown<'a> {
             Event::Message(message) => self.message(&message),
             Event::Finding(finding) => self.finding(&finding),
         }
-        if self.text.len() >= WORTH_WRITING_BYTES {
+        if self.text.len() >= FLUSH_BYTES {
             self.flush();
         }
     }
@@ -108,7 +108,7 @@ impl<'a> Shown<'a> {
                 if let Some(tree) = message.explain(&explain.options()) {
                     self.is_sound &= tree.is_sound();
                     let shown = json::captured(message, &tree);
-                    if tree.bytes.len() < WORTH_WRITING_BYTES {
+                    if tree.bytes.len() < FLUSH_BYTES {
                         self.text.push_str(&shown.to_string());
                     } else if self.flush() {
                         self.write(&shown);
@@ -165,7 +165,7 @@ impl<'a> Shown<'a> {
     }
 
     /// Prints the summary. Returns whether every message was decoded successfully.
-    pub(super) fn finish(mut self, summary: &Summary) -> Result<bool, End> {
+    pub(super) fn finish(mut self, summary: &Summary) -> Result<bool, EarlyExit> {
         let look = self.explain.look();
         let is_json = self.explain.args.output == Format::Json;
         match self.content {

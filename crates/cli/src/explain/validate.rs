@@ -12,7 +12,7 @@ use super::run::Explain;
 
 impl Explain<'_> {
     /// Rejects decoding flags if there is no input to decode.
-    pub(super) fn fits_subject(&self) -> Result<(), Problem> {
+    pub(super) fn check_subject_flags(&self) -> Result<(), Problem> {
         let args = self.args;
         if args.has_bytes() {
             return Ok(());
@@ -59,12 +59,12 @@ impl Explain<'_> {
             ))
             .next("remove --as, --body-only and --no-size, or pass a single packet"));
         }
-        self.fits(source.name(), form)?;
+        self.check_form_flags(source.name(), form)?;
         Ok(form)
     }
 
     /// Rejects flags that do not apply to this input format.
-    fn fits(&self, name: &str, form: Form) -> Result<(), Problem> {
+    fn check_form_flags(&self, name: &str, form: Form) -> Result<(), Problem> {
         let for_captures = self.args.capture.first_given();
         let for_logs = self.for_logs();
         let wrong = match form {
@@ -75,7 +75,7 @@ impl Explain<'_> {
             _ => for_captures.map(|flag| (flag, CAPTURES)),
         };
         match wrong {
-            None => self.fits_page(form),
+            None => self.check_html_flags(form),
             Some((flag, (what, forms))) => {
                 Err(Problem::misuse(format!("{flag} applies only to {what}"))
                     .because(format!("the format of {name} is {}", form.name()))
@@ -85,7 +85,7 @@ impl Explain<'_> {
     }
 
     /// Rejects flags that do not apply to a directory.
-    pub(super) fn fits_directory(&self, path: &Path) -> Result<(), Problem> {
+    pub(super) fn check_directory_flags(&self, path: &Path) -> Result<(), Problem> {
         let name = path.display();
         let next = "remove the flag, or pass a single file";
         if self.args.output == Format::Html {
@@ -105,7 +105,7 @@ impl Explain<'_> {
     }
 
     /// Rejects filters if the output is HTML.
-    fn fits_page(&self, form: Form) -> Result<(), Problem> {
+    fn check_html_flags(&self, form: Form) -> Result<(), Problem> {
         let args = self.args;
         if args.output != Format::Html {
             return Ok(());

@@ -9,12 +9,12 @@ use klamm_explain::html::{MOST_INPUT_BYTES, Page, Site, decoded, problem};
 use klamm_protocol::Bytes;
 use tokio::sync::Semaphore;
 
-use super::asked::{Asked, Pairs};
+use super::form::{DecodeRequest, FormFields};
 
 /// The maximum number of concurrent uploads. Decoding one can briefly use a gigabyte.
-const MOST_DECODED: usize = 2;
+const MAX_CONCURRENT_UPLOADS: usize = 2;
 /// The timeout for receiving an upload, and separately for waiting in the queue.
-const INPUT_TIME: Duration = Duration::from_secs(30);
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(30);
 
 const SITE: Site = Site { served: true };
 const HTML: &str = "text/html; charset=utf-8";
@@ -46,18 +46,18 @@ impl Server {
                 .into_iter()
                 .map(|asset| (asset.path, (asset.media_type, asset.content.into())))
                 .collect(),
-            decoding: Semaphore::new(MOST_DECODED),
+            decoding: Semaphore::new(MAX_CONCURRENT_UPLOADS),
             show_secrets,
         }
     }
 
     /// Handles a request and adds the security headers.
-    pub(super) async fn answer<B>(&self, request: Request<B>) -> Response<Full<Bytes>>
+    pub(super) async fn handle<B>(&self, request: Request<B>) -> Response<Full<Bytes>>
     where
         B: Body<Data = Bytes>,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        let mut response = if !self.is_for_us(&request) {
+        let mut response = if !self.has_valid_host(&request) {
             let text = "The Host header must be 127.0.0.1 or localhost, with this server's port.\n";
             plain(StatusCode::MISDIRECTED_REQUEST, text)
         } else if request.method() == Method::POST {
@@ -91,7 +91,7 @@ impl Server {
 
     /// Whether the request's host is this server. Without this check, DNS rebinding would let
     /// another site read the pages and decoded data.
-    fn is_for_us<B>(&self, request: &Request<B>) -> bool {
+    fn has_valid_host<B>(&self, request: &Request<B>) -> bool {
         let is_ours = |name: &str| self.hosts.iter().any(|host| host == name);
         let mut hosts = request.headers().get_all(header::HOST).iter();
         let host = hosts.next().and_then(|host| host.to_str().ok());
@@ -123,12 +123,12 @@ impl Server {
         if request.uri().path() != "/decode.html" {
             return plain(StatusCode::NOT_FOUND, "Page not found.\n");
         }
-        if !self.is_from_us(&request) {
+        if !self.is_same_origin(&request) {
             let text = "Cross-origin requests are not allowed.\n";
             return plain(StatusCode::FORBIDDEN, text);
         }
         let (head, body) = request.into_parts();
-        let query = Pairs::parse(head.uri.query().unwrap_or_default());
+        let query = FormFields::parse(head.uri.query().unwrap_or_default());
         let is_part = query.value("part") == Some("result");
         let reply = |status, result: String| {
             if is_part {
@@ -139,10 +139,10 @@ impl Server {
         };
         // Reject an oversized Content-Length without reading the body.
         if body.size_hint().lower() > MOST_INPUT_BYTES as u64 {
-            return close(reply(StatusCode::PAYLOAD_TOO_LARGE, too_much()));
+            return close(reply(StatusCode::PAYLOAD_TOO_LARGE, too_large()));
         }
         // Acquire the permit first, so that queued requests buffer nothing.
-        let permit = tokio::time::timeout(INPUT_TIME, self.decoding.acquire()).await;
+        let permit = tokio::time::timeout(UPLOAD_TIMEOUT, self.decoding.acquire()).await;
         let Ok(Ok(_permit)) = permit else {
             let result = problem(
                 "The server is busy",
@@ -176,7 +176,7 @@ impl Server {
     }
 
     /// Whether the request is same-origin, according to `Origin` and `Sec-Fetch-Site`.
-    fn is_from_us<B>(&self, request: &Request<B>) -> bool {
+    fn is_same_origin<B>(&self, request: &Request<B>) -> bool {
         let header = |name: HeaderName| request.headers().get(name);
         let origin = header(header::ORIGIN).is_none_or(|origin| {
             let mut ours = self.hosts.iter();
@@ -193,13 +193,13 @@ where
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
     let body = Limited::new(body, MOST_INPUT_BYTES);
-    let Ok(read) = tokio::time::timeout(INPUT_TIME, body.collect()).await else {
+    let Ok(read) = tokio::time::timeout(UPLOAD_TIMEOUT, body.collect()).await else {
         let result = problem("The upload timed out", "", "Try again.");
         return Err((StatusCode::REQUEST_TIMEOUT, result));
     };
     read.map(|body| body.to_bytes()).map_err(|error| {
         if error.is::<http_body_util::LengthLimitError>() {
-            (StatusCode::PAYLOAD_TOO_LARGE, too_much())
+            (StatusCode::PAYLOAD_TOO_LARGE, too_large())
         } else {
             let result = problem(
                 "The upload was interrupted",
@@ -211,7 +211,7 @@ where
     })
 }
 
-fn too_much() -> String {
+fn too_large() -> String {
     problem(
         "The input is too large",
         &format!("The limit is {} MiB", MOST_INPUT_BYTES >> 20),
@@ -220,17 +220,17 @@ fn too_much() -> String {
 }
 
 /// Decodes a posted form or file into an HTML fragment.
-fn decode(bytes: Bytes, query: Pairs, is_form: bool, show_secrets: bool) -> String {
-    let asked = if is_form {
-        Asked::of_form(&bytes, query)
+fn decode(bytes: Bytes, query: FormFields, is_form: bool, show_secrets: bool) -> String {
+    let request = if is_form {
+        DecodeRequest::from_form(&bytes, query)
     } else {
-        Asked::of_file(bytes, query)
+        DecodeRequest::from_file(bytes, query)
     };
-    match asked {
-        Ok(asked) => {
-            let mut ask = asked.ask;
+    match request {
+        Ok(request) => {
+            let mut ask = request.ask;
             ask.options.show_secrets |= show_secrets;
-            decoded(asked.bytes, &ask).html
+            decoded(request.bytes, &ask).html
         }
         Err(result) => result,
     }

@@ -7,19 +7,19 @@ use crate::explain::input::parse_text_file;
 
 const ANY_NOTATION: &str = "hex, base64 or a byte array";
 /// The maximum number of form fields.
-const MOST_PAIRS: usize = 32;
+const MAX_PAIRS: usize = 32;
 
 /// The fields of a form or query string.
 #[derive(Debug, Default)]
-pub(super) struct Pairs(Vec<(String, String)>);
+pub(super) struct FormFields(Vec<(String, String)>);
 
-impl Pairs {
+impl FormFields {
     /// Parses `application/x-www-form-urlencoded` text.
     pub(super) fn parse(text: &str) -> Self {
         let pairs = form_urlencoded::parse(text.as_bytes());
         Self(
             pairs
-                .take(MOST_PAIRS)
+                .take(MAX_PAIRS)
                 .map(|(name, value)| (name.into(), value.into()))
                 .collect(),
         )
@@ -35,16 +35,16 @@ impl Pairs {
 
 /// The bytes to decode and the options that the user chose.
 #[derive(Debug)]
-pub(super) struct Asked {
+pub(super) struct DecodeRequest {
     pub(super) bytes: Bytes,
     pub(super) ask: Ask,
 }
 
-impl Asked {
+impl DecodeRequest {
     /// Parses a posted form. Options may be in the body or the query string. The error is an HTML
     /// fragment.
-    pub(super) fn of_form(body: &[u8], query: Pairs) -> Result<Self, String> {
-        let mut pairs = Pairs::parse(&String::from_utf8_lossy(body));
+    pub(super) fn from_form(body: &[u8], query: FormFields) -> Result<Self, String> {
+        let mut pairs = FormFields::parse(&String::from_utf8_lossy(body));
         pairs.0.extend(query.0);
         let text = pairs
             .value("text")
@@ -65,7 +65,7 @@ impl Asked {
     }
 
     /// Reads an uploaded file, whose options are in the query string.
-    pub(super) fn of_file(bytes: Bytes, query: Pairs) -> Result<Self, String> {
+    pub(super) fn from_file(bytes: Bytes, query: FormFields) -> Result<Self, String> {
         let start = &bytes[..bytes.len().min(START_BYTES)];
         if input::is_text(start) && Form::tell(start, query.value("name")) == Form::Frames {
             let parsed =
@@ -75,7 +75,7 @@ impl Asked {
         Self::new(bytes, &query)
     }
 
-    fn from_parsed(parsed: Parsed, pairs: &Pairs) -> Result<Self, String> {
+    fn from_parsed(parsed: Parsed, pairs: &FormFields) -> Result<Self, String> {
         let request = Self::new(parsed.bytes.into(), pairs)?;
         if parsed.is_packets && request.ask.form != Some(Form::Pcap) {
             let next = "Let klamm detect the input type, or paste a single packet.";
@@ -88,7 +88,7 @@ impl Asked {
         Ok(request)
     }
 
-    fn new(bytes: Bytes, pairs: &Pairs) -> Result<Self, String> {
+    fn new(bytes: Bytes, pairs: &FormFields) -> Result<Self, String> {
         let name = pairs.value("name");
         if bytes.is_empty() && Form::tell(&bytes, name) == Form::Frames {
             return Err(nothing());
@@ -134,7 +134,7 @@ impl Asked {
     }
 }
 
-fn api(pairs: &Pairs, direction: Direction) -> Result<ApiVersion, String> {
+fn api(pairs: &FormFields, direction: Direction) -> Result<ApiVersion, String> {
     let name = pairs.value("api").ok_or_else(|| {
         problem(
             "The API is missing",
@@ -187,18 +187,19 @@ mod tests {
 
     #[test]
     fn forms_are_read() {
-        let pairs = Pairs::parse("text=00+0a%0D%0a&api=%20&name=%e2%82%ac%zz&part");
+        let pairs = FormFields::parse("text=00+0a%0D%0a&api=%20&name=%e2%82%ac%zz&part");
         assert_eq!(pairs.value("text"), Some("00 0a"));
         assert_eq!(pairs.value("api"), None);
         assert_eq!(pairs.value("name"), Some("€%zz"));
         assert_eq!(pairs.value("part"), None);
-        assert_eq!(Pairs::parse(&"a=b&".repeat(1_000)).0.len(), MOST_PAIRS);
+        assert_eq!(FormFields::parse(&"a=b&".repeat(1_000)).0.len(), MAX_PAIRS);
     }
 
     #[test]
     fn dumps_are_parsed_when_pasted_or_uploaded() {
-        let pasted = Asked::of_form(b"text=0000:+00c8++..", Pairs::default());
-        let uploaded = Asked::of_file("\u{feff}[0, -56]".into(), Pairs::parse("name=a.txt"));
+        let pasted = DecodeRequest::from_form(b"text=0000:+00c8++..", FormFields::default());
+        let uploaded =
+            DecodeRequest::from_file("\u{feff}[0, -56]".into(), FormFields::parse("name=a.txt"));
         for request in [pasted, uploaded] {
             assert_eq!(request.unwrap().bytes[..], [0, 200]);
         }
@@ -212,14 +213,14 @@ mod tests {
             ("kind=response-no-size&api=43", Form::Frames, 65),
         ] {
             let batch = Bytes::from_static(&klamm_explain::EMPTY_BATCH);
-            let request = Asked::of_file(batch, Pairs::parse(query)).unwrap();
+            let request = DecodeRequest::from_file(batch, FormFields::parse(query)).unwrap();
             assert_eq!((request.ask.form, request.bytes.len()), (Some(form), len));
         }
     }
 
     #[test]
     fn what_cannot_be_read_is_said() {
-        let of = |text: &str| Asked::of_form(text.as_bytes(), Pairs::default());
+        let of = |text: &str| DecodeRequest::from_form(text.as_bytes(), FormFields::default());
         for (text, said) in [
             ("text=", "The input is empty"),
             ("text=0g&digits=hex", "not valid hex"),
@@ -236,8 +237,8 @@ mod tests {
                 "{result}"
             );
         }
-        let asked = of("text=00&kind=response-body&api=43").unwrap();
-        assert_eq!(asked.ask.body, Some(Direction::Response));
-        assert_eq!(asked.ask.api.map(|api| api.version), Some(2));
+        let request = of("text=00&kind=response-body&api=43").unwrap();
+        assert_eq!(request.ask.body, Some(Direction::Response));
+        assert_eq!(request.ask.api.map(|api| api.version), Some(2));
     }
 }

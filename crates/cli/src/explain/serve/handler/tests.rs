@@ -7,12 +7,12 @@ use super::*;
 
 const REQUEST: &str = "00000019002b0002000000000000000002010200000000000000000000";
 
-fn asked(method: &str, path: &str, headers: &[(&str, &str)], body: &str) -> Answered {
+fn request(method: &str, path: &str, headers: &[(&str, &str)], body: &str) -> TestResponse {
     let body = Full::new(Bytes::copy_from_slice(body.as_bytes()));
     asked_with(method, path, headers, body)
 }
 
-fn asked_with<B>(method: &str, path: &str, headers: &[(&str, &str)], body: B) -> Answered
+fn asked_with<B>(method: &str, path: &str, headers: &[(&str, &str)], body: B) -> TestResponse
 where
     B: Body<Data = Bytes>,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
@@ -27,10 +27,10 @@ where
         .build()
         .unwrap();
     runtime.block_on(async {
-        let response = Server::new(4711, false).answer(request).await;
+        let response = Server::new(4711, false).handle(request).await;
         let (head, body) = response.into_parts();
         let body = body.collect().await.unwrap().to_bytes();
-        Answered {
+        TestResponse {
             status: head.status.as_u16(),
             policy: head.headers[header::CONTENT_SECURITY_POLICY]
                 .to_str()
@@ -41,7 +41,7 @@ where
     })
 }
 
-struct Answered {
+struct TestResponse {
     status: u16,
     policy: String,
     body: String,
@@ -50,9 +50,9 @@ struct Answered {
 const HOST: (&str, &str) = ("host", "127.0.0.1:4711");
 const TEXT: (&str, &str) = ("content-type", FORM);
 
-fn decoded_text(text: &str) -> Answered {
+fn decoded_text(text: &str) -> TestResponse {
     let path = "/decode.html?part=result";
-    asked("POST", path, &[HOST, TEXT], &format!("text={text}"))
+    request("POST", path, &[HOST, TEXT], &format!("text={text}"))
 }
 
 #[test]
@@ -64,11 +64,11 @@ fn pages_and_assets_are_served_with_a_policy() {
         "/assets/klamm.js",
         "/assets/klamm.css",
     ] {
-        let answered = asked("GET", path, &[HOST], "");
-        assert_eq!(answered.status, 200, "{path}");
-        assert!(!answered.policy.contains("unsafe"));
+        let reply = request("GET", path, &[HOST], "");
+        assert_eq!(reply.status, 200, "{path}");
+        assert!(!reply.policy.contains("unsafe"));
     }
-    let localhost = asked("GET", "/", &[("host", "localhost:4711")], "");
+    let localhost = request("GET", "/", &[("host", "localhost:4711")], "");
     assert_eq!(localhost.status, 200);
 }
 
@@ -82,9 +82,9 @@ fn other_names_of_this_machine_are_refused() {
         &[("host", "127.0.0.1:80")],
         &[HOST, evil],
     ] {
-        assert_eq!(asked("GET", "/", headers, "").status, 421, "{headers:?}");
+        assert_eq!(request("GET", "/", headers, "").status, 421, "{headers:?}");
     }
-    let absolute = asked("GET", "http://not/", &[HOST], "");
+    let absolute = request("GET", "http://not/", &[HOST], "");
     assert_eq!(absolute.status, 421);
 }
 
@@ -100,10 +100,10 @@ fn no_path_leads_elsewhere() {
         "/assets/klamm.css/",
         "/index.html%00",
     ] {
-        assert_eq!(asked("GET", path, &[HOST], "").status, 404, "{path}");
+        assert_eq!(request("GET", path, &[HOST], "").status, 404, "{path}");
     }
-    assert_eq!(asked("DELETE", "/", &[HOST], "").status, 405);
-    assert_eq!(asked("POST", "/", &[HOST], "").status, 404);
+    assert_eq!(request("DELETE", "/", &[HOST], "").status, 405);
+    assert_eq!(request("POST", "/", &[HOST], "").status, 404);
 }
 
 #[test]
@@ -116,40 +116,40 @@ fn other_sites_cannot_send_bytes() {
         ("sec-fetch-site", "cross-site"),
         ("sec-fetch-site", "same-site"),
     ] {
-        let answered = asked("POST", "/decode.html", &[HOST, TEXT, header], &body);
-        assert_eq!(answered.status, 403, "{header:?}");
+        let reply = request("POST", "/decode.html", &[HOST, TEXT, header], &body);
+        assert_eq!(reply.status, 403, "{header:?}");
     }
     let own = ("origin", "http://127.0.0.1:4711");
-    let answered = asked("POST", "/decode.html", &[HOST, TEXT, own], &body);
-    assert_eq!(answered.status, 200);
+    let reply = request("POST", "/decode.html", &[HOST, TEXT, own], &body);
+    assert_eq!(reply.status, 200);
     // Without JavaScript, the response is a full page.
-    assert!(answered.body.starts_with("<!DOCTYPE html>"));
-    assert!(answered.body.contains("ElectLeadersRequest v2"));
+    assert!(reply.body.starts_with("<!DOCTYPE html>"));
+    assert!(reply.body.contains("ElectLeadersRequest v2"));
 }
 
 #[test]
-fn bytes_are_decoded_and_broken_ones_said_to_be() {
-    let answered = decoded_text(REQUEST);
+fn input_is_decoded_and_errors_are_reported() {
+    let reply = decoded_text(REQUEST);
     assert!(
-        answered
+        reply
             .body
             .contains("ElectLeadersRequest v2, correlation id 0: 29 bytes")
     );
     let cut = decoded_text(&REQUEST[..30]);
     assert_eq!(cut.status, 200);
     assert!(cut.body.contains("class=\"stopped\""), "{}", cut.body);
-    let capture = asked(
+    let capture = request(
         "POST",
         "/decode.html?part=result",
         &[HOST],
-        "\u{a}\u{d}\u{d}\u{a}x",
+        "\u{a}\u{d}\u{d}\u{a}\0",
     );
     assert!(
         capture.body.contains("class=\"problem\""),
         "{}",
         capture.body
     );
-    let empty = asked("POST", "/decode.html?part=result", &[HOST], "");
+    let empty = request("POST", "/decode.html?part=result", &[HOST], "");
     assert!(empty.body.contains("The input is empty"));
 }
 
@@ -162,13 +162,9 @@ fn what_was_sent_is_never_markup() {
     let head = format!("0012000300000007{len:04x}{hex}00{:02x}{hex}", len + 1);
     let frame = format!("{:08x}{head}0100", head.len() / 2 + 2);
     for text in [frame.as_str(), hostile, &hex] {
-        let answered = decoded_text(text);
-        assert!(!answered.body.contains("<img"), "{}", answered.body);
-        assert!(
-            !answered.body.contains("onerror=alert(1)>"),
-            "{}",
-            answered.body
-        );
+        let reply = decoded_text(text);
+        assert!(!reply.body.contains("<img"), "{}", reply.body);
+        assert!(!reply.body.contains("onerror=alert(1)>"), "{}", reply.body);
     }
     assert!(
         decoded_text(&frame)
@@ -176,8 +172,8 @@ fn what_was_sent_is_never_markup() {
             .contains("&lt;img src=x onerror=alert(1)&gt;")
     );
     let path = "/decode.html?part=%3Cimg%3E&name=%3Cimg%3E&kind=response&api=%3Cimg%3E";
-    let answered = asked("POST", path, &[HOST, TEXT], "text=00");
-    assert!(!answered.body.contains("<img"), "{}", answered.body);
+    let reply = request("POST", path, &[HOST, TEXT], "text=00");
+    assert!(!reply.body.contains("<img"), "{}", reply.body);
 }
 
 #[test]
@@ -229,8 +225,8 @@ fn too_many_bytes_are_refused() {
         may_be_read: true,
     };
     for body in [said, unsaid] {
-        let answered = asked_with("POST", "/decode.html?part=result", &[HOST], body);
-        assert_eq!(answered.status, 413);
-        assert!(answered.body.contains("64 MiB"));
+        let reply = asked_with("POST", "/decode.html?part=result", &[HOST], body);
+        assert_eq!(reply.status, 413);
+        assert!(reply.body.contains("64 MiB"));
     }
 }
