@@ -9,7 +9,8 @@ mod log;
 mod page;
 mod records;
 mod schema;
-mod table;
+#[doc(hidden)]
+pub mod table;
 mod tree;
 mod value;
 
@@ -34,6 +35,7 @@ pub(crate) use errors::find_error;
 pub(crate) use value::{base64_url, bytes_shown, hex, needs_escape, printable, shown, shown_value};
 
 use crate::Part;
+use table::wrap;
 
 /// The capabilities of the output terminal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -81,21 +83,4 @@ fn colour(part: Part) -> &'static str {
         Part::Tagged => "93",
         Part::Unread => "31",
     }
-}
-
-/// Wraps text at whitespace into lines of at most `width` columns. Longer words are not split.
-fn wrap(text: &str, width: usize) -> Vec<String> {
-    let mut lines = Vec::new();
-    let mut line = String::new();
-    for word in text.split_whitespace() {
-        if !line.is_empty() && line.chars().count() + 1 + word.chars().count() > width {
-            lines.push(std::mem::take(&mut line));
-        }
-        if !line.is_empty() {
-            line.push(' ');
-        }
-        line.push_str(word);
-    }
-    lines.push(line);
-    lines
 }

@@ -101,11 +101,7 @@ impl Explain<'_> {
     }
 
     pub(super) fn look(&self) -> text::Look {
-        let look = self.out.look();
-        text::Look {
-            colour: look.colour,
-            width: look.width,
-        }
+        self.out.look()
     }
 
     pub(super) fn directions(&self) -> &'static [Direction] {

@@ -1,10 +1,8 @@
 //! Text output for captures: the summary and the message list.
 
-use core::net::SocketAddr;
-
 use klamm_protocol::{ApiKey, ApiVersion, ErrorCode};
 
-use super::table::Table;
+use super::table::{Align, Cell, Style, Table};
 use super::{Look, printable};
 use crate::capture::{
     ApiCounts, Carries, ConnectionSummary, Finding, Kind, Message, Packets, Summary, Time,
@@ -193,19 +191,18 @@ fn kafka(connection: &ConnectionSummary, start: Time, look: Look) -> String {
         out.push_str(&format!(", {} {}", printable(name), printable(version)));
     }
     out.push('\n');
-    let headings = [
-        "API",
-        "VERSION",
-        "REQUESTS",
-        "BYTES",
-        "RESPONSES",
-        "BYTES",
-        "LATENCY",
-        "MEDIAN",
-        "MAX",
-        "ERRORS",
-    ];
-    let mut table = Table::new(&headings, &[1, 2, 3, 4, 5, 6, 7, 8]);
+    let mut table = Table::new(&[
+        ("API", Align::Left),
+        ("VERSION", Align::Right),
+        ("REQUESTS", Align::Right),
+        ("BYTES", Align::Right),
+        ("RESPONSES", Align::Right),
+        ("BYTES", Align::Right),
+        ("LATENCY", Align::Right),
+        ("MEDIAN", Align::Right),
+        ("MAX", Align::Right),
+        ("ERRORS", Align::Wrap),
+    ]);
     for (key, counts) in connection.counts.iter() {
         table.row(api_row(key, counts));
     }
@@ -248,7 +245,7 @@ fn kafka(connection: &ConnectionSummary, start: Time, look: Look) -> String {
     out
 }
 
-fn api_row(key: ApiKey, counts: &ApiCounts) -> Vec<(String, &'static str)> {
+fn api_row(key: ApiKey, counts: &ApiCounts) -> Vec<Cell> {
     let versions = match counts.versions {
         Some((min, max)) if min == max => min.to_string(),
         Some((min, max)) => format!("{min}-{max}"),
@@ -264,26 +261,30 @@ fn api_row(key: ApiKey, counts: &ApiCounts) -> Vec<(String, &'static str)> {
         .map(|(code, count)| error(*code, *count))
         .chain(removed.map(|_| REMOVED.to_owned()))
         .collect();
-    let time = |nanos: Option<u64>| (nanos.map(duration).unwrap_or_default(), "");
+    let time = |nanos: Option<u64>| Cell::from(nanos.map(duration).unwrap_or_default());
     vec![
-        (name_of(key), ""),
-        (versions, "2"),
-        (counts.requests.to_string(), ""),
-        (counts.request_bytes.to_string(), "2"),
-        (counts.responses.to_string(), ""),
-        (counts.response_bytes.to_string(), "2"),
+        Cell::from(name_of(key)),
+        Cell::new(versions, Style::Dim),
+        Cell::from(counts.requests),
+        Cell::new(counts.request_bytes, Style::Dim),
+        Cell::from(counts.responses),
+        Cell::new(counts.response_bytes, Style::Dim),
         time(latency.min()),
         time(latency.median()),
         time(latency.max()),
-        (errors.join(", "), "31"),
+        Cell::new(errors.join(", "), Style::Bad),
     ]
 }
 
 fn without_kafka(connections: &[&ConnectionSummary], look: Look) -> String {
-    let mut table = Table::new(
-        &["CONN", "FROM", "TO", "BYTES", "BYTES BACK", "PROTOCOL"],
-        &[0, 3, 4],
-    );
+    let mut table = Table::new(&[
+        ("CONN", Align::Right),
+        ("FROM", Align::Left),
+        ("TO", Align::Left),
+        ("BYTES", Align::Right),
+        ("BYTES BACK", Align::Right),
+        ("PROTOCOL", Align::Wrap),
+    ]);
     for connection in connections {
         let what = match connection.carries {
             Carries::Tls => "TLS (encrypted, not decoded)",
@@ -291,14 +292,13 @@ fn without_kafka(connections: &[&ConnectionSummary], look: Look) -> String {
             _ if connection.client_bytes + connection.server_bytes == 0 => "nothing was sent",
             _ => "no request was recognised",
         };
-        let address = |address: SocketAddr| (address.to_string(), "");
         table.row(vec![
-            (connection.number.to_string(), ""),
-            address(connection.client),
-            address(connection.server),
-            (connection.client_bytes.to_string(), ""),
-            (connection.server_bytes.to_string(), ""),
-            (what.to_owned(), ""),
+            Cell::from(connection.number),
+            Cell::from(connection.client),
+            Cell::from(connection.server),
+            Cell::from(connection.client_bytes),
+            Cell::from(connection.server_bytes),
+            Cell::from(what),
         ]);
     }
     table.render(look)

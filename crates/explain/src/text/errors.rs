@@ -1,7 +1,7 @@
 use klamm_protocol::ErrorCode;
 use thiserror::Error;
 
-use super::table::Table;
+use super::table::{Align, Cell, Style, Table};
 use super::{Look, wrap};
 use crate::about;
 
@@ -15,21 +15,18 @@ pub struct UnknownError(pub String);
 
 /// Formats a table of all error codes.
 pub fn errors(look: Look) -> String {
-    let mut table = Table::new(&["CODE", "NAME", "RETRIABLE", "MEANING"], &[0]);
+    let mut table = Table::new(&[
+        ("CODE", Align::Right),
+        ("NAME", Align::Left),
+        ("RETRIABLE", Align::Left),
+        ("MEANING", Align::Wrap),
+    ]);
     for code in ErrorCode::all() {
         table.row(vec![
-            (code.0.to_string(), ""),
-            (code.name().unwrap_or_default().to_owned(), "1"),
-            (
-                if code.is_retriable() { "yes" } else { "no" }.to_owned(),
-                "2",
-            ),
-            (
-                about::error(code)
-                    .map_or("", |text| text.meaning)
-                    .to_owned(),
-                "",
-            ),
+            Cell::from(code.0),
+            Cell::new(code.name().unwrap_or_default(), Style::Bold),
+            Cell::new(if code.is_retriable() { "yes" } else { "no" }, Style::Dim),
+            Cell::from(about::error(code).map_or("", |text| text.meaning)),
         ]);
     }
     table.render(look)

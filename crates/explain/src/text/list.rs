@@ -1,22 +1,19 @@
 use klamm_protocol::ApiKey;
 
 use super::Look;
-use super::table::Table;
+use super::table::{Align, Cell, Style, Table};
 use crate::{Direction, about, message_schema};
 
 /// Formats a table of all APIs.
 pub fn list(look: Look) -> String {
-    let mut table = Table::new(
-        &[
-            "KEY",
-            "NAME",
-            "VERSIONS",
-            "FLEXIBLE",
-            "LISTENERS",
-            "PURPOSE",
-        ],
-        &[0],
-    );
+    let mut table = Table::new(&[
+        ("KEY", Align::Right),
+        ("NAME", Align::Left),
+        ("VERSIONS", Align::Left),
+        ("FLEXIBLE", Align::Left),
+        ("LISTENERS", Align::Left),
+        ("PURPOSE", Align::Wrap),
+    ]);
     for key in ApiKey::all() {
         let Some(schema) = message_schema(key, Direction::Request) else {
             continue;
@@ -32,15 +29,12 @@ pub fn list(look: Look) -> String {
             .map(|listener| crate::json::listener(*listener))
             .collect();
         table.row(vec![
-            (key.0.to_string(), "2"),
-            (key.name().unwrap_or_default().to_owned(), ""),
-            (versions, ""),
-            (schema.flexible_versions.to_string(), "2"),
-            (listeners.join(", "), "2"),
-            (
-                about::message(&schema.name).unwrap_or_default().to_owned(),
-                "",
-            ),
+            Cell::new(key.0, Style::Dim),
+            Cell::from(key.name().unwrap_or_default()),
+            Cell::from(versions),
+            Cell::new(schema.flexible_versions, Style::Dim),
+            Cell::new(listeners.join(", "), Style::Dim),
+            Cell::from(about::message(&schema.name).unwrap_or_default()),
         ]);
     }
     table.render(look)

@@ -1,5 +1,5 @@
 use super::page::{facts_table, paragraph};
-use super::table::Table;
+use super::table::{Align, Cell, Style, Table};
 use super::{Look, layout, schema_text};
 use crate::{NoSuchRecord, RecordType, Tree, about, smallest_record};
 
@@ -63,21 +63,22 @@ pub fn record_page(
 
 /// Formats a table of all record types.
 pub fn record_list(look: Look) -> String {
-    let headings = ["TYPE", "NAME", "VERSIONS", "FLEXIBLE", "TOPIC", "PURPOSE"];
-    let mut table = Table::new(&headings, &[0]);
+    let mut table = Table::new(&[
+        ("TYPE", Align::Right),
+        ("NAME", Align::Left),
+        ("VERSIONS", Align::Left),
+        ("FLEXIBLE", Align::Left),
+        ("TOPIC", Align::Left),
+        ("PURPOSE", Align::Wrap),
+    ]);
     for kind in RecordType::all() {
         table.row(vec![
-            (kind.code.to_string(), "2"),
-            (kind.name.to_owned(), ""),
-            (kind.value.valid_versions.to_string(), ""),
-            (kind.value.flexible_versions.to_string(), "2"),
-            (kind.contents.topic().unwrap_or_default().to_owned(), "2"),
-            (
-                about::message(&kind.value.name)
-                    .unwrap_or_default()
-                    .to_owned(),
-                "",
-            ),
+            Cell::new(kind.code, Style::Dim),
+            Cell::from(kind.name),
+            Cell::from(kind.value.valid_versions),
+            Cell::new(kind.value.flexible_versions, Style::Dim),
+            Cell::new(kind.contents.topic().unwrap_or_default(), Style::Dim),
+            Cell::from(about::message(&kind.value.name).unwrap_or_default()),
         ]);
     }
     table.render(look)

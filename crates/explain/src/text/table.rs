@@ -1,102 +1,321 @@
-use super::{Look, wrap};
+//! The table renderer of the `klamm` binary. This module is not part of the stable API.
 
-/// A column may not make the others too narrow.
-const WIDEST: usize = 64;
-/// A last column narrower than this stands below the others.
-const NARROWEST: usize = 24;
-/// How far it is indented where it stands below the others.
-const BELOW: usize = 18;
+use unicode_width::UnicodeWidthStr;
 
-/// Columns of text, each cell with the terminal's code for its colour; the last one is wrapped where
-/// the width is known.
-pub(super) struct Table {
-    rows: Vec<Vec<(String, &'static str)>>,
-    /// Columns that are aligned to the right.
-    right: &'static [usize],
+use super::{Look, colour, printable};
+use crate::Part;
+
+/// The space between columns.
+const GAP: &str = "  ";
+/// The minimum width of a shortened column.
+const MIN_TEXT_WIDTH: usize = 12;
+/// In a table with a wrapped column, a wider cell overflows instead of widening every row.
+const MAX_PADDED_WIDTH: usize = 64;
+/// With less space than this, a wrapped cell moves below the rest of its row.
+const MIN_WRAP_WIDTH: usize = 24;
+/// The indentation of a cell that was moved below its row.
+const WRAP_INDENT: usize = 18;
+
+/// A text style for colour terminals.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Style {
+    #[default]
+    Plain,
+    Bold,
+    Good,
+    Warn,
+    Bad,
+    Dim,
+    /// The colour of a message part.
+    Part(Part),
+}
+
+impl Style {
+    /// Applies the style if `look` allows colours.
+    pub fn paint(self, text: &str, look: Look) -> String {
+        let code = match self {
+            Self::Plain => "",
+            Self::Bold => "1",
+            Self::Good => "32",
+            Self::Warn => "33",
+            Self::Bad => "31",
+            Self::Dim => "2",
+            Self::Part(part) => colour(part),
+        };
+        look.paint(code, text)
+    }
+}
+
+/// A column's alignment, and its behaviour on a narrow terminal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Align {
+    Left,
+    Right,
+    /// Left-aligned, and shortened with an ellipsis if necessary.
+    Text,
+    /// Left-aligned, and wrapped if necessary. Only for the last column.
+    Wrap,
+}
+
+/// A table cell. Control characters in its text are escaped.
+#[derive(Clone, Debug, Default)]
+pub struct Cell {
+    text: String,
+    style: Style,
+}
+
+impl Cell {
+    pub fn new(text: impl ToString, style: Style) -> Self {
+        Self {
+            text: printable(&text.to_string()),
+            style,
+        }
+    }
+}
+
+impl<T: ToString> From<T> for Cell {
+    fn from(text: T) -> Self {
+        Self::new(text, Style::Plain)
+    }
+}
+
+/// Aligned columns under a row of headings.
+#[derive(Debug)]
+pub struct Table {
+    aligns: Vec<Align>,
+    rows: Vec<Vec<Cell>>,
 }
 
 impl Table {
-    pub(super) fn new(headings: &[&str], right: &'static [usize]) -> Self {
-        let headings = headings
+    pub fn new(columns: &[(&'static str, Align)]) -> Self {
+        let (headings, aligns) = columns
             .iter()
-            .map(|text| ((*text).to_owned(), "1"))
-            .collect();
+            .map(|(title, align)| (Cell::new(title, Style::Bold), *align))
+            .unzip();
         Self {
+            aligns,
             rows: vec![headings],
-            right,
         }
     }
 
-    pub(super) fn row(&mut self, cells: Vec<(String, &'static str)>) {
+    /// Adds a row. Trailing cells may be omitted.
+    pub fn row(&mut self, cells: Vec<Cell>) {
+        debug_assert!(cells.len() <= self.aligns.len(), "more cells than columns");
         self.rows.push(cells);
     }
 
-    pub(super) fn render(&self, look: Look) -> String {
-        let columns = self.rows.iter().map(Vec::len).max().unwrap_or(0);
-        let widths: Vec<usize> = (0..columns)
-            .map(|column| {
-                let cells = self.rows.iter().filter_map(|row| row.get(column));
-                let widest = cells.map(|(text, _)| text.chars().count()).max();
-                widest.unwrap_or(0).min(WIDEST)
-            })
-            .collect();
+    pub fn render(&self, look: Look) -> String {
+        let widths = self.widths(look.width);
         let mut out = String::new();
         for row in &self.rows {
-            self.render_row(row, &widths, look, &mut out);
+            out.extend([self.render_row(row, &widths, look).trim_end(), "\n"]);
         }
         out
     }
 
-    fn render_row(
-        &self,
-        row: &[(String, &'static str)],
-        widths: &[usize],
-        look: Look,
-        out: &mut String,
-    ) {
-        let mut line = String::new();
-        let mut at = 0;
-        for (column, (text, code)) in row.iter().enumerate() {
-            let len = text.chars().count();
-            let pad = " ".repeat(widths[column].saturating_sub(len));
-            let is_last = column + 1 == row.len();
-            if is_last {
-                self.render_last(text, code, at, look, &mut line);
-                break;
+    fn widths(&self, available: Option<usize>) -> Vec<usize> {
+        let limit = match self.aligns.last() {
+            Some(Align::Wrap) => MAX_PADDED_WIDTH,
+            _ => usize::MAX,
+        };
+        let mut widths = vec![0; self.aligns.len()];
+        for row in &self.rows {
+            for (width, cell) in widths.iter_mut().zip(row) {
+                *width = cell.text.width().clamp(*width, limit);
             }
-            if self.right.contains(&column) {
-                line.push_str(&pad);
-                line.push_str(&look.paint(code, text));
-            } else {
-                line.push_str(&look.paint(code, text));
-                line.push_str(&pad);
-            }
-            line.push_str("  ");
-            at += widths[column].max(len) + 2;
         }
-        for part in line.split('\n').filter(|part| !part.trim().is_empty()) {
-            out.push_str(part.trim_end());
-            out.push('\n');
+        // Shrink the widest text column in small steps, so that columns share the loss.
+        loop {
+            let total = widths.iter().sum::<usize>() + GAP.len() * widths.len().saturating_sub(1);
+            let excess = total.saturating_sub(available.unwrap_or(total));
+            let widest = self
+                .aligns
+                .iter()
+                .zip(&mut widths)
+                .filter(|(align, width)| **align == Align::Text && **width > MIN_TEXT_WIDTH)
+                .map(|(_, width)| width)
+                .max();
+            match widest {
+                Some(width) if excess > 0 => {
+                    *width -= excess.min(*width - MIN_TEXT_WIDTH).min(*width / 8)
+                }
+                _ => return widths,
+            }
         }
     }
 
-    /// The last cell: beside the others where there is room, else below them.
-    fn render_last(&self, text: &str, code: &str, at: usize, look: Look, line: &mut String) {
-        let room = look.width.map(|width| (width, width.saturating_sub(at)));
-        let (indent, lines) = match room {
-            None => (at, vec![text.to_owned()]),
-            Some((_, room)) if room >= NARROWEST => (at, wrap(text, room)),
-            Some((width, _)) => (
-                BELOW,
-                wrap(text, width.saturating_sub(BELOW).max(NARROWEST)),
-            ),
-        };
-        for (index, part) in lines.iter().enumerate() {
-            if index > 0 || indent < at {
-                line.push('\n');
-                line.push_str(&" ".repeat(indent));
+    fn render_row(&self, cells: &[Cell], widths: &[usize], look: Look) -> String {
+        let mut line = String::new();
+        let mut column = 0;
+        for ((cell, &width), align) in cells.iter().zip(widths).zip(&self.aligns) {
+            let text = match align {
+                Align::Wrap => return append_wrapped(line, column, cell, look),
+                Align::Text => &shorten(&cell.text, width),
+                Align::Left | Align::Right => &cell.text,
+            };
+            let used = text.width();
+            let padding = " ".repeat(width.saturating_sub(used));
+            let painted = cell.style.paint(text, look);
+            match align {
+                Align::Right => line.extend([&padding, &painted, GAP]),
+                _ => line.extend([&painted, &padding, GAP]),
             }
-            line.push_str(&look.paint(code, part));
+            column += width.max(used) + GAP.len();
+        }
+        line
+    }
+}
+
+/// Appends a cell to a line that ends at `column`, or below it if there is too little space.
+fn append_wrapped(mut line: String, column: usize, cell: &Cell, look: Look) -> String {
+    let Some(width) = look.width else {
+        return line + &cell.style.paint(&cell.text, look);
+    };
+    let indent = if width >= column + MIN_WRAP_WIDTH {
+        column
+    } else {
+        WRAP_INDENT
+    };
+    let parts = wrap(&cell.text, width.saturating_sub(indent).max(MIN_WRAP_WIDTH));
+    for (index, part) in parts.iter().enumerate() {
+        if index > 0 || indent < column {
+            line.truncate(line.trim_end().len());
+            line.extend(["\n", &" ".repeat(indent)]);
+        }
+        line.push_str(&cell.style.paint(part, look));
+    }
+    line
+}
+
+/// Replaces the middle of a long text with an ellipsis. The end is kept because topic and partition
+/// names tend to differ there.
+fn shorten(text: &str, width: usize) -> String {
+    if text.width() <= width {
+        return text.to_owned();
+    }
+    let budget = width.saturating_sub(1);
+    let suffixes = text.char_indices().rev().map(|(index, _)| &text[index..]);
+    let tail = suffixes
+        .take_while(|tail| tail.width() <= budget / 2)
+        .last()
+        .unwrap_or_default();
+    format!("{}…{tail}", prefix(text, budget - tail.width()))
+}
+
+/// The longest proper prefix that fits in `width` terminal columns.
+fn prefix(text: &str, width: usize) -> &str {
+    let prefixes = text.char_indices().map(|(index, _)| &text[..index]);
+    prefixes
+        .take_while(|head| head.width() <= width)
+        .last()
+        .unwrap_or_default()
+}
+
+/// The number of terminal columns that a text occupies.
+pub fn display_width(text: &str) -> usize {
+    text.width()
+}
+
+/// Wraps text at whitespace into lines of at most `width` columns. Longer words are not split.
+pub fn wrap(text: &str, width: usize) -> Vec<String> {
+    let mut lines = Vec::new();
+    let mut line = String::new();
+    for word in text.split_whitespace() {
+        if !line.is_empty() && line.width() + 1 + word.width() > width {
+            lines.push(std::mem::take(&mut line));
+        }
+        if !line.is_empty() {
+            line.push(' ');
+        }
+        line.push_str(word);
+    }
+    lines.push(line);
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use expect_test::expect;
+
+    fn table() -> Table {
+        let mut table = Table::new(&[
+            ("PARTITION", Align::Text),
+            ("LEADS", Align::Right),
+            ("ERROR", Align::Text),
+        ]);
+        table.row(vec!["orders.europe.v1-0".into(), 7.into(), "".into()]);
+        let bad = Cell::new("PREFERRED_LEADER_NOT_AVAILABLE (80)", Style::Bad);
+        table.row(vec!["a-12".into(), 123_456.into(), bad]);
+        table
+    }
+
+    #[test]
+    fn columns_are_aligned() {
+        expect![[r#"
+            PARTITION            LEADS  ERROR
+            orders.europe.v1-0       7
+            a-12                123456  PREFERRED_LEADER_NOT_AVAILABLE (80)
+        "#]]
+        .assert_eq(&table().render(Look::default()));
+    }
+
+    #[test]
+    fn narrow_terminals_shorten_the_widest_text() {
+        let look = Look {
+            colour: false,
+            width: Some(44),
+        };
+        let text = table().render(look);
+        assert!(
+            text.lines().all(|line| line.chars().count() <= 44),
+            "{text}"
+        );
+        expect![[r#"
+            PARTITION            LEADS  ERROR
+            orders.europe.v1-0       7
+            a-12                123456  PREFERRE…LE (80)
+        "#]]
+        .assert_eq(&text);
+        let look = Look {
+            colour: false,
+            width: Some(3),
+        };
+        expect![[r#"
+            PARTITION      LEADS  ERROR
+            orders….v1-0       7
+            a-12          123456  PREFER… (80)
+        "#]]
+        .assert_eq(&table().render(look));
+    }
+
+    #[test]
+    fn colours_do_not_count_as_width() {
+        let look = Look {
+            colour: true,
+            width: None,
+        };
+        let text = table().render(look).replace('\x1b', "^");
+        expect![[r#"
+            ^[1mPARTITION^[0m            ^[1mLEADS^[0m  ^[1mERROR^[0m
+            orders.europe.v1-0       7
+            a-12                123456  ^[31mPREFERRED_LEADER_NOT_AVAILABLE (80)^[0m
+        "#]]
+        .assert_eq(&text);
+    }
+
+    #[test]
+    fn wide_and_combining_characters_stay_aligned() {
+        let mut table = Table::new(&[("CLIENT", Align::Text), ("N", Align::Right)]);
+        for name in ["注文".repeat(5), "e\u{301}".repeat(15)] {
+            table.row(vec![name.into(), 1.into()]);
+        }
+        for (width, expected) in [(None, 23), (Some(16), 16), (Some(15), 15)] {
+            let text = table.render(Look {
+                colour: false,
+                width,
+            });
+            assert!(text.lines().all(|line| line.width() == expected), "{text}");
         }
     }
 }

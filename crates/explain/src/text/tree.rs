@@ -1,14 +1,19 @@
-use super::table::Table;
+use super::Look;
+use super::table::{Align, Cell, Style, Table};
 use super::value::shown;
-use super::{Look, colour};
 use crate::{Node, Role, Tree};
 
 /// Formats one row per node: offset, length, name, type, value, encoding and description.
 pub fn tree(tree: &Tree, look: Look) -> String {
-    let headings = [
-        "OFFSET", "LENGTH", "FIELD", "TYPE", "VALUE", "ENCODING", "MEANING",
-    ];
-    let mut table = Table::new(&headings, &[0, 1]);
+    let mut table = Table::new(&[
+        ("OFFSET", Align::Right),
+        ("LENGTH", Align::Right),
+        ("FIELD", Align::Left),
+        ("TYPE", Align::Left),
+        ("VALUE", Align::Left),
+        ("ENCODING", Align::Left),
+        ("MEANING", Align::Wrap),
+    ]);
     for child in &tree.root.children {
         add(child, 0, &mut table);
     }
@@ -16,18 +21,19 @@ pub fn tree(tree: &Tree, look: Look) -> String {
 }
 
 fn add(node: &Node, depth: usize, table: &mut Table) {
-    let code = colour(node.part);
+    let style = if is_named(node) {
+        Style::Part(node.part)
+    } else {
+        Style::Dim
+    };
     table.row(vec![
-        (node.offset.to_string(), "2"),
-        (node.len.to_string(), "2"),
-        (
-            format!("{}{}", "  ".repeat(depth), node.name),
-            if is_named(node) { code } else { "2" },
-        ),
-        (node.ty.to_string(), "2"),
-        (shown(node), ""),
-        (node.encoding.to_owned(), "2"),
-        (node.about().to_owned(), ""),
+        Cell::new(node.offset, Style::Dim),
+        Cell::new(node.len, Style::Dim),
+        Cell::new(format!("{}{}", "  ".repeat(depth), node.name), style),
+        Cell::new(&node.ty, Style::Dim),
+        Cell::from(shown(node)),
+        Cell::new(node.encoding, Style::Dim),
+        Cell::from(node.about()),
     ]);
     for child in &node.children {
         add(child, depth + 1, table);
@@ -36,9 +42,9 @@ fn add(node: &Node, depth: usize, table: &mut Table) {
         // Offsets restart at 0 in a decompressed region.
         let title = format!("{}({})", "  ".repeat(depth + 1), region.what);
         table.row(vec![
-            (String::new(), ""),
-            (region.bytes.len().to_string(), "2"),
-            (title, "1"),
+            Cell::from(String::new()),
+            Cell::new(region.bytes.len(), Style::Dim),
+            Cell::new(title, Style::Bold),
         ]);
         for child in &region.nodes {
             add(child, depth + 2, table);
