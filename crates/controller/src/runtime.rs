@@ -1,7 +1,353 @@
-//! State of a running controller that is not in the metadata log.
+//! The controller runtime: the state machine that both the server and the simulator drive.
+//!
+//! [`Runtime`] handles standby replay, activation, pending responses, failure detection, periodic
+//! tasks and the snapshot policy. Its driver supplies the time, the network and a
+//! [`MetadataStorage`], and repeats three steps:
+//!
+//! 1. Call [`Runtime::poll`] until it returns `None`, and act on each [`Output`]. This must follow
+//!    every input, a tick included.
+//! 2. Wait for an input or for [`Runtime::deadline`]. Raft messages and disk completions go to the
+//!    [`DurableRaft`]. Other requests are decided through [`Runtime::active`], and their responses
+//!    go to [`Runtime::respond_after`].
+//! 3. Call [`Runtime::tick`].
+//!
+//! # Images
+//!
+//! A standby applies committed records incrementally. On activation it also applies the uncommitted
+//! end of its log. The active controller applies records as it appends them, so that each decision
+//! sees the previous ones. Whatever depends on them (responses, including those to reads, leader
+//! change reports and snapshots) waits for the high watermark.
+//!
+//! A controller that steps down must discard its uncommitted records. It therefore keeps a
+//! copy-on-write checkpoint of a recent committed image, and resumes replay from there. A sole voter
+//! cannot be replaced, so it saves that memory.
 
+mod activation;
+mod active;
+mod batches;
+mod config;
 mod connections;
 mod detector;
+mod output;
+mod periodic;
+mod replay;
+mod snapshot;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+#[cfg(test)]
+mod tests;
 
-pub use connections::{ConnectionId, Connections};
-pub use detector::FailureDetector;
+use std::time::Duration;
+
+use klamm_metadata::{Broker, Features, Image};
+use klamm_protocol::Offset;
+use klamm_raft::{DurableRaft, Now, Raft};
+use thiserror::Error;
+
+pub use active::{Active, Pending, WriteError};
+pub use config::Config;
+pub use connections::ConnectionId;
+pub use output::{LeaderChanges, Output};
+pub use replay::MetadataStorage;
+pub use snapshot::{Snapshot, SnapshotPolicy};
+
+use active::ActiveState;
+use output::{Deferred, Outbox};
+use replay::Replay;
+
+/// Bytes appended between checkpoints. This bounds the replay after a step-down.
+const CHECKPOINT_BYTES: usize = 1 << 20;
+/// The shortest stall that is reported.
+const REPORTED_STALL: Duration = Duration::from_secs(1);
+
+/// A failure after which the controller must stop.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum Error<E> {
+    /// The storage failed.
+    #[error(transparent)]
+    Storage(#[from] E),
+    /// A new cluster cannot be bootstrapped.
+    #[error("the metadata log is empty and there are no bootstrap records")]
+    NoBootstrap,
+    /// The activation records could not be written.
+    #[error(transparent)]
+    Activation(WriteError),
+}
+
+/// One controller, active or standby. `T` is the driver's token for a pending response.
+#[derive(Debug)]
+pub struct Runtime<T> {
+    config: Config,
+    /// The standby's state, or the active controller's checkpoint.
+    committed: Replay,
+    active: Option<ActiveState>,
+    snapshots: SnapshotPolicy,
+    outbox: Outbox<T>,
+}
+
+impl<T> Runtime<T> {
+    /// Creates a standby. The first poll loads its state.
+    pub fn new(config: Config, snapshots: SnapshotPolicy) -> Self {
+        Self {
+            config,
+            committed: Replay::default(),
+            active: None,
+            snapshots,
+            outbox: Outbox::new(),
+        }
+    }
+
+    /// Performs pending storage operations and returns the next output.
+    pub fn poll<S: MetadataStorage>(
+        &mut self,
+        raft: &mut DurableRaft,
+        storage: &mut S,
+        now: Now,
+    ) -> Result<Option<Output<T>>, Error<S::Error>> {
+        loop {
+            // Raft goes first, so that the storage has every record before the replay reads it.
+            if let Some(effect) = raft.poll(storage, now)? {
+                return Ok(Some(Output::Raft(effect)));
+            }
+            if let Some(state) = self.active.take_if(|state| !state.is_current(raft)) {
+                self.step_down(state);
+            }
+            match &mut self.active {
+                Some(state) if state.is_poisoned => {
+                    let mut replay = self.committed.clone();
+                    replay.advance(raft.log().end(), raft, storage)?;
+                    state.image = replay.loader.into_image();
+                    state.is_poisoned = false;
+                    self.outbox.push(Output::ImageRebuilt);
+                }
+                Some(state) => state.committed_end = high_watermark(raft),
+                None => {
+                    let bytes = self
+                        .committed
+                        .advance(high_watermark(raft), raft, storage)?;
+                    self.snapshots.add_bytes(bytes, now.elapsed);
+                    if raft.is_leader() {
+                        self.activate(raft, storage, now)?;
+                        continue;
+                    }
+                }
+            }
+            self.capture_image(raft, now);
+            self.release(high_watermark(raft));
+            return Ok(self.outbox.pop());
+        }
+    }
+
+    fn activate<S: MetadataStorage>(
+        &mut self,
+        raft: &mut DurableRaft,
+        storage: &mut S,
+        now: Now,
+    ) -> Result<(), Error<S::Error>> {
+        let committed_features = self.committed_features().clone();
+        let mut replay = match needs_checkpoints(raft) {
+            true => self.committed.clone(),
+            false => std::mem::take(&mut self.committed),
+        };
+        let bytes = replay.advance(raft.log().end(), raft, storage)?;
+        self.snapshots.add_bytes(bytes, now.elapsed);
+        let records = activation::records(&replay.loader, &self.config, storage)?;
+        let image = replay.loader.into_image();
+        self.outbox
+            .defer(replay.end, Deferred::Features(image.features().clone()));
+        self.active = Some(ActiveState::new(
+            image,
+            committed_features,
+            &self.config,
+            raft,
+            now,
+        ));
+        let mut active = self.active(raft, now).expect("this node is the leader");
+        active.write_activation(&records).map_err(Error::Activation)
+    }
+
+    fn step_down(&mut self, state: ActiveState) {
+        let is_committed = state.end <= state.committed_end && !state.is_poisoned;
+        #[cfg(feature = "testing")]
+        let is_committed =
+            is_committed || matches!(self.config.fault, Some(testing::Fault::KeepUncommitted));
+        if is_committed {
+            self.committed = Replay::new(state.image, state.committed_end);
+        }
+        while let Some(deferred) = self.outbox.pop_deferred(Offset(i64::MAX)) {
+            match deferred {
+                Deferred::Response(token) => self.outbox.push(Output::NotController(token)),
+                Deferred::Snapshot(_) => self.snapshots.finished(),
+                Deferred::LeaderChanges(_) | Deferred::Features(_) | Deferred::Checkpoint(_) => {}
+            }
+        }
+    }
+
+    /// Captures the image for a snapshot or a checkpoint, if one is due.
+    fn capture_image(&mut self, raft: &Raft, now: Now) {
+        let end = raft.log().end();
+        let is_snapshot_due = self.can_snapshot(raft) && self.snapshots.start_if_due(now.elapsed);
+        // A snapshot allows the log after an older checkpoint to be deleted.
+        if let Some(state) = &mut self.active
+            && (is_snapshot_due || state.bytes_since_checkpoint >= CHECKPOINT_BYTES)
+            && needs_checkpoints(raft)
+        {
+            state.bytes_since_checkpoint = 0;
+            let checkpoint = Replay::new(state.image.clone(), end);
+            self.outbox
+                .defer(end, Deferred::Checkpoint(Box::new(checkpoint)));
+        }
+        if is_snapshot_due {
+            let snapshot = Snapshot::at_log_end(self.image(), raft);
+            self.outbox
+                .defer(end, Deferred::Snapshot(Box::new(snapshot)));
+        }
+    }
+
+    fn can_snapshot(&self, raft: &Raft) -> bool {
+        let Replay { loader, end } = &self.committed;
+        let log = raft.log();
+        let is_new = log.latest_snapshot().is_none_or(|id| id.offset < log.end());
+        is_new && (self.is_active() || *end == log.end() && !loader.in_transaction())
+    }
+
+    fn release(&mut self, high_watermark: Offset) {
+        while let Some(deferred) = self.outbox.pop_deferred(high_watermark) {
+            match deferred {
+                Deferred::Response(token) => self.outbox.push(Output::Respond(token)),
+                Deferred::LeaderChanges(changes) => {
+                    self.outbox.push(Output::LeadersChanged(changes))
+                }
+                Deferred::Snapshot(snapshot) => self.outbox.push(Output::Snapshot(snapshot)),
+                Deferred::Checkpoint(checkpoint) => self.committed = *checkpoint,
+                Deferred::Features(features) => {
+                    if let Some(state) = &mut self.active {
+                        state.committed_features = features;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Access to the active controller for one input; `None` on a standby.
+    pub fn active<'a>(&'a mut self, raft: &'a mut DurableRaft, now: Now) -> Option<Active<'a, T>> {
+        let state = self
+            .active
+            .as_mut()
+            .filter(|state| state.is_current(raft) && !state.is_poisoned)?;
+        let stall = state
+            .detector
+            .discount_stall(state.image.cluster(), crate::Now(now.elapsed));
+        if stall >= REPORTED_STALL {
+            self.outbox.push(Output::Stalled(stall));
+        }
+        Some(Active {
+            state,
+            config: &self.config,
+            snapshots: &mut self.snapshots,
+            outbox: &mut self.outbox,
+            raft,
+            now,
+        })
+    }
+
+    /// Holds a response until the high watermark reaches `at`. The token comes back exactly once, in
+    /// [`Output::Respond`] or [`Output::NotController`].
+    pub fn respond_after(&mut self, at: Offset, token: T) {
+        #[cfg(feature = "testing")]
+        if matches!(self.config.fault, Some(testing::Fault::RespondBeforeCommit)) {
+            return self.outbox.push(Output::Respond(token));
+        }
+        self.outbox.defer(at, Deferred::Response(token));
+    }
+
+    /// Runs the timers of Raft and of the active controller.
+    ///
+    /// If requests are waiting, `queued_since` must be no later than the arrival of the oldest. Broker
+    /// timeouts expire only up to that time, because the queue may hold a heartbeat.
+    pub fn tick(&mut self, raft: &mut DurableRaft, now: Now, queued_since: Option<Duration>) {
+        #[cfg(feature = "testing")]
+        let queued_since = queued_since
+            .filter(|_| !matches!(self.config.fault, Some(testing::Fault::IgnoreQueue)));
+        raft.tick(now);
+        if let Some(mut active) = self.active(raft, now)
+            && let Err(error) = active.tick(crate::Now(queued_since.unwrap_or(now.elapsed)))
+        {
+            self.outbox.push(Output::TaskFailed(error));
+        }
+    }
+
+    /// When to call [`Runtime::tick`] at the latest, on the scale of [`Now::elapsed`].
+    pub fn deadline(&self, raft: &Raft) -> Option<Duration> {
+        let active = self.active.as_ref().and_then(ActiveState::deadline);
+        let snapshot = self
+            .snapshots
+            .deadline()
+            .filter(|_| self.can_snapshot(raft));
+        [raft.deadline(), active, snapshot]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    /// Reports that the write of an [`Output::Snapshot`] has succeeded or failed.
+    pub fn snapshot_finished(&mut self) {
+        self.snapshots.finished();
+    }
+
+    /// Whether this node is the active controller.
+    pub fn is_active(&self) -> bool {
+        self.active.is_some()
+    }
+
+    /// Whether this node is active, but its activation records are not committed yet.
+    pub fn is_activating(&self) -> bool {
+        self.active
+            .as_ref()
+            .is_some_and(|state| state.committed_end < state.activation_end)
+    }
+
+    /// The current metadata. On the active controller it includes uncommitted records.
+    pub fn image(&self) -> &Image {
+        self.active
+            .as_ref()
+            .map_or(self.committed.loader.image(), |state| &state.image)
+    }
+
+    /// The offset after the last record in [`Runtime::image`].
+    pub fn end(&self, raft: &Raft) -> Offset {
+        if self.is_active() {
+            raft.log().end()
+        } else {
+            self.committed.end
+        }
+    }
+
+    /// The finalized features at the high watermark. ApiVersions must use these and respond at once,
+    /// because voters negotiate versions before they can commit anything.
+    pub fn committed_features(&self) -> &Features {
+        self.active
+            .as_ref()
+            .map_or(self.image().features(), |state| &state.committed_features)
+    }
+
+    /// The number of responses that are waiting for the high watermark.
+    pub fn pending_responses(&self) -> usize {
+        self.outbox.pending_responses()
+    }
+
+    /// The time since the broker's last heartbeat; `None` on a standby or without a session.
+    pub fn heartbeat_age(&self, broker: &Broker, now: Now) -> Option<Duration> {
+        let sessions = &self.active.as_ref()?.detector.sessions;
+        sessions.unheard_for(broker, crate::Now(now.elapsed))
+    }
+}
+
+fn high_watermark(raft: &Raft) -> Offset {
+    raft.high_watermark().unwrap_or(Offset(0))
+}
+
+fn needs_checkpoints(raft: &Raft) -> bool {
+    raft.voters().len() > 1
+}

@@ -10,6 +10,7 @@
 //! This crate is pure: no clock, socket, file, thread or randomness.
 
 mod control;
+mod durable;
 mod election_state;
 mod endpoints;
 mod kraft_version;
@@ -27,6 +28,7 @@ mod voter_history;
 mod voters;
 
 pub use control::{ControlError, ControlRecord};
+pub use durable::{ControlRecords, DurableRaft, Effect, Storage};
 pub use election_state::ElectionState;
 pub use endpoints::{Endpoint, Endpoints, Node};
 pub use kraft_version::KRaftVersion;

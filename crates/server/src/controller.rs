@@ -1,56 +1,53 @@
-//! The active controller: one task owns the image, the sessions and the quorum, so that no handler
-//! needs a lock.
+//! Drives the controller [`Runtime`] with real time, sockets and files.
+//!
+//! One task, on its own thread, owns the runtime and the quorum, so no handler takes a lock.
+//! Connections submit work as closures through the bounded queue of a [`Handle`]. This module decides
+//! nothing: it passes inputs to the runtime, and turns its outputs into I/O, log lines and metrics.
 
-mod activation;
 mod active;
 mod fatal;
 mod handle;
-mod pace;
+mod node_info;
+mod outputs;
 mod peer;
-mod reading;
-mod refusals;
-mod rounds;
-mod timers;
+mod status;
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_controller::runtime::FailureDetector;
-use klamm_metadata::{AuthorizerConfig, CLUSTER_NAME, Image, Operation, ResourceType};
-use klamm_protocol::{BrokerId, Offset};
-use klamm_raft::{Leadership, SendError};
+use klamm_controller::runtime::Runtime;
+use klamm_metadata::{CLUSTER_NAME, Features, Image, Operation, ResourceType};
+use klamm_protocol::{BrokerId, ErrorCode, Offset, Uuid};
 use tokio::sync::oneshot;
 use tokio::time::sleep_until;
 
-pub(crate) use active::{Active, CommitError, Pending};
+pub(crate) use active::{Active, CommitError};
 pub use fatal::Fatal;
-pub(crate) use fatal::next_step;
 pub(crate) use handle::{Handle, Stopped, channels};
-pub(crate) use pace::Pace;
+pub(crate) use klamm_controller::runtime::Pending;
+pub(crate) use node_info::NodeInfo;
 pub(crate) use peer::{ConnectionId, Peer};
-pub(crate) use reading::Readiness;
+pub(crate) use status::Readiness;
 
 use crate::client::{Client, allows};
 use crate::clock::Clock;
 use crate::metrics::Meters;
-use crate::node::NodeInfo;
-use crate::quorum::{DiskEvent, Loaded, Quorum, QuorumAnswer, QuorumEvent};
+use crate::paced::Paced;
+use crate::quorum::{DiskEvent, Quorum, QuorumAnswer, snapshot_policy};
 use crate::shared::Sharing;
-use active::Lead;
 use handle::{Inputs, Work};
-use refusals::Refusals;
-use rounds::{RoundSettings, Rounds};
 
-/// How many requests are taken before the controller looks at its clock again.
-const MAX_AT_ONCE: usize = 100;
+/// The most requests that are handled between two ticks.
+const MAX_BATCH: usize = 100;
+/// The most broker ids whose rejected registrations are tracked. Peers choose the ids.
+const MAX_REJECTED_BROKERS: usize = 1_000;
 
-/// An answer that is told whether what it waits for is committed.
-pub(crate) struct Waiter(Box<dyn FnOnce(bool) + Send>);
+/// Sends a pending response. Its argument is false if the controller stepped down before the commit.
+pub(crate) struct Responder(Box<dyn FnOnce(bool) + Send>);
 
-impl std::fmt::Debug for Waiter {
+impl std::fmt::Debug for Responder {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Waiter")
+        f.write_str("Responder")
     }
 }
 
@@ -59,16 +56,13 @@ impl std::fmt::Debug for Waiter {
 pub(crate) struct Controller {
     clock: Clock,
     node: Arc<NodeInfo>,
+    runtime: Runtime<Responder>,
     quorum: Quorum,
-    /// The broker of the same node, if it is one.
+    /// Publishes the log's progress to the broker of a combined node.
     sharing: Option<Sharing>,
     meters: Meters,
-    lead: Option<Lead>,
-    /// What is committed, while this node does not lead.
-    standby: Image,
-    /// Answers that wait for the high watermark, by offset.
-    parked: VecDeque<(Offset, Waiter)>,
-    failed: Option<Fatal>,
+    /// Rate-limits the log, because a rejected broker retries several times a second.
+    rejected_registrations: Paced<BrokerId, (Uuid, ErrorCode)>,
 }
 
 impl Controller {
@@ -78,27 +72,36 @@ impl Controller {
         quorum: Quorum,
         sharing: Option<Sharing>,
     ) -> Self {
+        let snapshots = snapshot_policy(&node.settings.metadata_log);
         Self {
             clock,
+            runtime: Runtime::new(node.runtime_config(), snapshots),
             node,
             quorum,
             sharing,
             meters: Meters::new(clock.elapsed()),
-            lead: None,
-            standby: Image::new(),
-            parked: VecDeque::new(),
-            failed: None,
+            rejected_registrations: Paced::new(MAX_REJECTED_BROKERS),
         }
     }
 
-    /// Runs until it is told to stop, or cannot go on.
+    /// Runs until shutdown or a fatal error.
     pub(crate) async fn run(mut self, mut inputs: Inputs) -> Result<(), Fatal> {
-        let mut batch = Vec::with_capacity(MAX_AT_ONCE);
+        self.drain_outputs()?;
+        // Only a sole voter is active this early, and it needs only its disk to commit. Wait for that,
+        // so that the first ApiVersions response has the finalized features.
+        while self.runtime.is_activating()
+            && let Some(event) = inputs.disk.recv().await
+        {
+            self.handle_disk_event(event)?;
+        }
+
+        let mut batch = Vec::with_capacity(MAX_BATCH);
+        // All work that was queued before this time has been handled.
         let mut handled_until = Duration::ZERO;
         loop {
-            self.settle()?;
-            let deadline = self.deadline().map(|at| self.clock.instant(at).into());
-            let time_comes = async {
+            let deadline = self.runtime.deadline(self.quorum.raft());
+            let deadline = deadline.map(|at| self.clock.instant(at).into());
+            let timer = async {
                 match deadline {
                     Some(deadline) => sleep_until(deadline).await,
                     None => std::future::pending().await,
@@ -109,228 +112,90 @@ impl Controller {
                 biased;
                 _ = &mut inputs.stop => return Ok(()),
                 Some(event) = inputs.disk.recv() => {
-                    self.woke(idle_since);
-                    self.disk_event(event)?;
+                    self.record_idle_time(idle_since);
+                    self.handle_disk_event(event)?;
                 }
                 Some(id) = inputs.closed.recv() => {
-                    self.woke(idle_since);
-                    if let Some(active) = self.active() {
-                        active.lead.detector.connections.close(id, active.now.into());
+                    self.record_idle_time(idle_since);
+                    if let Some(mut active) = self.active() {
+                        active.runtime.connection_closed(id);
                     }
+                    self.drain_outputs()?;
                 }
-                count = inputs.work.recv_many(&mut batch, MAX_AT_ONCE) => {
+                count = inputs.work.recv_many(&mut batch, MAX_BATCH) => {
                     if count == 0 {
-                        // Nobody can reach it any more.
+                        // Every handle has been dropped.
                         return Ok(());
                     }
-                    let mut begun = self.woke(idle_since);
+                    let mut started = self.record_idle_time(idle_since);
                     for Work { queued, run } in batch.drain(..) {
                         run(&mut self);
-                        handled_until = queued;
-                        // The disk begins with it while the next one is decided.
-                        self.settle()?;
+                        // The disk writes these records while the next request is decided.
+                        self.drain_outputs()?;
                         let now = self.clock.elapsed();
-                        self.meters.worked(queued, begun, now);
-                        begun = now;
+                        self.meters.worked(queued, started, now);
+                        (handled_until, started) = (queued, now);
                     }
                 }
-                () = time_comes => {
-                    self.woke(idle_since);
+                () = timer => {
+                    self.record_idle_time(idle_since);
                 }
             }
-            let now = self.clock.elapsed();
+            let now = self.clock.now();
             if inputs.work.is_empty() && inputs.closed.is_empty() {
-                handled_until = now;
+                handled_until = now.elapsed;
             }
-            self.tick(handled_until);
+            self.runtime
+                .tick(&mut self.quorum.raft, now.into(), Some(handled_until));
+            self.drain_outputs()?;
         }
     }
 
-    /// Notes that there is something to do again, and says since when.
-    fn woke(&mut self, idle_since: Duration) -> Duration {
+    /// Returns the current time.
+    fn record_idle_time(&mut self, since: Duration) -> Duration {
         let now = self.clock.elapsed();
-        self.meters.waited(idle_since, now);
+        self.meters.waited(since, now);
         now
     }
 
-    /// Carries out what the quorum wants done, until there is nothing left.
-    fn settle(&mut self) -> Result<(), Fatal> {
-        if let Some(fatal) = self.failed.take() {
-            return Err(fatal);
-        }
-        loop {
-            let now = self.clock.now();
-            if self.lead.as_ref().is_some_and(|lead| lead.is_broken) {
-                self.reload()?;
-            }
-            self.quorum.carry_out(now.into())?;
-            match self.quorum.poll_event() {
-                Some(QuorumEvent::Leadership(leadership)) => self.lead_or_follow(leadership)?,
-                Some(QuorumEvent::Committed(offset)) => self.committed(offset)?,
-                // A quorum of one has nobody to ask, and nobody to fetch snapshots from.
-                Some(QuorumEvent::Send(send)) => {
-                    let unreachable = Err(SendError::Unreachable);
-                    self.quorum.answered(send.id, unreachable, now.into());
-                }
-                Some(QuorumEvent::Replaced(_)) => {
-                    unreachable!("a quorum of one has nobody to fetch snapshots from")
-                }
-                None => break,
-            }
-        }
-        if let Some(sharing) = &self.sharing {
-            sharing.tell(self.quorum.raft());
-        }
-        Ok(())
-    }
-
-    fn disk_event(&mut self, event: DiskEvent) -> Result<(), Fatal> {
-        let is_about_snapshot = matches!(
-            event,
-            DiskEvent::SnapshotMade { .. } | DiskEvent::SnapshotFailed(_)
-        );
-        if let DiskEvent::SnapshotMade { len, .. } = &event {
-            self.meters.made_snapshot(*len, self.clock.elapsed());
-        }
-        if is_about_snapshot && let Some(lead) = &mut self.lead {
-            lead.pace.ended();
-        }
-        Ok(self.quorum.disk_event(event, self.clock.now().into())?)
-    }
-
-    fn lead_or_follow(&mut self, leadership: Leadership) -> Result<(), Fatal> {
-        tracing::info!(
-            epoch = leadership.epoch.0,
-            leader = leadership.leader.map_or(-1, |id| id.0),
-            "metadata quorum"
-        );
-        self.meters.new_active_controllers += u64::from(leadership.leader.is_some());
-        if self.lead.take().is_some() {
-            self.meters.stopped_leading();
-            for (_, Waiter(tell)) in self.parked.drain(..) {
-                tell(false);
-            }
-        }
-        match leadership.start {
-            Some(_) => self.activate(leadership),
-            None => self.stand_by(),
-        }
-    }
-
-    fn stand_by(&mut self) -> Result<(), Fatal> {
-        if let Some(committed) = self.quorum.raft().high_watermark() {
-            self.quorum.settle_disk()?;
-            self.standby = self.quorum.store().load(committed)?.loader.into_image();
-        }
-        Ok(())
-    }
-
-    /// Takes over as the active controller.
-    fn activate(&mut self, leadership: Leadership) -> Result<(), Fatal> {
-        self.quorum.settle_disk()?;
-        let end = self.quorum.raft().log().end();
-        let Loaded { loader, log_bytes } = self.quorum.store().load(end)?;
-        let in_transaction = loader.in_transaction();
-        let image = loader.into_image();
+    fn handle_disk_event(&mut self, event: DiskEvent) -> Result<(), Fatal> {
         let now = self.clock.now();
-        let is_new = image.features().metadata_version().is_none();
-        self.standby = Image::new();
-        self.lead = Some(Lead {
-            epoch: leadership.epoch,
-            detector: FailureDetector::new(
-                self.node.settings.broker_session_timeout,
-                self.node.settings.connection_loss_grace,
-                self.node.own_broker(),
-                image.cluster(),
-                Offset(end.0 - 1),
-                now.into(),
-            ),
-            pace: Pace::new(&self.node.settings.metadata_log, log_bytes, now.elapsed),
-            rounds: Rounds::new(RoundSettings::of(&self.node.settings), now.elapsed),
-            refusals: Refusals::default(),
-            image,
-            is_broken: false,
-            begun_at: None,
-        });
-        let mut records = Vec::new();
-        if in_transaction {
-            records.push(activation::abort_transaction());
+        if let DiskEvent::SnapshotWritten { len, .. } = &event {
+            self.meters.made_snapshot(*len, now.elapsed);
         }
-        if is_new {
-            let bootstrap = self.quorum.store().bootstrap()?;
-            if bootstrap.is_empty() {
-                return Err(Fatal::NoBootstrap);
-            }
-            let min_isr = self.node.settings.controller.min_insync_replicas;
-            records.extend(activation::first_records(bootstrap, min_isr));
+        if event.finishes_snapshot() {
+            self.runtime.snapshot_finished();
         }
-        let Some(mut active) = self.active() else {
-            return Ok(());
-        };
-        let begun = active
-            .append(&records, true)
-            .and_then(|_| active.stay_registered());
-        match begun {
-            Ok(end) => {
-                active.lead.begun_at = Some(end);
-                Ok(())
-            }
-            Err(error) => Err(Fatal::Activation(error.to_string())),
-        }
+        self.quorum.handle_disk_event(event, now.into())?;
+        self.drain_outputs()
     }
 
-    /// Makes the image again from the log.
-    fn reload(&mut self) -> Result<(), Fatal> {
-        self.quorum.carry_out(self.clock.now().into())?;
-        self.quorum.settle_disk()?;
-        let end = self.quorum.raft().log().end();
-        let image = self.quorum.store().load(end)?.loader.into_image();
-        if let Some(lead) = &mut self.lead {
-            lead.image = image;
-            lead.is_broken = false;
-        }
-        Ok(())
-    }
-
-    fn committed(&mut self, offset: Offset) -> Result<(), Fatal> {
-        self.meters.committed(offset, self.clock.elapsed());
-        let ready = self.parked.partition_point(|(at, _)| *at <= offset);
-        for (_, Waiter(tell)) in self.parked.drain(..ready) {
-            tell(true);
-        }
-        if self.lead.is_none() {
-            self.stand_by()?;
-        }
-        Ok(())
-    }
-
-    /// The active controller; `None` while this node is not it.
+    /// The active controller; `None` on a standby.
     pub(crate) fn active(&mut self) -> Option<Active<'_>> {
         let now = self.clock.now();
-        let lead = self.lead.as_mut()?;
-        lead.detector
-            .discount_stall(lead.image.cluster(), now.into());
         Some(Active {
-            lead,
-            quorum: &mut self.quorum,
-            meters: &mut self.meters,
+            runtime: self.runtime.active(&mut self.quorum.raft, now.into())?,
+            rejected_registrations: &mut self.rejected_registrations,
             node: &self.node,
             now,
             by: None,
         })
     }
 
-    /// The cluster as this node knows it.
+    /// The current metadata. On the active controller it includes uncommitted records.
     pub(crate) fn image(&self) -> &Image {
-        self.lead.as_ref().map_or(&self.standby, |lead| &lead.image)
+        self.runtime.image()
     }
 
-    /// The end of what [`Controller::image`] has.
+    /// The offset after the last record in [`Controller::image`].
     pub(crate) fn end(&self) -> Offset {
-        match self.lead {
-            Some(_) => self.quorum.raft().log().end(),
-            None => self.quorum.raft().high_watermark().unwrap_or_default(),
-        }
+        self.runtime.end(self.quorum.raft())
+    }
+
+    /// The committed features, and their epoch: the last committed offset, or -1.
+    pub(crate) fn committed_features(&self) -> (&Features, Offset) {
+        let end = self.quorum.raft().high_watermark().unwrap_or(Offset(0));
+        (self.runtime.committed_features(), Offset(end.0 - 1))
     }
 
     pub(crate) fn node(&self) -> &NodeInfo {
@@ -343,50 +208,41 @@ impl Controller {
 
     /// Attributes a connection to the broker that sent a Fetch request on it.
     pub(crate) fn broker_fetched(&mut self, peer: &Peer, broker: BrokerId) {
-        if let Some(mut active) = self.active() {
-            active.identify(peer, broker, None);
+        if let Some(connection) = peer.id_if_open()
+            && let Some(mut active) = self.active()
+        {
+            active.runtime.broker_fetched(connection, broker);
         }
     }
 
-    /// Whether a client may do something to the cluster.
+    /// Whether the client is authorized for an operation on the cluster resource.
     pub(crate) fn allows_on_cluster(&self, client: &Client, operation: Operation) -> bool {
-        let authorizer: Option<&AuthorizerConfig> = self.node.settings.authorizer.as_ref();
-        let kind = ResourceType::Cluster;
+        let authorizer = self.node.settings.authorizer.as_ref();
         allows(
             self.image(),
             authorizer,
             client,
             operation,
-            kind,
+            ResourceType::Cluster,
             CLUSTER_NAME,
         )
     }
 
-    /// Tells `waiter` when everything before an offset is committed, or cannot be any more.
-    pub(crate) fn park(&mut self, at: Offset, waiter: impl FnOnce(bool) + Send + 'static) {
-        let committed = self.quorum.raft().high_watermark();
-        if committed.is_some_and(|committed| at <= committed) {
-            return waiter(true);
-        }
-        let after = self.parked.partition_point(|(parked, _)| *parked <= at);
-        let waiter = Waiter(Box::new(waiter));
-        self.parked.insert(after, (at, waiter));
+    /// Calls `respond` with true when the high watermark reaches `at`, or with false on a step-down.
+    pub(crate) fn park(&mut self, at: Offset, respond: impl FnOnce(bool) + Send + 'static) {
+        self.runtime.respond_after(at, Responder(Box::new(respond)));
     }
 
-    /// Hands a request to KRaft.
+    /// Passes a request to Raft.
     pub(crate) fn ask_quorum(
         &mut self,
         listener: &str,
         version: i16,
         request: klamm_raft::Request,
-        answer: oneshot::Sender<QuorumAnswer>,
+        respond: oneshot::Sender<QuorumAnswer>,
     ) {
         let now = self.clock.now().into();
-        self.quorum.request(listener, version, request, answer, now);
-    }
-
-    fn deadline(&self) -> Option<Duration> {
-        let of_quorum = self.quorum.deadline();
-        of_quorum.into_iter().chain(self.own_deadline()).min()
+        self.quorum
+            .handle_request(listener, version, request, respond, now);
     }
 }

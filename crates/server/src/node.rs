@@ -17,7 +17,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::apis::ControllerService;
 use crate::broker::Signals;
 use crate::clock::Clock;
-use crate::controller::{Controller, Fatal, channels};
+use crate::controller::{Controller, Fatal, NodeInfo, channels};
 use crate::endpoint::Endpoint as HttpEndpoint;
 use crate::features::supported_features;
 use crate::listener::{Bound, Tallies, listen};
@@ -25,27 +25,8 @@ use crate::machine::random_id;
 use crate::parts::{Home, PLAINTEXT, bind, endpoints, open_store, raft_settings, static_voters};
 use crate::quorum::{Durability, Quorum, StoreError};
 use crate::replicas::OpenError;
-use crate::settings::{ControllerSettings, Role, max_request_memory};
+use crate::settings::{ControllerSettings, max_request_memory};
 use crate::shared::{Shared, share};
-
-/// What the parts of a node know of it.
-#[derive(Clone, Debug)]
-pub(crate) struct NodeInfo {
-    /// The cluster's id.
-    pub(crate) cluster_id: String,
-    /// What the cluster is told of this node.
-    pub(crate) registration: ControllerRegistration,
-    /// The configuration.
-    pub(crate) settings: ControllerSettings,
-}
-
-impl NodeInfo {
-    /// The broker that this node is as well.
-    pub(crate) fn own_broker(&self) -> Option<BrokerId> {
-        let node = &self.settings.node;
-        node.roles.contains(&Role::Broker).then_some(node.id)
-    }
-}
 
 /// What a controller knows of the broker that its node is as well.
 #[derive(Clone, Debug)]

@@ -1,107 +1,76 @@
-//! KRaft with its log: what the state machine wants done is done here.
+//! Drives Raft with real files, for a controller or for a broker's metadata observer.
+//!
+//! A writer thread appends to the log and fsyncs whenever its queue is empty. The latest records stay
+//! in memory and serve followers that are caught up; other followers are served from the files, off
+//! the Raft thread. Snapshots are written on a separate thread from a copy of the image. An error on
+//! the log stops the node, because the contents of the disk are then unknown.
 
-mod batches;
 mod disk;
-mod incoming;
-mod places;
 mod replay;
 mod snapshots;
+mod storage;
 mod store;
 mod tail;
 mod transport;
 mod troubles;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use klamm_log::SnapshotId;
-use klamm_metadata::Frozen;
-use klamm_protocol::records::RecordBatch;
-use klamm_protocol::{LeaderEpoch, Offset};
 use klamm_raft::{
-    Answer, AnswerId, AppendError, ControlRecord, Inbound, KRaftVersion, Leadership, Now,
-    OffsetAndEpoch, Output, Raft, Read, Request, RequestId, Response, Send, SendError, Settings,
-    Start, UpgradeError,
+    Answer, AnswerId, DurableRaft, Effect, Inbound, Now, Raft, Read, Request, Response, Settings,
+    Start,
 };
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
 
-pub(crate) use batches::{BatchError, Target, batches};
 pub(crate) use disk::{DiskEvent, Durability};
 pub use replay::ReplayError;
 pub(crate) use replay::records;
-pub(crate) use snapshots::Making;
+pub(crate) use snapshots::snapshot_policy;
 pub use store::StoreError;
 pub(crate) use store::{Loaded, METADATA_DIR, Opened, Store};
 pub(crate) use transport::{Outcome, Transport};
 pub(crate) use troubles::Troubles;
 
 use crate::paced::Paced;
-use crate::settings::MetadataLogSettings;
-use disk::Disk;
-use incoming::Incoming;
-use places::{place, snapshot_id};
-use tail::Tail;
+use storage::LogStorage;
+use store::offset_and_epoch;
 
-/// How many kinds of incidents are remembered as told: their texts are others' to choose.
+/// The most distinct incidents that the log rate limiter tracks. Peers influence their text.
 const MAX_INCIDENTS: usize = 100;
 
-/// How many bytes of records are visited at a time.
-const VISIT_BYTES: usize = 1 << 20;
-
-/// Something that the quorum tells the node.
-#[derive(Debug)]
-pub(crate) enum QuorumEvent {
-    /// There is a new epoch, or its leader is known now.
-    Leadership(Leadership),
-    /// Records before this offset are committed.
-    Committed(Offset),
-    /// A snapshot came from the leader and has taken the place of the log: everything before its end
-    /// is committed.
-    Replaced(Offset),
-    /// A request to another node. What becomes of it goes to [`Quorum::answered`].
-    Send(Box<Send>),
-}
-
-/// The answer to a request that KRaft serves.
+/// The response to a Raft request.
 #[derive(Debug)]
 pub(crate) struct QuorumAnswer {
-    /// The answer without its records.
+    /// The response without its records.
     pub(crate) response: Response,
-    /// The records, or where they are.
     pub(crate) records: Records,
 }
 
-/// The records of an answer.
+/// The records of a Fetch or FetchSnapshot response.
 #[derive(Debug)]
 pub(crate) enum Records {
-    /// These.
     Memory(Bytes),
-    /// Those to be read from the files, which may take a while.
+    /// Still to be read, which may block.
     Files(Arc<Store>, Read),
 }
 
-/// This node's part of the metadata quorum.
+/// This node's replica of the metadata log.
 #[derive(Debug)]
 pub(crate) struct Quorum {
-    raft: Raft,
-    store: Arc<Store>,
-    disk: Disk,
-    tail: Tail,
-    incoming: Incoming,
-    answers: BTreeMap<AnswerId, oneshot::Sender<QuorumAnswer>>,
-    next_answer: u64,
-    events: VecDeque<QuorumEvent>,
-    disk_events: UnboundedSender<DiskEvent>,
+    pub(crate) raft: DurableRaft,
+    pub(crate) storage: LogStorage,
+    responders: BTreeMap<AnswerId, oneshot::Sender<QuorumAnswer>>,
+    last_request_id: u64,
     incidents: Paced<String, ()>,
 }
 
 impl Quorum {
-    /// Takes the files over, and begins with what they have. Appends are done when they are as durable
-    /// as said; `events` is told what the disk does.
+    /// Starts the writer thread. The caller must pass `events` to [`Quorum::handle_disk_event`].
     pub(crate) fn start(
         settings: Settings,
         start: Start,
@@ -111,15 +80,10 @@ impl Quorum {
         now: Now,
     ) -> io::Result<Self> {
         Ok(Self {
-            disk: Disk::start(Arc::clone(&store), durability, events.clone())?,
-            disk_events: events,
-            raft: Raft::new(settings, start, now),
-            store,
-            tail: Tail::default(),
-            incoming: Incoming::default(),
-            answers: BTreeMap::new(),
-            next_answer: 0,
-            events: VecDeque::new(),
+            raft: DurableRaft::new(Raft::new(settings, start, now)),
+            storage: LogStorage::start(store, durability, events)?,
+            responders: BTreeMap::new(),
+            last_request_id: 0,
             incidents: Paced::new(MAX_INCIDENTS),
         })
     }
@@ -129,35 +93,20 @@ impl Quorum {
     }
 
     pub(crate) fn store(&self) -> &Arc<Store> {
-        &self.store
+        &self.storage.store
     }
 
-    /// Waits until all that was appended is in the files.
-    pub(crate) fn settle_disk(&self) -> Result<(), StoreError> {
-        self.disk.barrier()
-    }
-
-    /// When to call [`Quorum::tick`].
-    pub(crate) fn deadline(&self) -> Option<Duration> {
-        self.raft.deadline()
-    }
-
-    pub(crate) fn tick(&mut self, now: Now) {
-        self.raft.tick(now);
-    }
-
-    /// Takes a request, whose answer goes to `answer`.
-    pub(crate) fn request(
+    pub(crate) fn handle_request(
         &mut self,
         listener: &str,
         version: i16,
         request: Request,
-        answer: oneshot::Sender<QuorumAnswer>,
+        respond: oneshot::Sender<QuorumAnswer>,
         now: Now,
     ) {
-        self.next_answer += 1;
-        let id = AnswerId(self.next_answer);
-        self.answers.insert(id, answer);
+        self.last_request_id += 1;
+        let id = AnswerId(self.last_request_id);
+        self.responders.insert(id, respond);
         let inbound = Inbound {
             id,
             listener: listener.to_owned(),
@@ -167,214 +116,72 @@ impl Quorum {
         self.raft.handle_request(inbound, now);
     }
 
-    /// Takes what became of a request to another node.
-    pub(crate) fn answered(
+    pub(crate) fn handle_disk_event(
         &mut self,
-        id: RequestId,
-        response: Result<Response, SendError>,
+        event: DiskEvent,
         now: Now,
-    ) {
-        self.raft.handle_response(id, response, now);
-    }
-
-    /// Visits the batches from an offset on that end before another, which are in the log.
-    pub(crate) fn visit(
-        &self,
-        from: Offset,
-        up_to: Offset,
-        visit: &mut dyn FnMut(&RecordBatch) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        let mut next = from;
-        while next < up_to {
-            let Some(records) = self.tail.read(next, VISIT_BYTES) else {
-                // What is no more in memory is on its way to the files, or in them.
-                self.settle_disk()?;
-                return self.store.visit_log(next, up_to, visit);
-            };
-            for batch in replay::batches(records) {
-                let batch = batch.map_err(self.store.replay_error())?;
-                let end = Offset(batch.header().last_offset().0 + 1);
-                if end > up_to {
-                    return Ok(());
-                }
-                next = end;
-                visit(&batch)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Appends batches that begin at the end of the log. Returns its end with them.
-    pub(crate) fn append(
-        &mut self,
-        epoch: LeaderEpoch,
-        batches: Bytes,
-        now: Now,
-    ) -> Result<Offset, AppendError> {
-        self.raft.append(epoch, batches, now)
-    }
-
-    /// Raises the level of `kraft.version`.
-    pub(crate) fn upgrade(
-        &mut self,
-        epoch: LeaderEpoch,
-        version: KRaftVersion,
-        now: Now,
-    ) -> Result<(), UpgradeError> {
-        self.raft.upgrade(epoch, version, now).map(|_| ())
-    }
-
-    /// Takes note of what the disk did.
-    pub(crate) fn disk_event(&mut self, event: DiskEvent, now: Now) -> Result<(), StoreError> {
         match event {
             DiskEvent::Flushed(id) => {
-                self.tail.written(id);
+                self.storage.tail.written(id);
                 self.raft.flushed(id, now);
             }
-            DiskEvent::SnapshotMade { id, len, trim_to } => {
-                tracing::info!(
-                    end = id.end.0,
-                    epoch = id.epoch.0,
-                    bytes = len,
-                    "snapshot made"
-                );
-                let noted = self.raft.snapshot_made(place(id), len);
-                if let Err(error) = noted {
-                    tracing::error!(%error, "the snapshot is of no use");
+            DiskEvent::SnapshotWritten { id, len, trim_to } => {
+                let (end, epoch) = (id.end.0, id.epoch.0);
+                tracing::info!(end, epoch, bytes = len, "wrote metadata snapshot");
+                if let Err(error) = self.raft.snapshot_made(offset_and_epoch(id), len) {
+                    tracing::error!(%error, "ignoring metadata snapshot");
                 } else if let Some(id) = trim_to {
                     self.trim(id);
                 }
             }
             DiskEvent::SnapshotFailed(error) => {
-                tracing::error!(%error, "no snapshot could be made; the log stays as it is");
+                tracing::error!(%error, "failed to write a metadata snapshot; keeping the log");
             }
-            DiskEvent::Failed => return Err(self.disk.failure()),
+            DiskEvent::Failed => return Err(self.storage.disk.failure()),
         }
         Ok(())
     }
 
     fn trim(&mut self, id: SnapshotId) {
-        match self.raft.trim(place(id)) {
-            Ok(()) => self.disk.trim(id),
-            Err(error) => tracing::error!(%error, "the log stays as it is"),
+        match self.raft.trim(offset_and_epoch(id)) {
+            Ok(()) => self.storage.disk.trim(id),
+            Err(error) => tracing::error!(%error, "failed to trim the metadata log"),
         }
     }
 
-    /// A snapshot of what `image` has, which is all of the log. It may be made when that is committed.
-    pub(crate) fn snapshot(
-        &self,
-        image: Frozen,
-        settings: &MetadataLogSettings,
-        timestamp_ms: i64,
-    ) -> (Offset, Making) {
-        let log = self.raft.log();
-        let version = self.raft.kraft_version();
-        let mut control = Vec::new();
-        if version.has_dynamic_voters() {
-            control.push(ControlRecord::KRaftVersion(version));
-            control.push(ControlRecord::Voters(self.raft.voters().clone()));
-        }
-        let id = SnapshotId {
-            end: log.end(),
-            epoch: log.last_epoch(),
-        };
-        let making = Making {
-            id,
-            image,
-            control,
-            timestamp_ms,
-            store: Arc::clone(&self.store),
-            events: self.disk_events.clone(),
-            settings: settings.clone(),
-        };
-        (id.end, making)
-    }
-
-    /// Carries out what the machine wants done, in its order.
-    pub(crate) fn carry_out(&mut self, now: Now) -> Result<(), StoreError> {
-        while let Some(output) = self.raft.poll_output() {
-            match output {
-                Output::Append(append) => {
-                    self.tail.push(append.clone());
-                    self.disk.append(append, now.timestamp_ms);
+    /// Sends responses and logs events. Returns the effect if the caller may have to act on it too.
+    pub(crate) fn dispatch(&mut self, effect: Effect, now: Now) -> Option<Effect> {
+        match effect {
+            Effect::Respond(response) => self.respond(response),
+            Effect::Incident(incident) => {
+                if let Some(untold) = self.incidents.came(incident.to_string(), (), now.elapsed) {
+                    tracing::warn!(%incident, untold, "metadata quorum error");
                 }
-                Output::Answer(answer) => self.answer(answer),
-                Output::Persist(state) => {
-                    self.disk.barrier()?;
-                    let (version, voters) = (self.raft.kraft_version(), self.raft.voters());
-                    self.store.persist(state, version, voters)?;
-                }
-                Output::Truncate(end) => {
-                    self.disk.barrier()?;
-                    self.tail.truncate(end);
-                    self.store.log_mut().truncate_to(end)?;
-                }
-                Output::HighWatermark(offset) => {
-                    self.events.push_back(QuorumEvent::Committed(offset));
-                }
-                Output::Leadership(leadership) => {
-                    self.events.push_back(QuorumEvent::Leadership(leadership));
-                }
-                Output::Incident(incident) => {
-                    let told = self.incidents.came(incident.to_string(), (), now.elapsed);
-                    if let Some(untold) = told {
-                        tracing::warn!(%incident, untold, "metadata quorum");
-                    }
-                }
-                Output::Send(send) => self.events.push_back(QuorumEvent::Send(Box::new(send))),
-                Output::WriteSnapshot(part) => self.incoming.write(&self.store, &part)?,
-                Output::InstallSnapshot(id) => self.install(id, now)?,
             }
-        }
-        Ok(())
-    }
-
-    /// Puts the snapshot that has come in the place of the log.
-    fn install(&mut self, id: OffsetAndEpoch, now: Now) -> Result<(), StoreError> {
-        self.disk.barrier()?;
-        let len = self.incoming.finish()?;
-        self.tail.truncate(Offset(0));
-        self.store.log_mut().reset_to(id.offset)?;
-        let control = self.store.control(snapshot_id(id))?;
-        tracing::info!(
-            end = id.offset.0,
-            epoch = id.epoch.0,
-            bytes = len,
-            "snapshot fetched"
-        );
-        self.events.push_back(QuorumEvent::Replaced(id.offset));
-        self.raft.snapshot_installed(id, len, &control, now);
-        // Older snapshots are of no use any more.
-        self.disk.trim(snapshot_id(id));
-        Ok(())
-    }
-
-    /// The next event.
-    pub(crate) fn poll_event(&mut self) -> Option<QuorumEvent> {
-        self.events.pop_front()
-    }
-
-    fn answer(&mut self, answer: Answer) {
-        let Some(to) = self.answers.remove(&answer.id) else {
-            return;
-        };
-        let records = match answer.read {
-            None => Records::Memory(Bytes::new()),
-            Some(read) => {
-                let in_memory = match read {
-                    Read::Log { from, max_bytes } => self.tail.read(from, max_bytes as usize),
-                    Read::Snapshot { .. } => None,
+            Effect::Leadership(leadership) => {
+                let event = match (leadership.start, leadership.leader) {
+                    (Some(_), _) => "became the metadata quorum leader",
+                    (None, Some(_)) => "following the metadata quorum leader",
+                    (None, None) => "metadata quorum leader is unknown",
                 };
-                match in_memory {
-                    Some(records) => Records::Memory(records),
-                    None => Records::Files(Arc::clone(&self.store), read),
-                }
+                let leader = leadership.leader.map_or(-1, |id| id.0);
+                tracing::info!(epoch = leadership.epoch.0, leader, "{event}");
+                return Some(effect);
             }
-        };
-        // Who asked may be gone.
-        let _ = to.send(QuorumAnswer {
-            response: answer.response,
-            records,
-        });
+            effect => return Some(effect),
+        }
+        None
+    }
+
+    fn respond(&mut self, Answer { id, response, read }: Answer) {
+        if let Some(responder) = self.responders.remove(&id) {
+            let records = match read {
+                Some(read) => self.storage.locate(read),
+                None => Records::Memory(Bytes::new()),
+            };
+            // The connection may have closed.
+            let _ = responder.send(QuorumAnswer { response, records });
+        }
     }
 }

@@ -11,26 +11,28 @@ mod node;
 mod producers;
 mod recovery;
 mod setup;
+mod storage;
 mod workload;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use fastrand::Rng;
-use klamm_protocol::BrokerId;
-use klamm_raft::{Now, Output};
+use klamm_controller::runtime::{self, Output};
+use klamm_protocol::{BrokerId, Offset};
+use klamm_raft::{DurableRaft, Effect, Now};
 
 use self::clients::Client;
-use self::controllers::News;
+use self::controllers::{Controller, PendingResponse};
 use self::events::{Alarm, Event, Queue};
 use self::network::Network;
 use self::node::Node;
 use self::producers::Producers;
+use self::storage::{Halt, NodeStorage};
 use crate::broker::Broker;
 use crate::checker::{Answers, Checker, Truth};
-use crate::controller::Controller;
 use crate::plan::Plan;
-use crate::{Failure, Report};
+use crate::{Failure, Report, RuntimeFault};
 
 /// The listener of the controllers.
 const LISTENER: &str = "CONTROLLER";
@@ -41,6 +43,7 @@ const MAX_EVENTS: u64 = 2_000_000;
 /// A run.
 pub(crate) struct Cluster {
     plan: Plan,
+    fault: Option<RuntimeFault>,
     rng: Rng,
     now: Duration,
     nodes: BTreeMap<BrokerId, Node>,
@@ -59,13 +62,13 @@ pub(crate) struct Cluster {
     truth: Truth,
     answers: Answers,
     /// What KRaft has told of late.
-    news: VecDeque<(BrokerId, News)>,
+    commits: VecDeque<(BrokerId, Offset)>,
     /// How many requests there were.
     tickets: u64,
 }
 
 impl Cluster {
-    pub(crate) fn new(plan: Plan, traced: bool) -> Self {
+    pub(crate) fn new(plan: Plan, traced: bool, fault: Option<RuntimeFault>) -> Self {
         let mut rng = Rng::with_seed(plan.seed ^ 0x5eed);
         let nodes = setup::nodes(&plan, &mut rng);
         let brokers = setup::brokers(&plan, &mut rng);
@@ -78,7 +81,7 @@ impl Cluster {
             producers: Producers::default(),
             truth: Truth::default(),
             answers: Answers::default(),
-            news: VecDeque::new(),
+            commits: VecDeque::new(),
             tickets: 0,
             rng,
             now: Duration::ZERO,
@@ -90,6 +93,7 @@ impl Cluster {
             failed: None,
             healed: false,
             plan,
+            fault,
         }
     }
 
@@ -195,7 +199,7 @@ impl Cluster {
             }
             Event::Deliver(delivery) => self.deliver(delivery),
             Event::Mail(mail) => self.arrive(mail),
-            Event::Alarm(Alarm::Controller { node, life }) => self.controller_tick(node, life),
+            Event::Alarm(Alarm::Controller { node, life }) => self.serve_inbox(node, life),
             Event::Alarm(Alarm::Broker { node, life }) => self.broker_tick(node, life),
             Event::Propose => self.propose(),
             Event::Crash => self.crash_one(),
@@ -224,142 +228,131 @@ impl Cluster {
         self.checker.restarted(id);
         self.log(Some(id), "starts");
         self.broker_starts(id);
-        let news = committed.map(|offset| (id, News::Committed(offset)));
-        self.news.extend(news);
-        self.with_raft(id, life, |_, _| {});
+        self.start_controller(id);
+        self.commits.extend(committed.map(|offset| (id, offset)));
+        let skips_persist = self.fault == Some(RuntimeFault::SkipPersist);
+        self.with_raft(id, life, |raft, _| {
+            if skips_persist {
+                raft.skip_persist();
+            }
+        });
     }
 
-    /// Gives a machine an input, if it is still the one that it is for, and carries its outputs out.
-    fn with_raft(
-        &mut self,
-        id: BrokerId,
-        life: u64,
-        input: impl FnOnce(&mut klamm_raft::Raft, Now),
-    ) {
+    /// Passes an input to a node's Raft, unless the node has crashed since the input was scheduled.
+    fn with_raft(&mut self, id: BrokerId, life: u64, input: impl FnOnce(&mut DurableRaft, Now)) {
         let now = self.clock();
         let node = self.node(id);
-        if node.life != life {
-            return;
+        if node.life == life
+            && let Some(raft) = &mut node.raft
+        {
+            input(raft, now);
+            self.drive(id);
         }
-        let Some(raft) = &mut node.raft else {
-            return;
-        };
-        input(raft, now);
-        // A crash may come between any two outputs.
-        let doomed = !self.healed && self.plan.crash_every.is_some() && self.rng.u16(..500) == 0;
-        let mut left = if doomed {
-            self.rng.usize(..4)
-        } else {
-            usize::MAX
-        };
-        loop {
-            let next = self
-                .node(id)
-                .raft
-                .as_mut()
-                .and_then(|raft| raft.poll_output());
-            let Some(output) = next else {
-                break;
-            };
-            if left == 0 {
-                return self.crash(id);
-            }
-            left -= 1;
-            if let Err(what) = self.carry_out(id, output) {
-                self.failed = Some(what);
-                return;
-            }
-        }
-        let deadline = self.node(id).raft.as_ref().and_then(|raft| raft.deadline());
-        if let Some(at) = deadline {
-            // Spurious ticks do no harm, so none is ever taken back.
-            let at = at.max(self.now);
-            if self
-                .node(id)
-                .next_tick
-                .is_none_or(|next| next > at || next <= now.elapsed)
-            {
-                self.node(id).next_tick = Some(at);
-                self.queue.push(at, Event::Tick { node: id, life });
-            }
-        }
-        self.settle();
     }
 
-    fn carry_out(&mut self, id: BrokerId, output: Output) -> Result<(), String> {
-        match &output {
-            Output::Send(_) | Output::Answer(_) => {}
-            Output::Append(append) if self.trace.is_some() && !self.brokers.is_empty() => {
-                let (base, end) = (append.base, append.end);
-                self.log(Some(id), &format!("Append({base}..{end})"));
-            }
-            output if self.trace.is_some() => self.log(Some(id), &format!("{output:?}")),
-            _ => {}
+    /// Processes a node's outputs after an input. The node can crash between any two of them.
+    fn drive(&mut self, id: BrokerId) {
+        let crashes = !self.healed && self.plan.crash_every.is_some() && self.rng.u16(..500) == 0;
+        self.node(id).crash_after = crashes.then(|| self.rng.usize(..4));
+        match self.drain(id).and_then(|()| self.tick_controller(id)) {
+            Ok(()) => self.schedule_tick(id),
+            Err(Halt::Crash) => self.crash(id),
+            Err(Halt::Violation(what)) => self.fail_with(Err(what)),
         }
-        match output {
-            Output::Persist(state) => {
-                self.checker.persisted(id, state)?;
-                self.node(id).disk.persist(state);
-            }
-            Output::Append(append) => {
-                self.node(id).disk.append(&append)?;
-                let life = self.node(id).life;
-                let at = self.now + self.up_to(self.plan.flush);
-                let append = append.id;
-                self.queue.push(
-                    at,
-                    Event::Flushed {
-                        node: id,
-                        life,
-                        append,
-                    },
-                );
-            }
-            Output::Truncate(end) => {
-                self.node(id).disk.truncate(end);
-                self.report.truncations += 1;
-                self.check_kept(id)?;
-            }
-            Output::WriteSnapshot(part) => self.node(id).disk.write_snapshot(&part)?,
-            Output::InstallSnapshot(snapshot) => {
-                let (len, control) = self.node(id).disk.install(snapshot)?;
-                self.checker.installed(id, &self.nodes[&id].disk)?;
-                let now = self.clock();
-                if let Some(raft) = &mut self.node(id).raft {
-                    raft.snapshot_installed(snapshot, len, &control, now);
-                }
-                self.report.installs += 1;
-                self.check_kept(id)?;
-            }
-            Output::Send(send) => self.send(id, &send),
-            Output::Answer(answer) => self.reply(id, answer)?,
-            Output::HighWatermark(offset) => {
-                let node = &self.nodes[&id];
-                let voters = node.raft.as_ref().map(|raft| raft.voters().clone());
-                let disks = |id| self.nodes.get(&id).map(|node| &node.disk);
-                let voters = voters.unwrap_or_default();
-                self.checker
-                    .committed(id, offset, &node.disk, &voters, disks)?;
-                self.news.push_back((id, News::Committed(offset)));
-                self.more_is_committed(id)?;
-            }
-            Output::Leadership(leadership) => {
-                self.report.elections += u64::from(leadership.start.is_some());
-                let disk = &self.nodes[&id].disk;
-                self.checker.leadership(id, leadership, disk)?;
-                self.news.push_back((id, News::Leadership(leadership)));
-            }
-            Output::Incident(incident) => Checker::incident(id, &incident)?,
+        while self.failed.is_none()
+            && let Some((id, offset)) = self.commits.pop_front()
+        {
+            let result = self.broker_follows(id, offset);
+            self.fail_with(result);
+        }
+    }
+
+    fn tick_controller(&mut self, id: BrokerId) -> Result<(), Halt> {
+        let now = self.clock();
+        let queued_since = self.controllers.get(&id).and_then(Controller::queued_since);
+        let node = self.node(id);
+        if let (Some(runtime), Some(raft)) = (&mut node.runtime, &mut node.raft) {
+            runtime.tick(raft, now, queued_since);
+            self.drain(id)?;
+            self.check_standby(id)?;
         }
         Ok(())
     }
 
-    fn check_kept(&self, id: BrokerId) -> Result<(), String> {
-        let voters = self.nodes[&id].raft.as_ref().map(|raft| raft.voters());
-        let disks = |id| self.nodes.get(&id).map(|node| &node.disk);
-        match voters {
-            Some(voters) => self.checker.kept(id, voters, disks),
-            None => Ok(()),
+    /// Extra ticks are harmless, so a scheduled one is never cancelled.
+    fn schedule_tick(&mut self, id: BrokerId) {
+        let now = self.now;
+        let node = self.node(id);
+        if let Some(at) = node.deadline().map(|at| at.max(now))
+            && node.next_tick.is_none_or(|next| next > at || next <= now)
+        {
+            node.next_tick = Some(at);
+            let life = node.life;
+            self.queue.push(at, Event::Tick { node: id, life });
+        }
+    }
+
+    fn drain(&mut self, id: BrokerId) -> Result<(), Halt> {
+        while let Some(output) = self.poll(id)? {
+            self.node(id).step()?;
+            self.handle_output(id, output)?;
+        }
+        Ok(())
+    }
+
+    fn poll(&mut self, id: BrokerId) -> Result<Option<Output<Box<PendingResponse>>>, Halt> {
+        let now = self.clock();
+        // Move the state machines out of the node, because the storage borrows the whole cluster.
+        let node = self.node(id);
+        let mut raft = node.raft.take().expect("the node is running");
+        let mut runtime = node.runtime.take();
+        let storage = &mut NodeStorage { cluster: self, id };
+        let output = match &mut runtime {
+            Some(runtime) => runtime
+                .poll(&mut raft, storage, now)
+                .map_err(|error| match error {
+                    runtime::Error::Storage(halt) => halt,
+                    error => Halt::Violation(format!("{id}: {error}")),
+                }),
+            None => raft
+                .poll(storage, now)
+                .map(|effect| effect.map(Output::Raft)),
+        };
+        let node = self.node(id);
+        (node.raft, node.runtime) = (Some(raft), runtime);
+        output
+    }
+
+    fn handle_effect(&mut self, id: BrokerId, effect: Effect) -> Result<(), String> {
+        if self.trace.is_some() && !matches!(effect, Effect::Send(_) | Effect::Respond(_)) {
+            self.log(Some(id), &format!("{effect:?}"));
+        }
+        let disk = &self.nodes[&id].disk;
+        match effect {
+            Effect::Send(send) => self.send(id, &send),
+            Effect::Respond(response) => self.reply(id, response)?,
+            Effect::HighWatermark(offset) => {
+                let disks = |id| self.nodes.get(&id).map(|node| &node.disk);
+                self.checker
+                    .committed(id, offset, disk, disk.voters(), disks)?;
+                self.commits.push_back((id, offset));
+                self.more_is_committed(id)?;
+            }
+            Effect::Leadership(leadership) => {
+                self.report.elections += u64::from(leadership.start.is_some());
+                self.checker.leadership(id, leadership, disk)?;
+            }
+            Effect::SnapshotInstalled(_) => {}
+            Effect::Incident(incident) => Checker::incident(id, &incident)?,
+            effect => return Err(format!("{id}: unexpected {effect:?}")),
+        }
+        Ok(())
+    }
+
+    /// Records the first violation, which ends the run.
+    fn fail_with(&mut self, result: Result<(), String>) {
+        if let Err(what) = result {
+            self.failed.get_or_insert(what);
         }
     }
 

@@ -1,226 +1,200 @@
-//! The active controller as a value: what it knows and decides. What it decides is appended, parked
-//! and answered by the cluster.
-
-mod presence;
-mod records;
+//! Configures the production runtime for a plan, and routes simulated requests to their handlers.
 
 use std::time::Duration;
 
 use fastrand::Rng;
+use klamm_controller::runtime::testing::{Fault, registration};
+use klamm_controller::runtime::{Active, Config, ConnectionId, Pending, WriteError};
 use klamm_controller::{
-    AlterPartition, ControllerConfig, CreatePartitions, CreateTopics, Decision, DeleteTopics,
-    EarlierRun, ElectLeaders, IncrementalAlterConfigs, Lost, Now, Registration, Sessions, View,
-    alter_partition_reassignments, assign_replicas_to_dirs, heartbeat,
-    list_partition_reassignments, unregister,
+    AlterPartition, CreatePartitions, CreateTopics, Decision, DeleteTopics, ElectLeaders,
+    IncrementalAlterConfigs, alter_partition_reassignments, assign_replicas_to_dirs,
+    list_partition_reassignments,
 };
-use klamm_metadata::{BrokerEpoch, Image, Loader, Record};
+use klamm_metadata::{Image, MetadataVersion, Record};
+use klamm_protocol::data::metadata::{ConfigRecord, FeatureLevelRecord};
 use klamm_protocol::messages::broker_registration::BrokerRegistrationResponse;
 use klamm_protocol::messages::unregister_broker::UnregisterBrokerResponse;
-use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset, Uuid};
+use klamm_protocol::{BrokerId, ErrorCode, Uuid};
 
-pub(crate) use self::presence::Presence;
-pub(crate) use self::records::{Target, batches, load, records_of};
-use crate::asks::{Ask, Party, Reply};
+use crate::asks::{Ask, Reply};
+use crate::checker::place;
+use crate::plan::{BrokerPlan, Flaw};
 
-/// The cluster's id.
 pub(crate) const CLUSTER_ID: &str = "simulated";
 
-/// A controller.
-#[derive(Debug, Default)]
-pub(crate) struct Controller {
-    /// What is committed, while the node does not lead.
-    pub(crate) standby: Loader,
-    pub(crate) applied: Offset,
-    pub(crate) lead: Option<Lead>,
-}
-
-/// What a node has while it is the active controller.
-#[derive(Debug)]
-pub(crate) struct Lead {
-    pub(crate) epoch: LeaderEpoch,
-    /// The cluster with all that was decided, committed or not.
-    pub(crate) image: Image,
-    pub(crate) sessions: Sessions,
-    pub(crate) presence: Presence,
-    /// Brokers that were fenced since their connections are gone, before their sessions are over.
-    pub(crate) lost: Lost,
-    /// Answers that wait for the high watermark.
-    pub(crate) parked: Vec<Parked>,
-    pub(crate) rebalance_at: Option<Duration>,
-    pub(crate) unclean_at: Duration,
-}
-
-/// An answer that waits until it may go out.
-#[derive(Debug)]
-pub(crate) struct Parked {
-    pub(crate) party: Party,
-    pub(crate) ticket: u64,
-    pub(crate) ask: Ask,
-    pub(crate) reply: Reply,
-    /// The end of the log when the request arrived.
-    pub(crate) arrived: Offset,
-    /// It may go out when the high watermark is here.
-    pub(crate) at: Offset,
-}
-
-/// What becomes of a request.
-#[derive(Debug)]
-pub(crate) struct Decided {
-    pub(crate) records: Vec<Record>,
-    pub(crate) atomic: bool,
-    pub(crate) reply: Reply,
-    /// The broker that hands over its partitions with these records.
-    pub(crate) handing_over: Option<BrokerId>,
-}
-
-impl<R: Into<Reply>> From<Decision<R>> for Decided {
-    fn from(decision: Decision<R>) -> Self {
-        Self {
-            records: decision.records,
-            atomic: decision.atomic,
-            reply: decision.response.into(),
-            handing_over: None,
-        }
+pub(crate) fn config(plan: &BrokerPlan, seed: u64, id: BrokerId, incarnation: u64) -> Config {
+    let mut config = Config::new(CLUSTER_ID.into(), registration(id, incarnation));
+    config.session_timeout = plan.session;
+    config.connection_loss_grace = plan.grace;
+    config.rebalance_interval = plan.rebalance_every;
+    config.unclean_election_interval = Some(plan.unclean_every);
+    config.token_expiry_interval = Some(Duration::from_secs(3));
+    // Long enough for the recovery check to see the whole log committed on every node.
+    config.max_idle_interval = Some(Duration::from_millis(1_700));
+    if seed.is_multiple_of(3) {
+        // Forces transactions, the bootstrap transaction included, across several batches.
+        config.atomic_batch_bytes = 200;
     }
+    config.fault = plan.flaw.and_then(runtime_fault);
+    config
 }
 
-/// What a decision depends on besides the image.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Moment<'a> {
-    pub(crate) config: &'a ControllerConfig,
-    pub(crate) now: Now,
-    pub(crate) next_offset: Offset,
-}
-
-impl Lead {
-    /// What handlers decide on. `None` while the log is empty.
-    pub(crate) fn view<'a>(&'a self, config: &'a ControllerConfig) -> Option<View<'a>> {
-        Some(View::new(&self.image, config)?.awaiting(&self.lost))
-    }
-
-    /// Decides a request. `None` while the log is empty.
-    pub(crate) fn decide(&mut self, ask: &Ask, at: Moment<'_>, rng: &mut Rng) -> Option<Decided> {
-        let view = View::new(&self.image, at.config)?.awaiting(&self.lost);
-        let may = |_: &str| true;
-        Some(match ask {
-            Ask::Register(request) => {
-                let id = BrokerId(request.broker_id);
-                let known = self.image.cluster().broker(id);
-                let registration = Registration {
-                    request,
-                    version: 4,
-                    cluster_id: CLUSTER_ID,
-                    next_offset: at.next_offset,
-                    earlier: known
-                        .map_or(EarlierRun::Gone, |known| self.presence.run(id, known.epoch)),
-                };
-                match registration.decide(&view, &self.sessions, at.now) {
-                    Ok(decision) => {
-                        let registered = &decision.response;
-                        if let Some(until) = registered.awaited_until {
-                            self.lost.add(id, until);
-                        }
-                        let epoch = BrokerEpoch(registered.response.broker_epoch);
-                        // The registration is the last of the records.
-                        let last = at.next_offset.0 + decision.records.len() as i64 - 1;
-                        self.sessions.registered(id, epoch, Offset(last), at.now);
-                        decision.into()
-                    }
-                    Err(error) => Decision::answer(BrokerRegistrationResponse {
-                        error_code: ErrorCode::from(&error).0,
-                        ..Default::default()
-                    })
-                    .into(),
-                }
-            }
-            Ask::Beat(request) => {
-                let id = BrokerId(request.broker_id);
-                let known = self.image.cluster().broker(id);
-                if let Some(broker) = known.filter(|known| known.epoch.0 == request.broker_epoch) {
-                    let offset = Offset(request.current_metadata_offset);
-                    self.sessions.heard(broker, offset, at.now);
-                }
-                let decision = heartbeat(&view, &self.sessions, request);
-                let handing_over = decision.response.handing_over.then_some(id);
-                Decided {
-                    handing_over,
-                    ..decision.into()
-                }
-            }
-            Ask::AlterPartition(request) => {
-                let asked = AlterPartition {
-                    request,
-                    version: 3,
-                };
-                asked.decide(&view).into()
-            }
-            Ask::AssignDirs(request) => assign_replicas_to_dirs(&view, request).into(),
-            Ask::CreateTopics(request) => {
-                let asked = CreateTopics {
-                    request,
-                    may_create: &may,
-                    may_describe_configs: &may,
-                };
-                let mut ids = rng.fork();
-                let id = || Uuid::from_bytes((ids.u128(..) | 1 << 100).to_be_bytes());
-                asked.decide(&view, id, |bound| rng.usize(..bound)).into()
-            }
-            Ask::CreatePartitions(request) => {
-                let asked = CreatePartitions {
-                    request,
-                    may_alter: &may,
-                };
-                asked.decide(&view, |bound| rng.usize(..bound)).into()
-            }
-            Ask::DeleteTopics(request) => {
-                let asked = DeleteTopics {
-                    request,
-                    may_describe: &may,
-                    may_delete: &may,
-                };
-                asked.decide(&view).into()
-            }
-            Ask::Elect(request) => {
-                let asked = ElectLeaders {
-                    request,
-                    version: 2,
-                    authorized: true,
-                    arrived: at.now,
-                };
-                asked.decide(&view, at.now).into()
-            }
-            Ask::Configs(request) => {
-                let asked = IncrementalAlterConfigs {
-                    request,
-                    forwarded: true,
-                    may_alter: &|_, _| true,
-                    may_act: true,
-                };
-                asked.decide(&view).into()
-            }
-            Ask::Reassign(request) => alter_partition_reassignments(&view, request).into(),
-            Ask::List(request) => {
-                Decision::answer(list_partition_reassignments(&view, request)).into()
-            }
-            Ask::Unregister(request) => {
-                let id = BrokerId(request.broker_id);
-                let response = |error: ErrorCode| UnregisterBrokerResponse {
-                    error_code: error.0,
-                    ..Default::default()
-                };
-                match unregister(&view, id) {
-                    Ok(decision) => {
-                        self.sessions.unregistered(id);
-                        Decided {
-                            records: decision.records,
-                            atomic: true,
-                            reply: response(ErrorCode::NONE).into(),
-                            handing_over: None,
-                        }
-                    }
-                    Err(error) => Decision::answer(response(error)).into(),
-                }
-            }
+pub(crate) fn bootstrap_records(plan: &BrokerPlan) -> Vec<Record> {
+    let level = |name: &str, feature_level| {
+        Record::from(FeatureLevelRecord {
+            name: name.into(),
+            feature_level,
+            ..Default::default()
         })
+    };
+    let config = |name: &str, value: String| {
+        Record::from(ConfigRecord {
+            resource_type: 4,
+            name: name.into(),
+            value: Some(value.as_str().into()),
+            ..Default::default()
+        })
+    };
+    let mut records = vec![level(MetadataVersion::FEATURE, plan.metadata_level)];
+    if plan.elr {
+        records.push(level("eligible.leader.replicas.version", 1));
+    }
+    records.push(config("min.insync.replicas", plan.min_isr.to_string()));
+    let unclean = plan.unclean.to_string();
+    records.push(config("unclean.leader.election.enable", unclean));
+    records
+}
+
+/// Handles a request from a fully authorized client.
+pub(crate) fn handle<T>(
+    active: &mut Active<'_, T>,
+    request: &Ask,
+    connection: Option<ConnectionId>,
+    rng: &mut Rng,
+) -> Result<Pending<Reply>, WriteError> {
+    let (view, now) = (active.view()?, active.now());
+    let allow = &|_: &str| true;
+    match request {
+        Ask::Register(request) => {
+            let pending = active.register_broker(request, 4, connection, None)?;
+            let mut response = BrokerRegistrationResponse::default();
+            match &pending.response {
+                Ok(epoch) => response.broker_epoch = epoch.0,
+                Err(error) => response.error_code = ErrorCode::from(error).0,
+            }
+            Ok(pending.map(|_| response.into()))
+        }
+        Ask::Beat(request) => Ok(active.heartbeat(request, connection, None)?.map(Into::into)),
+        Ask::Unregister(request) => {
+            let pending = active.unregister_broker(BrokerId(request.broker_id), None)?;
+            let response = UnregisterBrokerResponse {
+                error_code: pending.response.err().unwrap_or(ErrorCode::NONE).0,
+                ..Default::default()
+            };
+            Ok(pending.map(|_| response.into()))
+        }
+        Ask::AlterPartition(request) => {
+            let version = 3;
+            write(AlterPartition { request, version }.decide(&view), active)
+        }
+        Ask::AssignDirs(request) => write(assign_replicas_to_dirs(&view, request), active),
+        Ask::CreateTopics(request) => {
+            let handler = CreateTopics {
+                request,
+                may_create: allow,
+                may_describe_configs: allow,
+            };
+            let mut ids = rng.fork();
+            let id = || Uuid::from_bytes((ids.u128(..) | 1 << 100).to_be_bytes());
+            write(handler.decide(&view, id, |n| rng.usize(..n)), active)
+        }
+        Ask::CreatePartitions(request) => {
+            let handler = CreatePartitions {
+                request,
+                may_alter: allow,
+            };
+            write(handler.decide(&view, |n| rng.usize(..n)), active)
+        }
+        Ask::DeleteTopics(request) => {
+            let handler = DeleteTopics {
+                request,
+                may_describe: allow,
+                may_delete: allow,
+            };
+            write(handler.decide(&view), active)
+        }
+        Ask::Elect(request) => {
+            let handler = ElectLeaders {
+                request,
+                version: 2,
+                authorized: true,
+                arrived: now,
+            };
+            write(handler.decide(&view, now), active)
+        }
+        Ask::Configs(request) => {
+            let handler = IncrementalAlterConfigs {
+                request,
+                forwarded: true,
+                may_alter: &|_, _| true,
+                may_act: true,
+            };
+            write(handler.decide(&view), active)
+        }
+        Ask::Reassign(request) => write(alter_partition_reassignments(&view, request), active),
+        Ask::List(request) => Ok(active.read(list_partition_reassignments(&view, request).into())),
+    }
+}
+
+fn write<T>(
+    decision: Decision<impl Into<Reply>>,
+    active: &mut Active<'_, T>,
+) -> Result<Pending<Reply>, WriteError> {
+    Ok(active.write(decision, None)?.map(Into::into))
+}
+
+fn runtime_fault(flaw: Flaw) -> Option<Fault> {
+    Some(match flaw {
+        Flaw::AnswersEarly => Fault::RespondBeforeCommit,
+        Flaw::KeepsDecisions => Fault::KeepUncommitted,
+        Flaw::ForgetsFence => Fault::RewriteRecords(|_, records| keep_only_fencing(records, 1)),
+        Flaw::LeavesLeaderless => {
+            Fault::RewriteRecords(|_, records| keep_only_fencing(records, -1))
+        }
+        Flaw::ElectsOutOfSync => {
+            Fault::RewriteRecords(|image, records| elect_out_of_sync(image, records))
+        }
+        _ => return None,
+    })
+}
+
+/// Drops the partition changes of a decision that fences (1) or unfences (-1) a broker.
+fn keep_only_fencing(records: &mut Vec<Record>, fenced: i8) {
+    let is_fencing = |record: &Record| match record {
+        Record::BrokerRegistrationChange(change) => change.fenced == fenced,
+        _ => false,
+    };
+    if records.iter().any(is_fencing) {
+        records.retain(is_fencing);
+    }
+}
+
+/// Elects an out-of-sync replica wherever a partition would go offline.
+fn elect_out_of_sync(image: &Image, records: &mut [Record]) {
+    for record in records {
+        if let Record::PartitionChange(change) = record
+            && change.leader == -1
+            && let Some(partition) = image
+                .topics()
+                .partition(place(change.topic_id, change.partition_id))
+            && let Some(replica) = partition
+                .replicas()
+                .iter()
+                .find(|id| image.cluster().is_active(**id) && !partition.isr().contains(id))
+        {
+            change.leader = replica.0;
+            change.isr = Some([replica.0][..].into());
+            change.last_known_elr = None;
+        }
     }
 }

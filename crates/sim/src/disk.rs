@@ -79,6 +79,10 @@ impl Disk {
         }
     }
 
+    pub(crate) fn voters(&self) -> &VoterSet {
+        &self.voters
+    }
+
     pub(crate) fn election(&self) -> Option<ElectionState> {
         self.election
     }

@@ -14,6 +14,7 @@ mod cluster;
 mod controller;
 mod disk;
 mod plan;
+mod records;
 mod wire;
 
 use std::time::Duration;
@@ -123,10 +124,25 @@ pub struct Failure {
 
 /// Runs a plan.
 pub fn run(plan: Plan) -> Result<Report, Failure> {
-    cluster::Cluster::new(plan, false).run().0
+    cluster::Cluster::new(plan, false, None).run().0
+}
+
+/// A bug in the production runtime, in addition to those of [`Flaw`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RuntimeFault {
+    /// The controller expires a session although the broker's heartbeat is in its queue.
+    FenceWithHeartbeatQueued,
+    /// A node sends Raft messages without persisting its election state.
+    SkipPersist,
+}
+
+/// Runs a plan with an injected bug, which the checkers should catch.
+pub fn run_with_fault(plan: Plan, fault: RuntimeFault) -> Result<Report, Failure> {
+    cluster::Cluster::new(plan, false, Some(fault)).run().0
 }
 
 /// Runs a plan, and tells what happened line by line.
 pub fn trace(plan: Plan) -> (Result<Report, Failure>, Vec<String>) {
-    cluster::Cluster::new(plan, true).run()
+    cluster::Cluster::new(plan, true, None).run()
 }

@@ -18,7 +18,7 @@ pub struct ConnectionId(pub u64);
 /// carries the broker epoch. After activation, and after a broker has lost all its connections, a
 /// Fetch may therefore come from a new incarnation.
 #[derive(Debug, Default)]
-pub struct Connections {
+pub(super) struct Connections {
     owners: BTreeMap<ConnectionId, BrokerId>,
     brokers: BTreeMap<BrokerId, BrokerConnections>,
 }
@@ -35,7 +35,12 @@ struct BrokerConnections {
 
 impl Connections {
     /// Attributes an open connection to the broker that a request on it names.
-    pub fn identify(&mut self, id: ConnectionId, broker: BrokerId, epoch: Option<BrokerEpoch>) {
+    pub(super) fn identify(
+        &mut self,
+        id: ConnectionId,
+        broker: BrokerId,
+        epoch: Option<BrokerEpoch>,
+    ) {
         if let Some(previous) = self.owners.insert(id, broker)
             && previous != broker
         {
@@ -55,7 +60,7 @@ impl Connections {
     }
 
     /// Records that a connection has closed.
-    pub fn close(&mut self, id: ConnectionId, now: Now) {
+    pub(super) fn close(&mut self, id: ConnectionId, now: Now) {
         if let Some(broker) = self.owners.remove(&id) {
             self.remove(id, broker, Some(now));
         }
@@ -72,7 +77,7 @@ impl Connections {
     }
 
     /// Whether the incarnation that registered with `epoch` is still connected.
-    pub fn incarnation(&self, broker: BrokerId, epoch: BrokerEpoch) -> EarlierRun {
+    pub(super) fn incarnation(&self, broker: BrokerId, epoch: BrokerEpoch) -> EarlierRun {
         let Some(state) = self.brokers.get(&broker) else {
             return EarlierRun::Gone;
         };

@@ -13,6 +13,7 @@ use std::time::Duration;
 use klamm_metadata::{Broker, Cluster};
 use klamm_protocol::{BrokerId, Offset};
 
+use super::Config;
 use super::connections::Connections;
 use crate::{Lost, Now, Sessions, Why};
 
@@ -29,13 +30,11 @@ const RECONNECT_BACKOFF: Duration = Duration::from_millis(600);
 
 /// The active controller's view of broker liveness.
 #[derive(Debug)]
-pub struct FailureDetector {
-    /// Heartbeat sessions.
-    pub sessions: Sessions,
-    /// Open connections.
-    pub connections: Connections,
+pub(super) struct FailureDetector {
+    pub(super) sessions: Sessions,
+    pub(super) connections: Connections,
     /// Brokers that were fenced before their sessions expired.
-    pub early_fenced: Lost,
+    pub(super) early_fenced: Lost,
     session_timeout: Duration,
     grace: Option<Duration>,
     /// The broker in the controller's process, which is alive whatever its connections do.
@@ -48,14 +47,8 @@ pub struct FailureDetector {
 
 impl FailureDetector {
     /// Creates the detector of a newly active controller. Every broker gets a full session.
-    pub fn new(
-        session_timeout: Duration,
-        grace: Option<Duration>,
-        local_broker: Option<BrokerId>,
-        cluster: &Cluster,
-        last_offset: Offset,
-        now: Now,
-    ) -> Self {
+    pub(super) fn new(config: &Config, cluster: &Cluster, last_offset: Offset, now: Now) -> Self {
+        let (session_timeout, grace) = (config.session_timeout, config.connection_loss_grace);
         Self {
             sessions: Sessions::new(session_timeout, cluster, last_offset, now),
             connections: Connections::default(),
@@ -66,7 +59,7 @@ impl FailureDetector {
             },
             session_timeout,
             grace,
-            local_broker,
+            local_broker: config.local_broker,
             last_check: now,
             majority_disconnected: false,
             suspended_until: now,
@@ -75,7 +68,7 @@ impl FailureDetector {
 
     /// Extends every timeout by the time the controller has been stalled since the previous call,
     /// and returns that time. Must be called before any other use of `now`.
-    pub fn discount_stall(&mut self, cluster: &Cluster, now: Now) -> Duration {
+    pub(super) fn discount_stall(&mut self, cluster: &Cluster, now: Now) -> Duration {
         let stall = now.0.saturating_sub(self.last_check.after(MAX_CHECK_GAP).0);
         self.last_check = now;
         // Without brokers no check was scheduled, so the gap was idle time.
@@ -90,7 +83,7 @@ impl FailureDetector {
     }
 
     /// Applies the majority rule. Returns true if this call suspends early fencing.
-    pub fn check_majority(&mut self, cluster: &Cluster, now: Now) -> bool {
+    pub(super) fn check_majority(&mut self, cluster: &Cluster, now: Now) -> bool {
         self.connections.prune(cluster);
         let unfenced = cluster.brokers().filter(|broker| !broker.fenced).count();
         let is_majority = 2 * self.suspects(cluster).count() > unfenced;
@@ -103,7 +96,7 @@ impl FailureDetector {
 
     /// The next broker to fence, given that all requests that arrived before `handled_until` have
     /// been handled. Brokers are fenced one at a time, so that each election sees the previous ones.
-    pub fn next_failed<'a>(
+    pub(super) fn next_failed<'a>(
         &self,
         cluster: &'a Cluster,
         handled_until: Now,
@@ -116,13 +109,13 @@ impl FailureDetector {
     }
 
     /// Blocks unclean elections that would discard the broker's data, for one session timeout.
-    pub fn fenced_early(&mut self, broker: BrokerId, now: Now) {
+    pub(super) fn fenced_early(&mut self, broker: BrokerId, now: Now) {
         self.early_fenced
             .add(broker, now.after(self.session_timeout));
     }
 
     /// When the detector must run next.
-    pub fn deadline(&self, cluster: &Cluster) -> Option<Now> {
+    pub(super) fn deadline(&self, cluster: &Cluster) -> Option<Now> {
         let has_brokers = cluster.brokers().next().is_some();
         let deadlines = [
             has_brokers.then(|| self.last_check.after(CHECK_INTERVAL)),

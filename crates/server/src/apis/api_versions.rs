@@ -1,5 +1,5 @@
 use bytes::Bytes;
-use klamm_metadata::{Feature, Image, MetadataVersion};
+use klamm_metadata::{Feature, Features, MetadataVersion};
 use klamm_protocol::messages::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
@@ -27,14 +27,17 @@ impl Api for ApiVersionsRequest {
 }
 
 impl Ask for ApiVersionsRequest {
+    const IS_HANDSHAKE: bool = true;
+
     fn answer(&self, call: &Call, controller: &mut Controller) -> ApiVersionsResponse {
+        let (features, last) = controller.committed_features();
         let told = Told {
             apis: TABLE.iter().map(|row| (row.key, row.versions)).collect(),
             supported: supported_features().collect(),
             kraft_version: controller.quorum().raft().kraft_version().0,
-            last: Offset(controller.end().0 - 1),
+            last,
         };
-        told.response(call.version, controller.image())
+        told.response(call.version, features)
     }
 }
 
@@ -52,7 +55,7 @@ pub(crate) struct Told {
 
 impl Told {
     /// The answer, with the features that are finalized in an image.
-    pub(crate) fn response(self, version: i16, image: &Image) -> ApiVersionsResponse {
+    pub(crate) fn response(self, version: i16, features: &Features) -> ApiVersionsResponse {
         let supported = self.supported.into_iter().filter(|(_, range)| {
             // Older clients take a least level of 0 for an error.
             range.min > 0 || version >= KNOWS_LEVEL_ZERO
@@ -63,7 +66,6 @@ impl Told {
             max_version: range.max,
             ..SupportedFeatureKey::default()
         });
-        let features = image.features();
         let version = features.metadata_version();
         let version = version.map(|version| (MetadataVersion::FEATURE, version.level()));
         let kraft_version = (Feature::KRAFT_VERSION.name, self.kraft_version);

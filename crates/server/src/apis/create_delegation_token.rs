@@ -27,7 +27,7 @@ impl Decide for CreateDelegationTokenRequest {
         call: &Call,
         active: &mut Active<'_>,
     ) -> Result<Pending<CreateDelegationTokenResponse>, CommitError> {
-        let id = random_uuid().map_err(CommitError::Chance)?;
+        let id = random_uuid().map_err(CommitError::RandomSource)?;
         let config = &active.node.settings.tokens.config;
         let may_create_for = |user: &str| {
             active.allows(

@@ -27,7 +27,7 @@ impl Decide for ElectLeadersRequest {
             authorized: active.allows_on_cluster(&call.client, Operation::Alter),
             arrived: call.arrived,
         };
-        let decision = elect.decide(&active.view()?, active.moment());
+        let decision = elect.decide(&active.view()?, active.runtime.now());
         active.commit(decision)
     }
 }

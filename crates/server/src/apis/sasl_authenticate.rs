@@ -18,6 +18,8 @@ impl Api for SaslAuthenticateRequest {
 }
 
 impl Ask for SaslAuthenticateRequest {
+    const IS_HANDSHAKE: bool = true;
+
     fn answer(&self, call: &Call, _: &mut Controller) -> SaslAuthenticateResponse {
         without_sasl(self, call.version)
     }

@@ -15,6 +15,8 @@ impl Api for SaslHandshakeRequest {
 }
 
 impl Ask for SaslHandshakeRequest {
+    const IS_HANDSHAKE: bool = true;
+
     fn answer(&self, call: &Call, _: &mut Controller) -> SaslHandshakeResponse {
         without_sasl(self, call.version)
     }

@@ -91,6 +91,10 @@ pub(super) trait Decide: Api {
 
 /// An API that every controller answers by what it knows.
 pub(super) trait Ask: Api {
+    /// Whether the API is part of connection setup. Such a response uses only committed state and
+    /// never waits, because voters must connect before they can commit anything.
+    const IS_HANDSHAKE: bool = false;
+
     /// The answer.
     fn answer(&self, call: &Call, controller: &mut Controller) -> Self::Response;
 }
@@ -209,7 +213,7 @@ fn decide<R: Decide>(
         }
     };
     match decided {
-        Ok(Pending { response, at }) => controller.park(at, move |is_committed| {
+        Ok(Pending { response, at, .. }) => controller.park(at, move |is_committed| {
             let _ = reply.send(match is_committed {
                 true => Reply {
                     response,
@@ -242,6 +246,10 @@ pub(super) fn asked<R: Ask>(caller: Caller, frame: Bytes) -> Answering<Answered>
                 Some(error) => request.refused(call.version, error, None),
                 None => request.answer(&call, controller),
             };
+            if R::IS_HANDSHAKE {
+                let _ = reply.send(response);
+                return;
+            }
             // What it was made of is committed when the answer goes out, or the answer is not the
             // leader's any more and as good as any.
             controller.park(controller.end(), move |_| {

@@ -155,7 +155,7 @@ mod tests {
     #[test]
     fn the_page_names_what_is_served() {
         let page = include_str!("../../../../docs/controller.md");
-        let (_, table) = page.split_once("## What it serves").expect("a section");
+        let (_, table) = page.split_once("## APIs").expect("a section");
         let rows = table.lines().filter(|line| line.starts_with("| "));
         let words = rows.flat_map(|row| row.split(|c: char| !c.is_ascii_alphanumeric()));
         let named = words.filter_map(ApiKey::from_name);

@@ -1,4 +1,3 @@
-use klamm_controller::unregister;
 use klamm_metadata::Operation;
 use klamm_protocol::messages::unregister_broker::{
     UnregisterBrokerRequest, UnregisterBrokerResponse,
@@ -29,16 +28,13 @@ impl Decide for UnregisterBrokerRequest {
         active: &mut Active<'_>,
     ) -> Result<Pending<UnregisterBrokerResponse>, CommitError> {
         let id = BrokerId(self.broker_id);
-        let decision = match unregister(&active.view()?, id) {
-            Ok(decision) => decision,
+        let pending = active.runtime.unregister_broker(id, active.principal())?;
+        Ok(pending.map(|result| match result {
+            Ok(()) => UnregisterBrokerResponse::default(),
             Err(error) => {
                 let text = format!("broker {id} is not registered");
-                let response = self.refused(call.version, error, Some(&text));
-                return Ok(active.read(response));
+                self.refused(call.version, error, Some(&text))
             }
-        };
-        let pending = active.commit(decision)?;
-        active.lead.detector.sessions.unregistered(id);
-        Ok(pending.map(|()| UnregisterBrokerResponse::default()))
+        }))
     }
 }

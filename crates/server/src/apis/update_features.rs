@@ -29,12 +29,14 @@ impl Decide for UpdateFeaturesRequest {
         let update = UpdateFeatures {
             request: self,
             version: call.version,
-            kraft_version: active.quorum.raft().kraft_version().0,
+            kraft_version: active.runtime.raft().kraft_version().0,
         };
         let decision = update.decide(&active.view()?);
         if decision.response.error_code == 0
             && let Some(level) = update.kraft_upgrade()
-            && let Err(error) = active.raise_kraft_version(level, self.validate_only)
+            && let Err(error) = active
+                .runtime
+                .upgrade_kraft_version(level, self.validate_only)
         {
             let text = format!("Invalid update version {level} for feature kraft.version: {error}");
             let code = ErrorCode::INVALID_UPDATE_VERSION;

@@ -12,7 +12,6 @@ use tokio::time::timeout;
 use super::Published;
 use super::lifecycle::{LifecycleError, Signals, Stage};
 use super::starting::{Network, Parts, Surroundings, start};
-use crate::controller::next_step;
 use crate::listener::Tallies;
 use crate::node::StartError;
 use crate::parts::{Homes, joined};
@@ -54,7 +53,7 @@ impl Workers {
 #[derive(Debug, Error)]
 pub enum BrokerFatal {
     /// The files of the metadata log are of no use any more.
-    #[error("{}{}", .0, next_step(.0))]
+    #[error("{}{}", .0, .0.next_step())]
     Store(#[from] StoreError),
     /// The controller does not want it.
     #[error(transparent)]

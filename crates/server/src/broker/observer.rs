@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use klamm_controller::runtime::{Snapshot, SnapshotPolicy};
 use klamm_protocol::Offset;
+use klamm_raft::Effect;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::sleep_until;
 
@@ -10,8 +12,7 @@ use super::ActiveController;
 use super::feed::Feed;
 use super::follower::Follower;
 use crate::clock::Clock;
-use crate::controller::Pace;
-use crate::quorum::{DiskEvent, Loaded, Outcome, Quorum, QuorumEvent, StoreError, Transport};
+use crate::quorum::{DiskEvent, Loaded, Outcome, Quorum, StoreError, Transport, snapshot_policy};
 use crate::settings::MetadataLogSettings;
 use crate::shared::set;
 
@@ -23,7 +24,7 @@ pub(super) struct Observer {
     quorum: Quorum,
     transport: Transport,
     follower: Follower,
-    pace: Pace,
+    snapshots: SnapshotPolicy,
     active: watch::Sender<Option<ActiveController>>,
     feed: Feed,
 }
@@ -52,7 +53,7 @@ impl Observer {
         outputs: Outputs,
     ) -> Result<Self, StoreError> {
         let mut observer = Self {
-            pace: Pace::new(&settings, 0, clock.elapsed()),
+            snapshots: snapshot_policy(&settings),
             clock,
             settings,
             quorum,
@@ -83,42 +84,31 @@ impl Observer {
                 _ = &mut inputs.stop => return Ok(()),
                 Some(event) = inputs.disk.recv() => self.disk_event(event)?,
                 Some(Outcome { id, response }) = inputs.outcomes.recv() => {
-                    self.quorum.answered(id, response, self.clock.now().into());
+                    self.quorum.raft.handle_response(id, response, self.clock.now().into());
                 }
                 () = time_comes => {}
             }
-            self.quorum.tick(self.clock.now().into());
+            self.quorum.raft.tick(self.clock.now().into());
         }
     }
 
     fn disk_event(&mut self, event: DiskEvent) -> Result<(), StoreError> {
-        let is_about_snapshot = matches!(
-            event,
-            DiskEvent::SnapshotMade { .. } | DiskEvent::SnapshotFailed(_)
-        );
-        if is_about_snapshot {
-            self.pace.ended();
+        if event.finishes_snapshot() {
+            self.snapshots.finished();
         }
-        self.quorum.disk_event(event, self.clock.now().into())
+        self.quorum
+            .handle_disk_event(event, self.clock.now().into())
     }
 
     /// Carries out what the quorum wants done, until there is nothing left.
     fn settle(&mut self) -> Result<(), StoreError> {
-        loop {
-            let now = self.clock.now();
-            self.quorum.carry_out(now.into())?;
-            match self.quorum.poll_event() {
-                Some(QuorumEvent::Leadership(leadership)) => {
-                    tracing::info!(
-                        epoch = leadership.epoch.0,
-                        leader = leadership.leader.map_or(-1, |id| id.0),
-                        "metadata quorum"
-                    );
-                }
-                Some(QuorumEvent::Committed(offset)) => self.committed(offset)?,
-                Some(QuorumEvent::Replaced(end)) => self.reload(end)?,
-                Some(QuorumEvent::Send(send)) => self.transport.send(*send),
-                None => break,
+        let now = self.clock.now().into();
+        while let Some(effect) = self.quorum.raft.poll(&mut self.quorum.storage, now)? {
+            match self.quorum.dispatch(effect, now) {
+                Some(Effect::HighWatermark(offset)) => self.committed(offset)?,
+                Some(Effect::SnapshotInstalled(id)) => self.reload(id.offset)?,
+                Some(Effect::Send(send)) => self.transport.send(send),
+                _ => {}
             }
         }
         self.tell();
@@ -129,7 +119,8 @@ impl Observer {
     /// Begins anew with what the files have up to an offset.
     fn reload(&mut self, end: Offset) -> Result<(), StoreError> {
         let Loaded { loader, log_bytes } = self.quorum.store().load(end)?;
-        self.pace = Pace::new(&self.settings, log_bytes, self.clock.elapsed());
+        self.snapshots = snapshot_policy(&self.settings);
+        self.snapshots.add_bytes(log_bytes, self.clock.elapsed());
         self.follower = Follower::new(loader, end);
         Ok(())
     }
@@ -138,13 +129,13 @@ impl Observer {
         let follower = &mut self.follower;
         let mut bytes = 0;
         let store = self.quorum.store();
-        self.quorum.visit(follower.end(), offset, &mut |batch| {
-            bytes += batch.bytes().len();
-            follower.take(batch).map_err(store.replay_error())
-        })?;
-        if bytes > 0 {
-            self.pace.wrote(bytes, self.clock.elapsed());
-        }
+        self.quorum
+            .storage
+            .visit(follower.end(), offset, &mut |batch| {
+                bytes += batch.bytes().len();
+                follower.take(batch).map_err(store.replay_error())
+            })?;
+        self.snapshots.add_bytes(bytes as u64, self.clock.elapsed());
         Ok(())
     }
 
@@ -158,12 +149,11 @@ impl Observer {
 
     fn make_snapshot(&mut self) {
         let now = self.clock.now();
-        if self.may_make_snapshot() && self.pace.begin(now.elapsed) {
-            let image = self.follower.loader().image().freeze();
-            let (_, making) = self
-                .quorum
-                .snapshot(image, &self.settings, now.timestamp_ms);
-            making.start();
+        if self.may_make_snapshot() && self.snapshots.start_if_due(now.elapsed) {
+            let snapshot = Snapshot::at_log_end(self.follower.loader().image(), self.quorum.raft());
+            self.quorum
+                .storage
+                .start_snapshot(snapshot, &self.settings, now.timestamp_ms);
         }
     }
 
@@ -174,7 +164,15 @@ impl Observer {
     }
 
     fn deadline(&self) -> Option<Duration> {
-        let of_pace = self.pace.deadline().filter(|_| self.may_make_snapshot());
-        self.quorum.deadline().into_iter().chain(of_pace).min()
+        let snapshot = self
+            .snapshots
+            .deadline()
+            .filter(|_| self.may_make_snapshot());
+        self.quorum
+            .raft
+            .deadline()
+            .into_iter()
+            .chain(snapshot)
+            .min()
     }
 }

@@ -1,31 +1,33 @@
-use klamm_log::LogError;
+//! Errors that stop a controller.
+
+use klamm_controller::runtime;
 use thiserror::Error;
 
 use crate::quorum::StoreError;
 
-/// Why a controller stops by itself.
+/// An error that stopped the controller.
 #[derive(Debug, Error)]
 pub enum Fatal {
-    /// The files of the metadata log are of no use any more.
-    #[error("{}{}", .0, next_step(.0))]
+    /// The metadata log cannot be read or written.
+    #[error("{}{}", .0, .0.next_step())]
     Store(#[from] StoreError),
-    /// The directory has no records that a cluster begins with.
+    /// The directory has no bootstrap records for a new cluster.
     #[error(
         "the metadata log is empty, and the directory was formatted without bootstrap records; \
          format it again with klamm format"
     )]
     NoBootstrap,
-    /// The first records cannot be written.
-    #[error("the first records of this controller cannot be written: {0}")]
+    /// The activation records could not be written.
+    #[error("failed to activate the controller: {0}")]
     Activation(String),
 }
 
-/// What is to be done about a metadata log that ends a node, where the error does not say it.
-pub(crate) fn next_step(error: &StoreError) -> &'static str {
-    match error {
-        StoreError::Io { .. } | StoreError::Log(LogError::Io { .. }) => {
-            "; make room on the disk, or mend it, and start the node again"
+impl Fatal {
+    pub(super) fn from_runtime(error: runtime::Error<StoreError>) -> Self {
+        match error {
+            runtime::Error::Storage(error) => Self::Store(error),
+            runtime::Error::NoBootstrap => Self::NoBootstrap,
+            error => Self::Activation(error.to_string()),
         }
-        _ => "",
     }
 }

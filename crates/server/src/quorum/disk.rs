@@ -10,7 +10,7 @@ use klamm_raft::{Append, AppendId};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::snapshots::SnapshotError;
-use super::store::{Store, StoreError};
+use super::store::{METADATA_DIR, Store, StoreError};
 
 /// The completion of background disk work.
 #[derive(Debug)]
@@ -18,7 +18,7 @@ pub(crate) enum DiskEvent {
     /// This append and all earlier ones have reached the configured [`Durability`].
     Flushed(AppendId),
     /// A snapshot of `len` bytes is durable. The log and snapshots before `trim_to` can be deleted.
-    SnapshotMade {
+    SnapshotWritten {
         id: SnapshotId,
         len: u64,
         trim_to: Option<SnapshotId>,
@@ -27,6 +27,12 @@ pub(crate) enum DiskEvent {
     SnapshotFailed(SnapshotError),
     /// A write failed, so the contents of the log are unknown. [`Disk::failure`] returns the cause.
     Failed,
+}
+
+impl DiskEvent {
+    pub(crate) fn finishes_snapshot(&self) -> bool {
+        matches!(self, Self::SnapshotWritten { .. } | Self::SnapshotFailed(_))
+    }
 }
 
 /// When an append is reported as durable.
@@ -171,7 +177,13 @@ fn flush(
 }
 
 fn trim(store: &Store, id: SnapshotId) -> Result<(), StoreError> {
+    let from = store.log().start().0;
     store.log_mut().delete_before(id.end)?;
+    let to = store.log().start().0;
+    if from < to {
+        let (partition, reason) = (METADATA_DIR, "metadata retention");
+        tracing::info!(partition, from, to, reason, "trimmed the metadata log");
+    }
     for older in store.snapshots().list()? {
         // The bootstrap snapshot stays: it is what the directory was formatted with.
         if older < id && older != SnapshotId::BOOTSTRAP {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::thread;
 
 use bytes::Bytes;
+use klamm_controller::runtime::SnapshotPolicy;
 use klamm_log::{LogError, Snapshot, SnapshotId};
 use klamm_metadata::{Frozen, MetadataVersion};
 use klamm_protocol::records::BuildError;
@@ -19,6 +20,13 @@ use crate::snapshot::SnapshotBatches;
 
 /// About how many bytes of records a batch of a snapshot gets.
 const BATCH_BYTES: usize = 1 << 20;
+
+pub(crate) fn snapshot_policy(settings: &MetadataLogSettings) -> SnapshotPolicy {
+    SnapshotPolicy::new(
+        settings.max_bytes_between_snapshots,
+        settings.max_snapshot_interval,
+    )
+}
 
 /// A snapshot could not be made. The log goes on without it.
 #[derive(Debug, Error)]
@@ -42,7 +50,7 @@ pub(crate) enum SnapshotError {
 
 /// A snapshot that is to be made.
 #[derive(Debug)]
-pub(crate) struct Making {
+pub(crate) struct SnapshotJob {
     pub(super) id: SnapshotId,
     pub(super) image: Frozen,
     pub(super) control: Vec<ControlRecord>,
@@ -53,7 +61,7 @@ pub(crate) struct Making {
     pub(super) settings: MetadataLogSettings,
 }
 
-impl Making {
+impl SnapshotJob {
     /// Makes it on a thread of its own, and tells the controller.
     pub(crate) fn start(self) {
         let events = self.events.clone();
@@ -78,7 +86,7 @@ impl Making {
         }
         let snapshot = self.write()?;
         let trim_to = self.store.trim_to(&self.settings, self.timestamp_ms)?;
-        Ok(DiskEvent::SnapshotMade {
+        Ok(DiskEvent::SnapshotWritten {
             id: self.id,
             len: snapshot.len(),
             trim_to,

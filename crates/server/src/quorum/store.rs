@@ -1,4 +1,5 @@
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
@@ -11,12 +12,11 @@ use klamm_metadata::Loader;
 use klamm_protocol::records::RecordBatch;
 use klamm_protocol::{LeaderEpoch, Offset};
 use klamm_raft::{
-    ControlError, ControlRecord, ElectionState, KRaftVersion, LogShape, Read, ReplicaKey, Start,
-    VoterSet,
+    ControlError, ControlRecord, ElectionState, KRaftVersion, LogShape, OffsetAndEpoch, Read,
+    ReplicaKey, Start, VoterSet,
 };
 use thiserror::Error;
 
-use super::places::{place, snapshot_id};
 use super::replay::{self, ReplayError};
 
 /// The directory of the metadata partition, inside `metadata.log.dir`.
@@ -74,6 +74,18 @@ pub enum StoreError {
     },
 }
 
+impl StoreError {
+    /// Advice to append to the message of a fatal error, unless it has its own.
+    pub(crate) fn next_step(&self) -> &'static str {
+        match self {
+            Self::Io { .. } | Self::Log(LogError::Io { .. }) => {
+                "; free disk space or repair the disk, then restart the node"
+            }
+            _ => "",
+        }
+    }
+}
+
 /// The log of the metadata with its snapshots and `quorum-state`.
 #[derive(Debug)]
 pub(crate) struct Store {
@@ -116,6 +128,7 @@ impl Store {
         let is_in_log = log.start() >= latest.end || log.epochs().of(last) == Some(latest.epoch);
         if log.end() < latest.end || !is_in_log {
             // The log was about to be begun anew behind a snapshot that came from the leader.
+            log_truncation(log.start()..log.end(), "replaced by a snapshot");
             log.reset_to(latest.end)?;
         }
         if log.start() > Offset(0) && latest.end < log.start() {
@@ -138,7 +151,7 @@ impl Store {
         let start = shape.start();
         for id in ids.into_iter().filter(|id| id.end >= start) {
             if let Some(snapshot) = store.snapshots.read(id)? {
-                shape.add_snapshot(place(id), snapshot.len());
+                shape.add_snapshot(offset_and_epoch(id), snapshot.len());
             }
         }
         let election = QuorumState::read(&*store.dir)?.map(election_state);
@@ -324,7 +337,7 @@ impl Store {
         Ok(found)
     }
 
-    fn apply(&self, loader: &mut Loader, batch: &RecordBatch) -> Result<(), StoreError> {
+    pub(super) fn apply(&self, loader: &mut Loader, batch: &RecordBatch) -> Result<(), StoreError> {
         replay::apply(loader, batch).map_err(self.replay_error())
     }
 
@@ -395,5 +408,21 @@ fn election_state(state: QuorumState) -> ElectionState {
             id: vote.id,
             directory: vote.directory_id,
         }),
+    }
+}
+
+pub(super) fn snapshot_id(OffsetAndEpoch { epoch, offset }: OffsetAndEpoch) -> SnapshotId {
+    SnapshotId { end: offset, epoch }
+}
+
+pub(super) fn offset_and_epoch(SnapshotId { end, epoch }: SnapshotId) -> OffsetAndEpoch {
+    OffsetAndEpoch { epoch, offset: end }
+}
+
+/// Logs the removal of a range of offsets.
+pub(super) fn log_truncation(removed: Range<Offset>, reason: &str) {
+    if !removed.is_empty() {
+        let (partition, from, to) = (METADATA_DIR, removed.start.0, removed.end.0);
+        tracing::warn!(partition, from, to, reason, "truncating the metadata log");
     }
 }

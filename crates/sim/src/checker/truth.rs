@@ -9,7 +9,7 @@ use klamm_protocol::{BrokerId, LeaderEpoch, Offset};
 use super::data::Data;
 use super::model::{Changed, Model, State};
 use super::rules::{Asked, Election};
-use crate::controller::records_of;
+use crate::records::records_of;
 
 /// The checkers' own copy of the cluster.
 #[derive(Debug, Default)]

@@ -12,9 +12,9 @@ use std::time::Duration;
 use klamm_protocol::{BrokerId, Offset, Uuid};
 
 use super::Cluster;
-use super::controllers::follow;
 use super::events::{Alarm, Event};
 use crate::broker::{Broker, Errand, Run};
+use crate::records::replay;
 
 /// How often a broker looks at its clock.
 const TICK: Duration = Duration::from_millis(80);
@@ -108,9 +108,8 @@ impl Cluster {
             return Ok(());
         };
         let run = &mut broker.run;
-        follow(&mut run.loader, &mut run.applied, offset, |from| {
-            disk.between(from, offset)
-        })?;
+        replay(disk, run.applied..offset, &mut run.loader)?;
+        run.applied = run.applied.max(offset);
         self.truth.holds(id, run.loader.image(), run.applied)?;
         self.publish(id);
         Ok(())

@@ -1,302 +1,298 @@
-//! Controllers on the voters: what KRaft tells them, what is asked of them, what they do in time.
+//! Drives the production controller runtime on each voter, and checks its outputs.
 
-mod append;
-mod timers;
-
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 use std::time::Duration;
 
-use klamm_controller::{ControllerConfig, Lost, Now, Sessions};
-use klamm_metadata::Loader;
-use klamm_protocol::data::metadata::AbortTransactionRecord;
-use klamm_protocol::records::RecordBatch;
+use klamm_controller::Why;
+use klamm_controller::runtime::testing::Fault;
+use klamm_controller::runtime::{ConnectionId, Output, Runtime, SnapshotPolicy};
 use klamm_protocol::{BrokerId, Offset};
-use klamm_raft::Leadership;
 
-use self::append::first_records;
 use super::Cluster;
 use super::events::{Alarm, Event};
 use crate::asks::{Ask, Party, Reply};
-use crate::controller::{Controller, Decided, Lead, Moment, Parked, Presence, load, records_of};
 use crate::plan::{BrokerPlan, Flaw};
+use crate::records::records_of;
+use crate::{RuntimeFault, controller};
 
-/// How often an active controller looks at its clock.
-const TICK: Duration = Duration::from_millis(50);
+/// The driver's state for one controller process.
+#[derive(Debug, Default)]
+pub(super) struct Controller {
+    inbox: VecDeque<Inbound>,
+    /// Requests stay in the inbox until this time, while timers keep firing.
+    backlog_until: Duration,
+    closed: BTreeSet<ConnectionId>,
+    /// When the last heartbeat of each broker id and epoch was handled.
+    heartbeats: BTreeMap<(i32, i64), Duration>,
+    /// How far the runtime has replayed the log as a standby.
+    pub(super) applied: Offset,
+}
 
-/// What KRaft has told a node.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum News {
-    Leadership(Leadership),
-    Committed(Offset),
+impl Controller {
+    pub(super) fn queued_since(&self) -> Option<Duration> {
+        self.inbox.front().map(|inbound| inbound.arrived)
+    }
+}
+
+#[derive(Debug)]
+struct Inbound {
+    from: Party,
+    ticket: u64,
+    request: Ask,
+    arrived: Duration,
+}
+
+/// A response that the runtime holds until its records commit.
+#[derive(Debug)]
+pub(super) struct PendingResponse {
+    inbound: Inbound,
+    response: Reply,
+    /// The log end before the request was handled.
+    base: Offset,
 }
 
 impl Cluster {
-    /// Acts on what KRaft has told of late.
-    pub(super) fn settle(&mut self) {
-        while self.failed.is_none()
-            && let Some((id, news)) = self.news.pop_front()
-        {
-            let done = match news {
-                News::Leadership(leadership) => self.led(id, leadership),
-                News::Committed(offset) => self.committed(id, offset),
-            };
-            self.fail_with(done);
-        }
-    }
-
-    pub(super) fn fail_with(&mut self, result: Result<(), String>) {
-        if let Err(what) = result {
-            self.failed.get_or_insert(what);
-        }
-    }
-
-    pub(super) fn lead(&mut self, id: BrokerId) -> Option<&mut Lead> {
-        self.controllers.get_mut(&id)?.lead.as_mut()
-    }
-
     pub(super) fn broker_plan(&self) -> &BrokerPlan {
         let plan = self.plan.brokers.as_ref();
         plan.expect("only a run with brokers has controllers")
     }
 
-    fn has_flaw(&self, flaw: Flaw) -> bool {
-        self.broker_plan().flaw == Some(flaw)
+    fn controller(&mut self, id: BrokerId) -> &mut Controller {
+        self.controllers.get_mut(&id).expect("the node is a voter")
     }
 
-    fn config(&self, id: BrokerId) -> ControllerConfig {
-        ControllerConfig::new(id)
-    }
-
-    /// There is a new leader of the quorum.
-    fn led(&mut self, id: BrokerId, leadership: Leadership) -> Result<(), String> {
-        let Some(controller) = self.controllers.get_mut(&id) else {
-            return Ok(());
-        };
-        let raft = self.nodes[&id].raft.as_ref();
-        let committed = raft.and_then(|raft| raft.high_watermark());
-        let disk = &self.nodes[&id].disk;
-        if let Some(lead) = controller.lead.take() {
-            controller.standby = match self.plan.brokers.as_ref().and_then(|plan| plan.flaw) {
-                Some(Flaw::KeepsDecisions) => Loader::new(lead.image),
-                _ => load(disk, committed.unwrap_or_default())?,
-            };
-            controller.applied = committed.unwrap_or_default();
-            for parked in lead.parked {
-                self.reply_to(id, parked.party, parked.ticket, Reply::NotController);
-            }
-        }
-        match leadership.start {
-            Some(_) => self.activate(id, leadership),
-            None => Ok(()),
-        }
-    }
-
-    fn activate(&mut self, id: BrokerId, leadership: Leadership) -> Result<(), String> {
-        let Some(raft) = &self.nodes[&id].raft else {
-            return Ok(());
-        };
-        let end = raft.log().end();
-        let loader = load(&self.nodes[&id].disk, end)?;
-        let in_transaction = loader.in_transaction();
-        let image = loader.into_image();
-        let plan = self.broker_plan();
-        let is_new = image.features().metadata_version().is_none();
-        let lead = Lead {
-            epoch: leadership.epoch,
-            sessions: Sessions::new(
-                plan.session,
-                image.cluster(),
-                Offset(end.0 - 1),
-                Now(self.now),
-            ),
-            presence: Presence::default(),
-            lost: match plan.grace {
-                Some(_) => Lost::new(image.cluster(), Now(self.now).after(plan.session)),
-                None => Lost::default(),
-            },
-            parked: Vec::new(),
-            rebalance_at: plan.rebalance_every.map(|every| self.now + every),
-            unclean_at: self.now + plan.unclean_every,
-            image,
-        };
-        let mut records = Vec::new();
-        if in_transaction {
-            records.push(AbortTransactionRecord::default().into());
-        }
-        if is_new {
-            records.extend(first_records(plan));
-        }
-        if let Some(controller) = self.controllers.get_mut(&id) {
-            controller.lead = Some(lead);
+    pub(super) fn start_controller(&mut self, id: BrokerId) {
+        if !self.controllers.contains_key(&id) {
+            return;
         }
         let life = self.nodes[&id].life;
-        self.queue.push(
-            self.now + TICK,
-            Event::Alarm(Alarm::Controller { node: id, life }),
-        );
-        self.append(id, &records, true).map(|_| ())
+        let mut config = controller::config(self.broker_plan(), self.plan.seed, id, life);
+        if self.fault == Some(RuntimeFault::FenceWithHeartbeatQueued) {
+            config.fault = Some(Fault::IgnoreQueue);
+        }
+        let interval = self.plan.snapshot_every;
+        let snapshots = SnapshotPolicy::new(interval.map_or(u64::MAX, |_| 4_096), interval);
+        self.node(id).runtime = Some(Box::new(Runtime::new(config, snapshots)));
+        *self.controller(id) = Controller::default();
     }
 
-    /// More is committed, as far as a node knows.
-    fn committed(&mut self, id: BrokerId, offset: Offset) -> Result<(), String> {
-        if self.brokers.contains_key(&id) {
-            return self.broker_follows(id, offset);
+    /// Queues a request. In plans with slow messages, a backlog can outlast a session.
+    pub(super) fn receive_request(&mut self, id: BrokerId, from: Party, ticket: u64, request: Ask) {
+        let (arrived, life) = (self.now, self.nodes[&id].life);
+        if !self.healed && self.plan.slow > 0 && self.rng.u16(..300) == 0 {
+            self.log(Some(id), "has a request backlog");
+            let until = arrived + self.up_to(self.broker_plan().session * 2);
+            self.controller(id).backlog_until = until;
+            self.queue
+                .push(until, Event::Alarm(Alarm::Controller { node: id, life }));
         }
-        let Some(controller) = self.controllers.get_mut(&id) else {
+        self.controller(id).inbox.push_back(Inbound {
+            from,
+            ticket,
+            request,
+            arrived,
+        });
+        self.serve_inbox(id, life);
+    }
+
+    pub(super) fn serve_inbox(&mut self, id: BrokerId, life: u64) {
+        while self.is_up(id)
+            && self.nodes[&id].life == life
+            && (self.healed || self.controllers[&id].backlog_until <= self.now)
+            && let Some(inbound) = self.controller(id).inbox.pop_front()
+        {
+            let result = self.serve(id, inbound);
+            self.fail_with(result);
+            self.drive(id);
+        }
+    }
+
+    fn serve(&mut self, id: BrokerId, mut inbound: Inbound) -> Result<(), String> {
+        let connection = match inbound.from {
+            Party::Broker {
+                id: broker,
+                connection,
+                ..
+            } => self.open_connection(id, broker, connection),
+            Party::Client => None,
+        };
+        let (now, flaw) = (self.clock(), self.broker_plan().flaw);
+        let Some(mut active) = self.nodes.get_mut(&id).and_then(|node| node.active(now)) else {
+            self.reply_to(id, inbound.from, inbound.ticket, Reply::NotController);
             return Ok(());
         };
-        let Some(lead) = &mut controller.lead else {
-            follow(
-                &mut controller.standby,
-                &mut controller.applied,
-                offset,
-                |from| self.nodes[&id].disk.between(from, offset),
-            )?;
-            let image = controller.standby.image();
-            return self.truth.holds(id, image, controller.applied);
-        };
-        let waiting = std::mem::take(&mut lead.parked);
-        let (ready, waiting) = waiting.into_iter().partition(|parked| parked.at <= offset);
-        lead.parked = waiting;
-        let ready: Vec<Parked> = ready;
-        for parked in ready {
-            self.tell(id, parked)?;
-        }
-        Ok(())
-    }
-
-    /// Gives an answer whose time has come.
-    fn tell(&mut self, id: BrokerId, parked: Parked) -> Result<(), String> {
-        let Parked {
-            party,
-            ticket,
-            ask,
-            reply,
-            arrived,
-            ..
-        } = parked;
-        self.report.answers += 1;
-        if self.trace.is_some() && !matches!(ask, Ask::Beat(_)) {
-            self.log(Some(id), &shown(&format!("answers {reply:?} to {ask:?}")));
-        }
-        self.answers
-            .told(&ask, &reply, arrived, &self.truth.model)?;
-        self.reply_to(id, party, ticket, reply);
-        Ok(())
-    }
-
-    /// A request has arrived at a controller.
-    pub(super) fn asked(&mut self, id: BrokerId, party: Party, ticket: u64, ask: Ask) {
-        self.note_presence(id, party, &ask);
-        let config = self.config(id);
-        let Some(raft) = &self.nodes[&id].raft else {
-            return;
-        };
-        let at = Moment {
-            config: &config,
-            now: Now(self.now),
-            next_offset: raft.log().end(),
-        };
-        let arrived = at.next_offset;
-        let mut rng = self.rng.fork();
-        let trusts = self.has_flaw(Flaw::TrustsEveryStop);
-        let decided = self.lead(id).and_then(|lead| match &ask {
-            Ask::Register(request) if trusts => {
-                let known = lead.image.cluster().broker(BrokerId(request.broker_id));
-                let mut request = request.clone();
+        let (epoch, base) = (active.raft().epoch(), active.raft().log().end());
+        match &mut inbound.request {
+            Ask::Register(request) if flaw == Some(Flaw::TrustsEveryStop) => {
+                let known = active.image().cluster().broker(BrokerId(request.broker_id));
                 request.previous_broker_epoch = known.map_or(-1, |known| known.epoch.0);
-                lead.decide(&request.into(), at, &mut rng)
             }
-            ask => lead.decide(ask, at, &mut rng),
+            Ask::Elect(request) if request.election_type == 1 => {
+                self.truth.asked.unclean.insert((epoch, base));
+            }
+            _ => {}
+        }
+        let pending = controller::handle(&mut active, &inbound.request, connection, &mut self.rng)
+            .map_err(|error| format!("{id} failed to handle a request: {error}"))?;
+        if let Ask::Beat(request) = &inbound.request {
+            let key = (request.broker_id, request.broker_epoch);
+            self.controller(id).heartbeats.insert(key, now.elapsed);
+        }
+        let token = Box::new(PendingResponse {
+            inbound,
+            response: pending.response,
+            base,
         });
-        let Some(decided) = decided else {
-            return self.reply_to(id, party, ticket, Reply::NotController);
-        };
-        let Decided {
-            records,
-            atomic,
-            reply,
-            handing_over,
-        } = decided;
-        if let Ask::Elect(request) = &ask
-            && request.election_type == 1
-            && let Some(lead) = self.controllers[&id].lead.as_ref()
-        {
-            self.truth.asked.unclean.insert((lead.epoch, arrived));
-        }
-        let appended = match self.append(id, &records, atomic) {
-            Ok(Some(at)) => at,
-            // It has lost the lead, or its life, over it.
-            Ok(None) => return,
-            Err(what) => return self.fail_with(Err(what)),
-        };
-        let parked = Parked {
-            party,
-            ticket,
-            ask,
-            reply,
-            arrived,
-            at: appended,
-        };
-        let committed = self.nodes[&id]
-            .raft
-            .as_ref()
-            .and_then(|raft| raft.high_watermark());
-        let early = self.has_flaw(Flaw::AnswersEarly);
-        let Some(lead) = self.lead(id) else {
-            return;
-        };
-        if let Some(broker) = handing_over {
-            lead.sessions.handed_over(broker, Offset(appended.0 - 1));
-        }
-        if early || committed.is_some_and(|committed| appended <= committed) {
-            let told = self.tell(id, parked);
-            return self.fail_with(told);
-        }
-        lead.parked.push(parked);
+        self.node(id).runtime().respond_after(pending.at, token);
+        Ok(())
     }
 
-    fn note_presence(&mut self, id: BrokerId, party: Party, ask: &Ask) {
-        let Party::Broker {
-            id: broker,
-            connection,
-            ..
-        } = party
-        else {
-            return;
-        };
-        let Some(lead) = self.lead(id) else {
-            return;
-        };
-        let known = lead
-            .image
-            .cluster()
-            .broker(broker)
-            .map(|broker| broker.epoch);
-        match ask {
-            // Who is not registered yet claims to be nobody.
-            Ask::Register(_) => {}
-            Ask::Beat(request) => {
-                let epoch = known.filter(|known| known.0 == request.broker_epoch);
-                if epoch.is_some() {
-                    lead.presence.claim(broker, connection, epoch);
+    fn open_connection(&self, id: BrokerId, broker: BrokerId, number: u64) -> Option<ConnectionId> {
+        let connection = connection_id(broker, number);
+        (!self.controllers.get(&id)?.closed.contains(&connection)).then_some(connection)
+    }
+
+    pub(super) fn broker_fetched(&mut self, id: BrokerId, broker: BrokerId, number: u64) {
+        let now = self.clock();
+        if let Some(connection) = self.open_connection(id, broker, number)
+            && let Some(mut active) = self.node(id).active(now)
+        {
+            active.broker_fetched(connection, broker);
+        }
+    }
+
+    pub(super) fn connection_closed(&mut self, id: BrokerId, broker: BrokerId, number: u64) {
+        let (connection, now) = (connection_id(broker, number), self.clock());
+        self.controller(id).closed.insert(connection);
+        if let Some(mut active) = self.node(id).active(now) {
+            active.connection_closed(connection);
+            self.drive(id);
+        }
+    }
+
+    pub(super) fn handle_output(
+        &mut self,
+        id: BrokerId,
+        output: Output<Box<PendingResponse>>,
+    ) -> Result<(), String> {
+        match output {
+            Output::Raft(effect) => self.handle_effect(id, effect)?,
+            Output::Respond(pending) => self.respond(id, *pending)?,
+            Output::NotController(pending) => {
+                let Inbound { from, ticket, .. } = pending.inbound;
+                self.reply_to(id, from, ticket, Reply::NotController);
+            }
+            Output::Snapshot(snapshot) => {
+                if snapshot.id.offset == self.truth.end
+                    && !snapshot.image.records().eq(self.truth.image().snapshot())
+                {
+                    return Err(format!("the snapshot of {id} differs from the log"));
+                }
+                self.write_snapshot(id, snapshot.id.offset)?;
+                self.node(id).runtime().snapshot_finished();
+            }
+            Output::LeadersChanged(changes) => {
+                for (_, change) in changes.iter() {
+                    let mut history = self
+                        .truth
+                        .model
+                        .history
+                        .get(&change.place)
+                        .into_iter()
+                        .flatten();
+                    if !history.any(|(_, state)| {
+                        (state.leader, state.leader_epoch) == (change.to.0, change.epoch.0)
+                    }) {
+                        return Err(format!("{id} reports the uncommitted {change:?}"));
+                    }
                 }
             }
-            _ => lead.presence.claim(broker, connection, None),
+            Output::Fencing(broker, why) => self.check_fencing(id, broker, why)?,
+            Output::EarlyFencingSuspended => self.log(Some(id), "suspends early fencing"),
+            Output::Appended(_) => {}
+            output => return Err(format!("{id}: unexpected {output:?}")),
         }
+        Ok(())
     }
 
-    /// A replica fetches the metadata: that is news of the broker, too.
-    pub(super) fn fetches_metadata(&mut self, id: BrokerId, from: BrokerId, connection: u64) {
-        if self.brokers.contains_key(&from)
-            && let Some(lead) = self.lead(id)
-        {
-            lead.presence.claim(from, connection, None);
+    fn respond(&mut self, id: BrokerId, pending: PendingResponse) -> Result<(), String> {
+        let PendingResponse {
+            inbound,
+            response,
+            base,
+        } = pending;
+        let request = &inbound.request;
+        self.report.answers += 1;
+        if self.trace.is_some() && !matches!(request, Ask::Beat(_)) {
+            let line = format!("responds {response:?} to {request:?}");
+            self.log(Some(id), &abbreviate(&line));
         }
+        self.answers
+            .told(request, &response, base, &self.truth.model)?;
+        self.reply_to(id, inbound.from, inbound.ticket, response);
+        Ok(())
+    }
+
+    /// A session must not expire while a heartbeat that arrived in time is queued.
+    fn check_fencing(&mut self, id: BrokerId, broker: BrokerId, why: Why) -> Result<(), String> {
+        self.report.fenced += 1;
+        let session = self.broker_plan().session;
+        let registered = self.node(id).runtime().image().cluster().broker(broker);
+        let epoch = registered.ok_or("fenced an unregistered broker")?.epoch.0;
+        if why == Why::ConnectionLost {
+            let uncertain = &mut self.truth.asked.uncertain;
+            uncertain.insert(broker.0, (epoch, self.now + session));
+            return Ok(());
+        }
+        let (controller, key) = (self.controller(id), (broker.0, epoch));
+        for inbound in &controller.inbox {
+            if let Ask::Beat(request) = &inbound.request
+                && (request.broker_id, request.broker_epoch) == key
+                && let Some(previous) = controller.heartbeats.get(&key)
+                && inbound.arrived <= *previous + session
+            {
+                return Err(format!("{id} fences {broker} with its heartbeat queued"));
+            }
+        }
+        Ok(())
+    }
+
+    /// A standby's image must equal the committed log.
+    pub(super) fn check_standby(&mut self, id: BrokerId) -> Result<(), String> {
+        let node = &self.nodes[&id];
+        if let (Some(runtime), Some(raft)) = (&node.runtime, &node.raft)
+            && !runtime.is_active()
+            && let Some(committed) = raft.high_watermark()
+            && committed != self.controllers[&id].applied
+        {
+            self.truth.holds(id, runtime.image(), committed)?;
+            self.controller(id).applied = committed;
+        }
+        Ok(())
+    }
+
+    /// Traces the metadata records that a controller has appended.
+    pub(super) fn trace_records(
+        &mut self,
+        id: BrokerId,
+        range: Range<Offset>,
+    ) -> Result<(), String> {
+        if self.trace.is_some() && self.controllers.contains_key(&id) {
+            let batches = self.nodes[&id].disk.between(range.start, range.end);
+            let records = batches.map(records_of).collect::<Result<Vec<_>, _>>()?;
+            self.log(Some(id), &abbreviate(&format!("{records:?}")));
+        }
+        Ok(())
     }
 }
 
-/// Records and messages as a trace has them: what says nothing is left out.
-fn shown(text: &str) -> String {
+fn connection_id(broker: BrokerId, number: u64) -> ConnectionId {
+    ConnectionId((broker.0 as u64) << 32 | number)
+}
+
+/// Removes fields with default values from a trace line.
+fn abbreviate(text: &str) -> String {
     [
         ", unknown_tagged_fields: TaggedFields(None)",
         ", throttle_time_ms: 0",
@@ -313,32 +309,5 @@ fn shown(text: &str) -> String {
         ", last_known_elr: None",
     ]
     .iter()
-    .fold(text.to_owned(), |text, nothing| text.replace(nothing, ""))
-}
-
-/// Applies what is committed.
-pub(super) fn follow<'a, I>(
-    loader: &mut Loader,
-    applied: &mut Offset,
-    offset: Offset,
-    between: impl FnOnce(Offset) -> I,
-) -> Result<(), String>
-where
-    I: Iterator<Item = &'a RecordBatch>,
-{
-    for batch in between(*applied) {
-        for record in records_of(batch)? {
-            let done = loader.apply(record);
-            done.map_err(|error| format!("a committed record does not fit: {error}"))?;
-        }
-    }
-    *applied = (*applied).max(offset);
-    Ok(())
-}
-
-impl Controller {
-    /// The node's process is gone.
-    pub(super) fn crash(&mut self) {
-        *self = Self::default();
-    }
+    .fold(text.to_owned(), |text, default| text.replace(default, ""))
 }

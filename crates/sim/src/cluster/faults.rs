@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use klamm_protocol::BrokerId;
+use klamm_protocol::{BrokerId, Offset};
 
 use super::Cluster;
 use super::events::Event;
@@ -24,10 +24,7 @@ impl Cluster {
         self.log(Some(id), "crashes");
         self.report.crashes += 1;
         self.broker_crashes(id);
-        if let Some(controller) = self.controllers.get_mut(&id) {
-            controller.crash();
-        }
-        self.news.retain(|(node, _)| *node != id);
+        self.commits.retain(|(node, _)| *node != id);
         let mut rng = self.rng.fork();
         let forgetful = self.plan.forgetful;
         let node = self.node(id);
@@ -48,7 +45,7 @@ impl Cluster {
         let node = self.node(id);
         node.crash();
         node.disk.flush_all();
-        self.news.retain(|(node, _)| *node != id);
+        self.commits.retain(|(node, _)| *node != id);
         let down = self.up_to(Duration::from_secs(3));
         self.queue.push(self.now + down, Event::Start(id));
     }
@@ -100,33 +97,35 @@ impl Cluster {
             return;
         }
         let id = up[self.rng.usize(..up.len())];
-        let trims = self.rng.bool();
-        let node = self.node(id);
-        let Some(raft) = &mut node.raft else {
-            return;
-        };
-        let Some(end) = raft
-            .high_watermark()
-            .filter(|end| *end > raft.log().start())
-        else {
-            return;
-        };
-        if raft
-            .log()
-            .latest_snapshot()
-            .is_some_and(|id| id.offset >= end)
+        // On a controller, the runtime decides when to take a snapshot.
+        if !self.controllers.contains_key(&id)
+            && let Some(raft) = &self.nodes[&id].raft
+            && let Some(end) = raft.high_watermark()
+            && end > raft.log().start()
+            && raft
+                .log()
+                .latest_snapshot()
+                .is_none_or(|id| id.offset < end)
         {
-            return;
+            let result = self.write_snapshot(id, end);
+            self.fail_with(result);
         }
-        let Some((snapshot, len)) = node.disk.snapshot(end) else {
-            return;
-        };
-        let made = raft.snapshot_made(snapshot, len);
-        let trimmed = made.and_then(|()| if trims { raft.trim(snapshot) } else { Ok(()) });
-        match trimmed {
-            Err(error) => self.failed = Some(format!("{id}: {error}")),
-            Ok(()) if trims => node.disk.trim(snapshot),
-            Ok(()) => {}
+    }
+
+    /// Writes a snapshot, and sometimes deletes the log before it.
+    pub(super) fn write_snapshot(&mut self, id: BrokerId, end: Offset) -> Result<(), String> {
+        let trims = self.rng.bool() && !self.healed;
+        let node = self.node(id);
+        if let Some(raft) = &mut node.raft
+            && let Some((snapshot, len)) = node.disk.snapshot(end)
+        {
+            let rejected = |error| format!("{id}: {error}");
+            raft.snapshot_made(snapshot, len).map_err(rejected)?;
+            if trims {
+                raft.trim(snapshot).map_err(rejected)?;
+                node.disk.trim(snapshot);
+            }
         }
+        Ok(())
     }
 }

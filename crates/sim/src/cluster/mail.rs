@@ -146,7 +146,7 @@ impl Cluster {
                     };
                     return self.post(to, from.node(), refused);
                 }
-                self.asked(to, from, ticket, ask);
+                self.receive_request(to, from, ticket, ask);
             }
             Mail::Reply { to, ticket, reply } => match to {
                 Party::Client => self.client_told(ticket, reply),
@@ -161,10 +161,7 @@ impl Cluster {
                 broker,
                 connection,
             } => {
-                let now = self.now;
-                if let Some(lead) = self.lead(to) {
-                    lead.presence.closed(broker, connection, now);
-                }
+                self.connection_closed(to, broker, connection);
             }
             Mail::Fetch {
                 to,

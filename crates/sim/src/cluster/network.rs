@@ -178,7 +178,7 @@ impl Cluster {
                 let request = decode_request(&asked.frame);
                 let version = asked.frame.version;
                 let life = self.nodes[&to].life;
-                self.fetches_metadata(to, asked.by, asked.connection);
+                self.broker_fetched(to, asked.by, asked.connection);
                 let id = self.node(to).ask(asked);
                 let listener = LISTENER.to_owned();
                 self.with_raft(to, life, |raft, now| {

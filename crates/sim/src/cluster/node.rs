@@ -1,9 +1,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use klamm_controller::runtime::{Active, Runtime};
 use klamm_protocol::BrokerId;
-use klamm_raft::{AnswerId, Now, Raft, RequestId, Settings};
+use klamm_raft::{AnswerId, DurableRaft, Now, Raft, RequestId, Settings};
 
+use super::controllers::PendingResponse;
+use super::storage::Halt;
 use crate::disk::Disk;
 use crate::wire::{Frame, Offers};
 
@@ -13,7 +16,10 @@ pub(super) struct Node {
     settings: Settings,
     pub(super) offers: Offers,
     pub(super) disk: Disk,
-    pub(super) raft: Option<Raft>,
+    pub(super) raft: Option<Box<DurableRaft>>,
+    pub(super) runtime: Option<Box<Runtime<Box<PendingResponse>>>>,
+    /// The number of writes and outputs that remain before a planned crash.
+    pub(super) crash_after: Option<usize>,
     /// How often it has started.
     pub(super) life: u64,
     pub(super) next_tick: Option<Duration>,
@@ -42,6 +48,8 @@ impl Node {
             offers,
             disk,
             raft: None,
+            runtime: None,
+            crash_after: None,
             life: 0,
             next_tick: None,
             open: BTreeMap::new(),
@@ -57,13 +65,42 @@ impl Node {
             seed: self.settings.seed.wrapping_add(self.life),
             ..self.settings.clone()
         };
-        self.raft = Some(Raft::new(settings, self.disk.start(), now));
+        self.raft = Some(Box::new(DurableRaft::new(Raft::new(
+            settings,
+            self.disk.start(),
+            now,
+        ))));
     }
 
     pub(super) fn crash(&mut self) {
         self.raft = None;
+        self.runtime = None;
         self.open.clear();
         self.sent.clear();
+    }
+
+    /// Counts a write or an output towards a planned crash.
+    pub(super) fn step(&mut self) -> Result<(), Halt> {
+        if let Some(remaining) = &mut self.crash_after {
+            *remaining = remaining.checked_sub(1).ok_or(Halt::Crash)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn runtime(&mut self) -> &mut Runtime<Box<PendingResponse>> {
+        self.runtime.as_mut().expect("a running controller")
+    }
+
+    pub(super) fn active(&mut self, now: Now) -> Option<Active<'_, Box<PendingResponse>>> {
+        self.runtime.as_mut()?.active(self.raft.as_mut()?, now)
+    }
+
+    pub(super) fn deadline(&self) -> Option<Duration> {
+        let raft = self.raft.as_ref()?;
+        match &self.runtime {
+            Some(runtime) => runtime.deadline(raft),
+            None => raft.deadline(),
+        }
     }
 
     pub(super) fn ask(&mut self, asked: Asked) -> AnswerId {

@@ -184,10 +184,9 @@ impl Cluster {
         for (id, broker) in &self.brokers {
             self.truth.holds(*id, broker.image(), broker.run.applied)?;
         }
-        for (id, controller) in &self.controllers {
-            match &controller.lead {
-                Some(lead) => self.truth.holds(*id, &lead.image, end)?,
-                None => self.truth.holds(*id, controller.standby.image(), end)?,
+        for (id, node) in &self.nodes {
+            if let Some(runtime) = &node.runtime {
+                self.truth.holds(*id, runtime.image(), end)?;
             }
         }
         for (place, state) in &self.truth.model.partitions {

@@ -34,7 +34,8 @@ impl Cluster {
                     builder.append(&record).expect("a short record");
                 }
                 let batch = builder.finish().expect("a batch with records");
-                raft.append(raft.epoch(), batch.into_bytes(), now)
+                let epoch = raft.epoch();
+                raft.append(epoch, batch.into_bytes(), now)
                     .expect("the leader appends where its log ends");
             });
         }

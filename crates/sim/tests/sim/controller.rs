@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use klamm_sim::{BrokerPlan, Flaw, Plan, Report, run};
+use klamm_sim::{BrokerPlan, Flaw, Plan, Report, RuntimeFault, run, run_with_fault};
 
 use super::hold;
 
@@ -84,6 +84,29 @@ fn is_found_out(flaw: Flaw, by: &str, change: impl Fn(&mut BrokerPlan)) {
         }
     }
     panic!("{flaw:?} is not found out; what failed: {others:#?}");
+}
+
+#[track_caller]
+fn assert_runtime_fault_caught(fault: RuntimeFault, message: &str) {
+    let mut failures =
+        (0..1_000).filter_map(|seed| run_with_fault(Plan::controller(seed), fault).err());
+    assert!(
+        failures.any(|failure| failure.what.contains(message)),
+        "{fault:?} was not caught"
+    );
+}
+
+#[test]
+fn fencing_with_a_heartbeat_queued_is_caught() {
+    assert_runtime_fault_caught(
+        RuntimeFault::FenceWithHeartbeatQueued,
+        "with its heartbeat queued",
+    );
+}
+
+#[test]
+fn skipped_persist_is_caught() {
+    assert_runtime_fault_caught(RuntimeFault::SkipPersist, "a vote that it has not");
 }
 
 #[test]

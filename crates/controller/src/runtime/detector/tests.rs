@@ -1,6 +1,7 @@
 use super::*;
 use crate::runtime::ConnectionId;
-use crate::testing::Fixture;
+use crate::runtime::testing::registration;
+use crate::testing::{Fixture, NODE};
 
 const SESSION_MS: u64 = 9_000;
 const GRACE_MS: u64 = 300;
@@ -21,10 +22,12 @@ struct Harness {
 impl Harness {
     fn new(brokers: i32) -> Self {
         let fixture = Fixture::new(brokers);
-        let (session, grace) = (at(SESSION_MS).0, Some(at(GRACE_MS).0));
+        let mut config = Config::new(String::new(), registration(NODE, 1));
+        config.session_timeout = at(SESSION_MS).0;
+        config.connection_loss_grace = Some(at(GRACE_MS).0);
         let cluster = fixture.image.cluster();
         let mut harness = Self {
-            detector: FailureDetector::new(session, grace, None, cluster, Offset(0), at(0)),
+            detector: FailureDetector::new(&config, cluster, Offset(0), at(0)),
             fixture,
             now: at(0),
             fenced: Vec::new(),

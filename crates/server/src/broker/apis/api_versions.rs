@@ -19,6 +19,6 @@ impl Serve for ApiVersionsRequest {
             kraft_version: published.kraft_version,
             last: Offset(published.end.0 - 1),
         };
-        Reply::Answer(told.response(call.version, &published.image))
+        Reply::Answer(told.response(call.version, published.image.features()))
     }
 }

@@ -1,4 +1,5 @@
 use bytes::Bytes;
+use klamm_controller::runtime::testing::encode;
 use klamm_log::{LogOptions, OsDir, SnapshotId};
 use klamm_metadata::{MetadataVersion, Record};
 use klamm_protocol::data::metadata::TopicRecord;
@@ -8,7 +9,7 @@ use tokio::sync::watch;
 
 use super::*;
 use crate::broker::{Published, Touched};
-use crate::quorum::{Store, Target, batches};
+use crate::quorum::Store;
 use crate::shared::Progress;
 use crate::snapshot::SnapshotBatches;
 
@@ -49,14 +50,7 @@ impl Controller {
     fn append(&self, topics: std::ops::Range<u8>) {
         for topic in topics {
             let base = self.store.log().end();
-            let target = Target {
-                base,
-                epoch: EPOCH,
-                version: Some(VERSION),
-                timestamp_ms: 1,
-                max_batch_bytes: 1 << 20,
-            };
-            let batch = batches(&[record(topic)], true, target).unwrap();
+            let batch = encode(&[record(topic)], base, EPOCH);
             self.store.log_mut().append(batch, 1).unwrap();
         }
         self.store.log_mut().flush().unwrap();

@@ -1,3 +1,4 @@
+use klamm_controller::runtime::testing::encode;
 use klamm_log::testing::{Crash, Fault, MemDir, Operation};
 use klamm_log::{Dir, LogOptions};
 use klamm_metadata::Record;
@@ -5,7 +6,7 @@ use klamm_protocol::data::metadata::NoOpRecord;
 use klamm_protocol::{LeaderEpoch, Offset};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
-use super::super::{Making, Opened, Target, batches};
+use super::super::{Opened, snapshots::SnapshotJob};
 use super::*;
 use crate::settings::MetadataLogSettings;
 
@@ -18,19 +19,12 @@ fn open(dir: &MemDir) -> Arc<Store> {
 }
 
 fn append(offset: i64) -> Append {
-    let target = Target {
-        base: Offset(offset),
-        epoch: LeaderEpoch(1),
-        version: "4.4".parse().ok(),
-        timestamp_ms: 5,
-        max_batch_bytes: 8 << 20,
-    };
     let records = [Record::from(NoOpRecord::default())];
     Append {
         id: AppendId(offset as u64 + 1),
         base: Offset(offset),
         end: Offset(offset + 1),
-        batches: batches(&records, false, target).unwrap(),
+        batches: encode(&records, Offset(offset), LeaderEpoch(1)),
     }
 }
 
@@ -91,7 +85,7 @@ fn an_observer_flushes_before_a_snapshot() {
     assert_eq!(store.log().flushed(), Offset(0));
     let end = Offset(RECORDS);
     let (events, mut told) = unbounded_channel();
-    let making = Making {
+    let job = SnapshotJob {
         id: SnapshotId {
             end,
             epoch: LeaderEpoch(1),
@@ -111,10 +105,10 @@ fn an_observer_flushes_before_a_snapshot() {
             max_snapshot_interval: None,
         },
     };
-    making.start();
+    job.start();
     let made = told.blocking_recv();
     assert!(
-        matches!(made, Some(DiskEvent::SnapshotMade { .. })),
+        matches!(made, Some(DiskEvent::SnapshotWritten { .. })),
         "{made:?}"
     );
     assert_eq!(store.log().flushed(), end);

@@ -1,16 +1,43 @@
-//! What a controller writes first.
+//! The records that a controller writes when it becomes active.
 
-use klamm_metadata::{ConfigResource, ConfigResourceKind, Controller, Feature, Image, Record};
+use klamm_metadata::{
+    ConfigResource, ConfigResourceKind, Controller, Feature, Image, Loader, Record,
+};
 use klamm_protocol::data::metadata::{
     AbortTransactionRecord, BeginTransactionRecord, ConfigRecord, EndTransactionRecord,
 };
 
-/// The first records of a cluster's log: those that the directory was formatted with, and what they
-/// imply. Apache Kafka puts them into a transaction, and so does klamm.
-pub(crate) fn first_records(bootstrap: Vec<Record>, min_insync_replicas: usize) -> Vec<Record> {
+use super::{Config, Error, MetadataStorage};
+
+/// Aborts the previous controller's open transaction, and bootstraps an empty log.
+pub(super) fn records<S: MetadataStorage>(
+    log: &Loader,
+    config: &Config,
+    storage: &mut S,
+) -> Result<Vec<Record>, Error<S::Error>> {
+    let mut records = Vec::new();
+    if log.in_transaction() {
+        records.push(Record::from(AbortTransactionRecord {
+            reason: Some("another controller is active".into()),
+            ..AbortTransactionRecord::default()
+        }));
+    }
+    if log.image().features().metadata_version().is_none() {
+        let bootstrap = storage.bootstrap_records()?;
+        if bootstrap.is_empty() {
+            return Err(Error::NoBootstrap);
+        }
+        let min_isr = config.controller.min_insync_replicas;
+        records.extend(first_records(bootstrap, min_isr));
+    }
+    Ok(records)
+}
+
+/// The bootstrap records and the settings they imply, in a transaction as in Apache Kafka.
+fn first_records(bootstrap: Vec<Record>, min_insync_replicas: usize) -> Vec<Record> {
     let mut image = Image::new();
     for record in &bootstrap {
-        // What does not fit is refused when it is appended.
+        // An invalid record is reported when it is appended.
         let _ = image.apply(record);
     }
     let mut records = bootstrap;
@@ -25,7 +52,7 @@ pub(crate) fn first_records(bootstrap: Vec<Record>, min_insync_replicas: usize) 
         > 0
         && !is_set
     {
-        // With eligible leader replicas it may not be a matter of each node's configuration.
+        // Eligible leader replicas require one cluster-wide value.
         let ConfigResourceKind(resource_type) = resource.kind;
         records.push(
             ConfigRecord {
@@ -52,18 +79,9 @@ pub(crate) fn first_records(bootstrap: Vec<Record>, min_insync_replicas: usize) 
 
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
-/// Ends what a controller before has begun and not ended.
-pub(crate) fn abort_transaction() -> Record {
-    AbortTransactionRecord {
-        reason: Some("another controller is active".into()),
-        ..AbortTransactionRecord::default()
-    }
-    .into()
-}
-
-/// The record that registers a controller, unless the cluster knows this run of it, or is of a version
-/// that knows no controllers.
-pub(crate) fn registration(image: &Image, controller: &Controller) -> Option<Record> {
+/// The record that registers a controller, unless this incarnation is registered or the
+/// `metadata.version` has no controller registrations.
+pub(super) fn registration(image: &Image, controller: &Controller) -> Option<Record> {
     let version = image.features().metadata_version()?;
     let known = image.cluster().controller(controller.id);
     let is_known = known.is_some_and(|known| known.incarnation == controller.incarnation);
@@ -73,10 +91,7 @@ pub(crate) fn registration(image: &Image, controller: &Controller) -> Option<Rec
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use klamm_protocol::data::metadata::FeatureLevelRecord;
-    use klamm_protocol::{BrokerId, Uuid};
 
     use super::*;
 
@@ -90,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_begins_as_with_apache_kafka() {
+    fn bootstrap_records_match_apache_kafka() {
         let elr = "eligible.leader.replicas.version";
         let records = first_records(vec![level("metadata.version", 33), level(elr, 1)], 2);
         assert!(matches!(&records[0], Record::BeginTransaction(r)
@@ -112,18 +127,12 @@ mod tests {
         assert_eq!(records, [level("metadata.version", 7)]);
     }
 
-    fn controller(run: u8) -> Controller {
-        Controller {
-            id: BrokerId(100),
-            incarnation: Uuid::from_bytes([run; 16]),
-            zk_migration_ready: false,
-            listeners: BTreeMap::new(),
-            features: BTreeMap::new(),
-        }
+    fn controller(incarnation: u64) -> Controller {
+        crate::runtime::testing::registration(crate::testing::NODE, incarnation)
     }
 
     #[test]
-    fn a_controller_registers_where_this_run_of_it_is_not_known() {
+    fn each_controller_incarnation_registers_once() {
         let mut image = Image::new();
         assert_eq!(registration(&image, &controller(1)), None);
         // Brokers of 3.6-IV2 do not know the record.

@@ -24,12 +24,11 @@ impl Controller {
     pub(crate) fn readiness(&self) -> Readiness {
         let raft = self.quorum.raft();
         let committed = raft.high_watermark();
-        if let Some(lead) = &self.lead {
-            let is_begun = lead.begun_at.is_some_and(|end| committed >= Some(end));
-            return match is_begun {
-                true => Readiness::Active,
-                false => Readiness::Beginning,
-            };
+        if self.runtime.is_activating() {
+            return Readiness::Beginning;
+        }
+        if self.runtime.is_active() {
+            return Readiness::Active;
         }
         match (raft.leader(), committed) {
             (None, _) => Readiness::NoLeader,
@@ -52,7 +51,7 @@ impl Controller {
         let static_voters = &self.node.settings.node.quorum.static_voters;
         let millis = |time: std::time::Duration| u64::try_from(time.as_millis());
         Reading {
-            is_active: self.lead.is_some(),
+            is_active: self.runtime.is_active(),
             leader: raft.leader(),
             quorum_state: raft.state(),
             epoch: raft.epoch().0,
@@ -91,7 +90,7 @@ impl Controller {
             processing_time,
             commit_latency,
             idle_ratio: self.meters.idle_ratio(now.elapsed),
-            waiting_answers: self.parked.len(),
+            waiting_answers: self.runtime.pending_responses(),
             snapshot_bytes,
             snapshot_age_ms: millis(snapshot_age).unwrap_or(u64::MAX),
         }
@@ -99,10 +98,7 @@ impl Controller {
 
     fn broker_reading(&self, broker: &Broker) -> BrokerReading {
         let now = self.clock.now().into();
-        let unheard = self
-            .lead
-            .as_ref()
-            .and_then(|lead| lead.detector.sessions.unheard_for(broker, now));
+        let age = self.runtime.heartbeat_age(broker, now);
         BrokerReading {
             id: broker.id,
             state: match (broker.fenced, broker.in_controlled_shutdown) {
@@ -111,7 +107,7 @@ impl Controller {
                 (false, false) => BrokerState::Active,
             },
             in_controlled_shutdown: broker.in_controlled_shutdown,
-            unheard_ms: unheard.and_then(|time| u64::try_from(time.as_millis()).ok()),
+            unheard_ms: age.and_then(|time| u64::try_from(time.as_millis()).ok()),
         }
     }
 }

@@ -1,58 +1,38 @@
-//! Metadata records into batches of the log.
+//! Encodes metadata records as log batches.
 
 use bytes::{Bytes, BytesMut};
 use klamm_metadata::{MetadataVersion, Record};
 use klamm_protocol::data::metadata::{BeginTransactionRecord, EndTransactionRecord};
 use klamm_protocol::records::{BatchBuilder, BatchOptions, BuildError, NewRecord};
-use klamm_protocol::{EncodeError, LeaderEpoch, Offset};
-use thiserror::Error;
+use klamm_protocol::{LeaderEpoch, Offset};
+
+use super::WriteError;
 
 /// How many records a batch may have, as in Apache Kafka.
 const MAX_BATCH_RECORDS: usize = 10_000;
-/// How long a batch gets where there can be several.
-const BATCH_BYTES: usize = 1 << 20;
 
-/// Records that the log cannot take. The handler that made them is to blame.
-#[derive(Debug, Error)]
-pub(crate) enum BatchError {
-    /// A record does not fit its version.
-    #[error(transparent)]
-    Encode(#[from] EncodeError),
-    /// A batch cannot be built.
-    #[error(transparent)]
-    Build(#[from] BuildError),
-    /// There are more than a batch may have, and this `metadata.version` has no transactions.
-    #[error(
-        "{records} records must take effect together, which needs metadata.version 3.6-IV1 or later"
-    )]
-    NoTransactions {
-        /// How many there are.
-        records: usize,
-    },
-}
-
-/// Where batches go.
+/// The log position and encoding of a write.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Target {
+pub(super) struct Target {
     /// The first record's offset.
-    pub(crate) base: Offset,
+    pub(super) base: Offset,
     /// The epoch of the leader that appends them.
-    pub(crate) epoch: LeaderEpoch,
-    /// The finalized `metadata.version`; `None` in a log that begins.
-    pub(crate) version: Option<MetadataVersion>,
+    pub(super) epoch: LeaderEpoch,
+    /// The finalized `metadata.version`; `None` before bootstrap.
+    pub(super) version: Option<MetadataVersion>,
     /// Milliseconds since 1970.
-    pub(crate) timestamp_ms: i64,
-    /// `internal.metadata.max.batch.size.in.bytes`. A record that is longer is a batch of its own.
-    pub(crate) max_batch_bytes: usize,
+    pub(super) timestamp_ms: i64,
+    /// See [`Config`](super::Config). A record that exceeds a limit gets its own batch.
+    pub(super) batch_bytes: usize,
+    pub(super) atomic_batch_bytes: usize,
 }
 
-/// Puts records into batches. Those that must take effect together are in one batch, or in a
-/// transaction.
-pub(crate) fn batches(
+/// Encodes records as batches. An atomic write becomes one batch or one transaction.
+pub(super) fn batches(
     records: &[Record],
     atomic: bool,
     target: Target,
-) -> Result<Bytes, BatchError> {
+) -> Result<Bytes, WriteError> {
     let mut values = Vec::with_capacity(records.len());
     let mut version = target.version;
     for record in records {
@@ -68,22 +48,19 @@ pub(crate) fn batches(
         .iter()
         .map(|value| value.len() + RECORD_OVERHEAD)
         .sum();
-    let shared = BATCH_BYTES.min(target.max_batch_bytes);
-    let fits_one = values.len() <= MAX_BATCH_RECORDS && len <= target.max_batch_bytes;
-    if !atomic || fits_one {
-        let limit = if atomic { usize::MAX } else { shared };
+    if !atomic {
+        return Ok(build(&values, target.batch_bytes, target)?);
+    }
+    if values.len() <= MAX_BATCH_RECORDS && len <= target.atomic_batch_bytes {
+        return Ok(build(&values, usize::MAX, target)?);
+    }
+    let limit = target.batch_bytes.min(target.atomic_batch_bytes);
+    // Transactions do not nest.
+    if records.last().is_some_and(is_transaction_marker) {
         return Ok(build(&values, limit, target)?);
     }
-    // Transactions do not nest.
-    if matches!(
-        records.last(),
-        Some(Record::EndTransaction(_) | Record::AbortTransaction(_))
-    ) {
-        return Ok(build(&values, shared, target)?);
-    }
     if !version.is_some_and(MetadataVersion::allows_transactions) {
-        let records = values.len();
-        return Err(BatchError::NoTransactions { records });
+        return Err(WriteError::NoTransactions(values.len()));
     }
     let begin = Record::from(BeginTransactionRecord {
         name: Some("klamm".into()),
@@ -91,10 +68,17 @@ pub(crate) fn batches(
     });
     values.insert(0, begin.encode(0)?);
     values.push(Record::from(EndTransactionRecord::default()).encode(0)?);
-    Ok(build(&values, shared, target)?)
+    Ok(build(&values, limit, target)?)
 }
 
-/// The most bytes that a record has besides its value.
+pub(super) fn is_transaction_marker(record: &Record) -> bool {
+    matches!(
+        record,
+        Record::BeginTransaction(_) | Record::EndTransaction(_) | Record::AbortTransaction(_)
+    )
+}
+
+/// An upper bound on a record's size without its value.
 const RECORD_OVERHEAD: usize = 32;
 
 fn build(values: &[Bytes], max_bytes: usize, target: Target) -> Result<Bytes, BuildError> {

@@ -1,5 +1,5 @@
 use super::*;
-use crate::quorum::replay::{batches as batches_of, records as records_of};
+use crate::runtime::tests::decode;
 use klamm_protocol::data::metadata::{FeatureLevelRecord, NoOpRecord, TopicRecord};
 
 fn target(version: &str) -> Target {
@@ -8,7 +8,8 @@ fn target(version: &str) -> Target {
         epoch: LeaderEpoch(3),
         version: version.parse().ok(),
         timestamp_ms: 5,
-        max_batch_bytes: 8 << 20,
+        batch_bytes: 1 << 20,
+        atomic_batch_bytes: 8 << 20,
     }
 }
 
@@ -25,21 +26,18 @@ fn topics(count: usize) -> Vec<Record> {
 /// The batches' sizes in records, and all records with their offsets checked.
 fn read(bytes: Bytes) -> (Vec<usize>, Vec<Record>) {
     let (mut sizes, mut found) = (Vec::new(), Vec::new());
-    for batch in batches_of(bytes) {
-        let batch = batch.unwrap();
+    for (batch, records) in decode(bytes) {
         assert_eq!(batch.header().partition_leader_epoch, LeaderEpoch(3));
-        let records = records_of(&batch).unwrap();
+        assert_eq!(batch.header().base_offset, Offset(7 + found.len() as i64));
         sizes.push(records.len());
-        for (offset, record) in records {
-            assert_eq!(offset, Offset(7 + found.len() as i64));
-            found.push(record);
-        }
+        found.extend(records);
+        assert_eq!(batch.header().last_offset(), Offset(6 + found.len() as i64));
     }
     (sizes, found)
 }
 
 #[test]
-fn what_fits_is_one_batch() {
+fn small_write_is_one_batch() {
     for atomic in [false, true] {
         let records = topics(10_000);
         let (sizes, found) = read(batches(&records, atomic, target("4.4")).unwrap());
@@ -48,14 +46,14 @@ fn what_fits_is_one_batch() {
 }
 
 #[test]
-fn what_may_take_effect_in_parts_is_in_several_batches() {
+fn large_write_is_split() {
     let records = topics(25_000);
     let (sizes, found) = read(batches(&records, false, target("3.3")).unwrap());
     assert_eq!((sizes, found), (vec![10_000, 10_000, 5_000], records));
 }
 
 #[test]
-fn what_must_take_effect_together_is_in_a_transaction_where_it_is_long() {
+fn large_atomic_write_becomes_a_transaction() {
     let records = topics(10_001);
     let (sizes, found) = read(batches(&records, true, target("3.6-IV1")).unwrap());
     assert_eq!(sizes, [10_000, 3]);
@@ -63,17 +61,15 @@ fn what_must_take_effect_together_is_in_a_transaction_where_it_is_long() {
     assert!(matches!(found[10_002], Record::EndTransaction(_)));
     assert_eq!(found[1..10_002], records);
     let refused = batches(&records, true, target("3.6-IV0"));
-    assert!(matches!(
-        refused,
-        Err(BatchError::NoTransactions { records: 10_001 })
-    ));
+    assert!(matches!(refused, Err(WriteError::NoTransactions(10_001))));
 }
 
 #[test]
 fn no_batch_of_several_records_is_longer_than_allowed() {
     let records = topics(10);
-    let long = |max_batch_bytes| Target {
-        max_batch_bytes,
+    let long = |limit| Target {
+        batch_bytes: limit,
+        atomic_batch_bytes: limit,
         ..target("4.4")
     };
     let (sizes, found) = read(batches(&records, false, long(1)).unwrap());

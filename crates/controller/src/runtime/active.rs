@@ -1,0 +1,413 @@
+//! The active controller: writes, broker lifecycle requests and timers.
+
+use std::time::Duration;
+
+use klamm_metadata::{ApplyError, BrokerEpoch, Features, Image, Record};
+use klamm_protocol::data::metadata::NoOpRecord;
+use klamm_protocol::messages::broker_heartbeat::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
+use klamm_protocol::messages::broker_registration::BrokerRegistrationRequest;
+use klamm_protocol::records::BuildError;
+use klamm_protocol::{BrokerId, EncodeError, ErrorCode, LeaderEpoch, Offset};
+use klamm_raft::{AppendError, DurableRaft, KRaftVersion, Raft, UpgradeError};
+use thiserror::Error;
+
+use super::batches::{Target, batches, is_transaction_marker};
+use super::detector::FailureDetector;
+use super::output::{Deferred, Outbox};
+use super::periodic::{Schedule, Task};
+use super::{
+    Config, ConnectionId, LeaderChanges, Output, SnapshotPolicy, activation, high_watermark,
+};
+use crate::{
+    Decision, EarlierRun, MAX_ELECTIONS_PER_ROUND, Now, Registration, RegistrationError, View, Why,
+    elect_leaderless, elect_uncleanly, fence, heartbeat, rebalance, remove_expired_tokens,
+    unregister,
+};
+
+/// A decision was not appended to the log.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum WriteError {
+    /// A record cannot be encoded in the current `metadata.version`.
+    #[error("failed to encode a metadata record: {0}")]
+    Encode(#[from] EncodeError),
+    /// A batch cannot be built.
+    #[error("failed to build a metadata batch: {0}")]
+    Build(#[from] BuildError),
+    /// This many records exceed a batch, and the `metadata.version` has no transactions.
+    #[error("writing {0} records atomically requires metadata.version 3.6-IV1 or later")]
+    NoTransactions(usize),
+    /// The image rejected a record, which is a bug in the handler.
+    #[error("failed to apply a metadata record: {0}")]
+    Apply(#[from] ApplyError),
+    /// Raft rejected the append.
+    #[error(transparent)]
+    Append(#[from] AppendError),
+    /// The bootstrap records did not set a `metadata.version`.
+    #[error("the metadata log has no metadata.version")]
+    NoMetadataVersion,
+}
+
+impl From<&WriteError> for ErrorCode {
+    fn from(error: &WriteError) -> Self {
+        match error {
+            WriteError::Append(AppendError::NotLeader(_)) | WriteError::NoMetadataVersion => {
+                Self::NOT_CONTROLLER
+            }
+            WriteError::NoTransactions(_) => Self::POLICY_VIOLATION,
+            _ => Self::UNKNOWN_SERVER_ERROR,
+        }
+    }
+}
+
+/// A response that must not be sent before the records it depends on are committed.
+#[derive(Debug)]
+#[must_use = "pass the response to Runtime::respond_after"]
+#[non_exhaustive]
+pub struct Pending<R> {
+    /// The response.
+    pub response: R,
+    /// The high watermark that releases it.
+    pub at: Offset,
+}
+
+impl<R> Pending<R> {
+    /// Converts the response.
+    pub fn map<S>(self, convert: impl FnOnce(R) -> S) -> Pending<S> {
+        Pending {
+            response: convert(self.response),
+            at: self.at,
+        }
+    }
+}
+
+/// The state that exists only while this node is the active controller.
+#[derive(Debug)]
+pub(super) struct ActiveState {
+    epoch: LeaderEpoch,
+    /// The metadata up to `end`, including uncommitted records.
+    pub(super) image: Image,
+    pub(super) end: Offset,
+    /// A failed write has left records in the image that are not in the log.
+    pub(super) is_poisoned: bool,
+    /// The last high watermark seen as leader. A later one may cover another leader's records.
+    pub(super) committed_end: Offset,
+    pub(super) committed_features: Features,
+    pub(super) activation_end: Offset,
+    pub(super) bytes_since_checkpoint: usize,
+    pub(super) detector: FailureDetector,
+    schedule: Schedule,
+}
+
+impl ActiveState {
+    pub(super) fn new(
+        image: Image,
+        committed_features: Features,
+        config: &Config,
+        raft: &Raft,
+        now: klamm_raft::Now,
+    ) -> Self {
+        let (end, now) = (raft.log().end(), Now(now.elapsed));
+        Self {
+            epoch: raft.epoch(),
+            detector: FailureDetector::new(config, image.cluster(), Offset(end.0 - 1), now),
+            schedule: Schedule::new(config, now),
+            image,
+            end,
+            is_poisoned: false,
+            committed_end: high_watermark(raft),
+            committed_features,
+            activation_end: end,
+            bytes_since_checkpoint: 0,
+        }
+    }
+
+    pub(super) fn is_current(&self, raft: &Raft) -> bool {
+        raft.is_leader() && raft.epoch() == self.epoch
+    }
+
+    pub(super) fn deadline(&self) -> Option<Duration> {
+        let task = self.schedule.next().map(|(_, due)| due);
+        let detector = self.detector.deadline(self.image.cluster());
+        task.into_iter().chain(detector).min().map(|at| at.0)
+    }
+}
+
+/// The active controller while it handles one input.
+///
+/// In its methods, `principal` identifies the requester for [`LeaderChanges`], and `connection` is
+/// the request's connection, or `None` if that has already closed.
+#[derive(Debug)]
+pub struct Active<'a, T> {
+    pub(super) state: &'a mut ActiveState,
+    pub(super) config: &'a Config,
+    pub(super) snapshots: &'a mut SnapshotPolicy,
+    pub(super) outbox: &'a mut Outbox<T>,
+    pub(super) raft: &'a mut DurableRaft,
+    pub(super) now: klamm_raft::Now,
+}
+
+impl<T> Active<'_, T> {
+    /// The metadata, including uncommitted records.
+    pub fn image(&self) -> &Image {
+        &self.state.image
+    }
+
+    /// The input of a request handler.
+    pub fn view(&self) -> Result<View<'_>, WriteError> {
+        let view = View::new(self.image(), &self.config.controller);
+        let view = view.ok_or(WriteError::NoMetadataVersion)?;
+        Ok(view.awaiting(&self.state.detector.early_fenced))
+    }
+
+    /// The time at which the input is handled.
+    pub fn now(&self) -> Now {
+        Now(self.now.elapsed)
+    }
+
+    /// The state of the quorum.
+    pub fn raft(&self) -> &Raft {
+        self.raft
+    }
+
+    /// Wraps a response that was computed from the current image.
+    pub fn read<R>(&self, response: R) -> Pending<R> {
+        let at = self.raft.log().end();
+        Pending { response, at }
+    }
+
+    /// Appends a decision's records and applies them to the image.
+    pub fn write<R>(
+        &mut self,
+        decision: Decision<R>,
+        principal: Option<&str>,
+    ) -> Result<Pending<R>, WriteError> {
+        #[cfg(feature = "testing")]
+        let mut decision = decision;
+        #[cfg(feature = "testing")]
+        if let Some(super::testing::Fault::RewriteRecords(rewrite)) = self.config.fault {
+            rewrite(self.image(), &mut decision.records);
+        }
+        self.append(&decision.records, decision.atomic)?;
+        if !decision.leader_changes.is_empty() {
+            let changes = LeaderChanges::new(decision.leader_changes, self.image(), principal);
+            self.outbox
+                .defer(self.state.end, Deferred::LeaderChanges(changes));
+        }
+        Ok(self.read(decision.response))
+    }
+
+    fn append(&mut self, records: &[Record], atomic: bool) -> Result<(), WriteError> {
+        if records.is_empty() {
+            return Ok(());
+        }
+        let now = self.now();
+        let state = &mut *self.state;
+        let target = Target {
+            base: self.raft.log().end(),
+            epoch: state.epoch,
+            version: state.image.features().metadata_version(),
+            timestamp_ms: self.now.timestamp_ms,
+            batch_bytes: self.config.batch_bytes,
+            atomic_batch_bytes: self.config.atomic_batch_bytes,
+        };
+        let batches = batches(records, atomic, target)?;
+        let bytes = batches.len();
+
+        // Apply first: a record that the image rejects must never reach the log.
+        let was_poisoned = std::mem::replace(&mut state.is_poisoned, true);
+        let mut changes_features = false;
+        for record in records.iter().filter(|r| !is_transaction_marker(r)) {
+            state.image.apply(record)?;
+            changes_features |= matches!(record, Record::FeatureLevel(_));
+        }
+        state.end = self.raft.append(state.epoch, batches, self.now)?;
+        state.is_poisoned = was_poisoned;
+
+        if changes_features {
+            let features = state.image.features().clone();
+            self.outbox.defer(state.end, Deferred::Features(features));
+        }
+        state.bytes_since_checkpoint = state.bytes_since_checkpoint.saturating_add(bytes);
+        state.schedule.reschedule(Task::NoOp, false, now);
+        self.snapshots.add_bytes(bytes as u64, now.0);
+        self.outbox.push(Output::Appended(state.end));
+        Ok(())
+    }
+
+    /// Upgrades `kraft.version`, which Raft stores in a control record.
+    pub fn upgrade_kraft_version(
+        &mut self,
+        level: i16,
+        validate_only: bool,
+    ) -> Result<(), UpgradeError> {
+        let (epoch, version) = (self.state.epoch, KRaftVersion(level));
+        match validate_only {
+            true => self.raft.check_upgrade(epoch, version),
+            false => self.raft.upgrade(epoch, version, self.now).map(drop),
+        }
+    }
+
+    /// Handles BrokerRegistration.
+    pub fn register_broker(
+        &mut self,
+        request: &BrokerRegistrationRequest,
+        version: i16,
+        connection: Option<ConnectionId>,
+        principal: Option<&str>,
+    ) -> Result<Pending<Result<BrokerEpoch, RegistrationError>>, WriteError> {
+        let (id, now) = (BrokerId(request.broker_id), self.now());
+        let detector = &self.state.detector;
+        let known = self.image().cluster().broker(id);
+        let registration = Registration {
+            request,
+            version,
+            cluster_id: &self.config.cluster_id,
+            next_offset: self.raft.log().end(),
+            earlier: known.map_or(EarlierRun::Gone, |known| {
+                detector.connections.incarnation(id, known.epoch)
+            }),
+        };
+        let pending = match registration.decide(&self.view()?, &detector.sessions, now) {
+            Ok(decision) => self.write(decision, principal)?,
+            Err(error) => return Ok(self.read(Err(error))),
+        };
+        let epoch = BrokerEpoch(pending.response.response.broker_epoch);
+        let detector = &mut self.state.detector;
+        // The registration is the decision's last record.
+        let offset = Offset(pending.at.0 - 1);
+        detector.sessions.registered(id, epoch, offset, now);
+        if let Some(until) = pending.response.awaited_until {
+            detector.early_fenced.add(id, until);
+        }
+        if let Some(connection) = connection {
+            detector.connections.identify(connection, id, Some(epoch));
+        }
+        Ok(pending.map(|_| Ok(epoch)))
+    }
+
+    /// Handles BrokerHeartbeat.
+    pub fn heartbeat(
+        &mut self,
+        request: &BrokerHeartbeatRequest,
+        connection: Option<ConnectionId>,
+        principal: Option<&str>,
+    ) -> Result<Pending<BrokerHeartbeatResponse>, WriteError> {
+        let (id, now) = (BrokerId(request.broker_id), self.now());
+        let epoch = BrokerEpoch(request.broker_epoch);
+        if let Some(broker) = self.state.image.cluster().broker(id)
+            && broker.epoch == epoch
+        {
+            let detector = &mut self.state.detector;
+            let offset = Offset(request.current_metadata_offset);
+            detector.sessions.heard(broker, offset, now);
+            if let Some(connection) = connection {
+                detector.connections.identify(connection, id, Some(epoch));
+            }
+        }
+        let decision = heartbeat(&self.view()?, &self.state.detector.sessions, request);
+        let pending = self.write(decision, principal)?;
+        if pending.response.handing_over {
+            // Brokers report the offset of their last record, not their log end.
+            let last = Offset(pending.at.0 - 1);
+            self.state.detector.sessions.handed_over(id, last);
+        }
+        Ok(pending.map(|reply| reply.response))
+    }
+
+    /// Handles UnregisterBroker.
+    pub fn unregister_broker(
+        &mut self,
+        id: BrokerId,
+        principal: Option<&str>,
+    ) -> Result<Pending<Result<(), ErrorCode>>, WriteError> {
+        let pending = match unregister(&self.view()?, id) {
+            Ok(decision) => self.write(decision, principal)?,
+            Err(error) => return Ok(self.read(Err(error))),
+        };
+        self.state.detector.sessions.unregistered(id);
+        Ok(pending.map(Ok))
+    }
+
+    /// Reports that a broker has sent a Fetch request on a connection that is still open.
+    pub fn broker_fetched(&mut self, connection: ConnectionId, broker: BrokerId) {
+        let connections = &mut self.state.detector.connections;
+        connections.identify(connection, broker, None);
+    }
+
+    /// Reports that a connection has closed.
+    pub fn connection_closed(&mut self, connection: ConnectionId) {
+        let now = self.now();
+        self.state.detector.connections.close(connection, now);
+    }
+
+    pub(super) fn write_activation(&mut self, records: &[Record]) -> Result<(), WriteError> {
+        self.append(records, true)?;
+        self.register_self()?;
+        self.state.activation_end = self.state.end;
+        Ok(())
+    }
+
+    /// Registers this controller unless it is registered, so that clients can find it (KIP-919).
+    fn register_self(&mut self) -> Result<(), WriteError> {
+        let record = activation::registration(self.image(), &self.config.registration);
+        self.append(record.as_slice(), false)
+    }
+
+    pub(super) fn tick(&mut self, handled_until: Now) -> Result<(), WriteError> {
+        self.fence_failed_brokers(handled_until)?;
+        self.register_self()?;
+        // One task per tick, so that requests are served between the rounds of a long rebalance.
+        let now = self.now();
+        if let Some((task, due)) = self.state.schedule.next()
+            && due <= now
+        {
+            let result = self.run_task(task);
+            let has_more = matches!(result, Ok(true));
+            self.state.schedule.reschedule(task, has_more, now);
+            result?;
+        }
+        Ok(())
+    }
+
+    fn fence_failed_brokers(&mut self, handled_until: Now) -> Result<(), WriteError> {
+        let now = self.now();
+        let cluster = self.state.image.cluster();
+        if self.state.detector.check_majority(cluster, now) {
+            self.outbox.push(Output::EarlyFencingSuspended);
+        }
+        while let Some((broker, why)) = self
+            .state
+            .detector
+            .next_failed(self.image().cluster(), handled_until)
+        {
+            let id = broker.id;
+            let _ = self.write(fence(&self.view()?, broker, why), None)?;
+            if why == Why::ConnectionLost {
+                self.state.detector.fenced_early(id, now);
+            }
+            self.outbox.push(Output::Fencing(id, why));
+        }
+        // Run the unclean elections that were waiting for an early-fenced broker.
+        let early_fenced = &mut self.state.detector.early_fenced;
+        if early_fenced.end_sessions(self.state.image.cluster(), handled_until) {
+            let _ = self.write(elect_leaderless(&self.view()?, Why::SessionTimedOut), None)?;
+        }
+        Ok(())
+    }
+
+    /// Runs one round of a task, and returns whether it has more to do.
+    fn run_task(&mut self, task: Task) -> Result<bool, WriteError> {
+        let view = self.view()?;
+        let decision = match task {
+            Task::PreferredElection => rebalance(&view, MAX_ELECTIONS_PER_ROUND),
+            Task::UncleanElection => elect_uncleanly(&view, MAX_ELECTIONS_PER_ROUND),
+            Task::ExpireTokens => remove_expired_tokens(&view, self.now.timestamp_ms),
+            Task::NoOp => Decision {
+                records: vec![NoOpRecord::default().into()],
+                ..Decision::answer(false)
+            },
+        };
+        Ok(self.write(decision, None)?.response)
+    }
+}

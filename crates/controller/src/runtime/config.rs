@@ -1,0 +1,63 @@
+//! The runtime's settings.
+
+use std::time::Duration;
+
+use klamm_metadata::Controller;
+use klamm_protocol::BrokerId;
+
+use crate::ControllerConfig;
+
+/// The settings of a [`Runtime`](super::Runtime). A duration of `None` disables its feature.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Config {
+    /// The cluster id.
+    pub cluster_id: String,
+    /// This controller's registration (KIP-919).
+    pub registration: Controller,
+    /// The settings that request handlers read.
+    pub controller: ControllerConfig,
+    /// The broker that runs in the same process, if any.
+    pub local_broker: Option<BrokerId>,
+    /// `broker.session.timeout.ms`.
+    pub session_timeout: Duration,
+    /// `klamm.broker.connection.loss.grace.ms`.
+    pub connection_loss_grace: Option<Duration>,
+    /// `leader.imbalance.check.interval.seconds`.
+    pub rebalance_interval: Option<Duration>,
+    /// `unclean.leader.election.interval.ms`.
+    pub unclean_election_interval: Option<Duration>,
+    /// `delegation.token.expiry.check.interval.ms`.
+    pub token_expiry_interval: Option<Duration>,
+    /// `metadata.max.idle.interval.ms`.
+    pub max_idle_interval: Option<Duration>,
+    /// A write that exceeds this size and need not be atomic is split into batches.
+    pub batch_bytes: usize,
+    /// An atomic write that exceeds this size becomes a transaction of several batches.
+    pub atomic_batch_bytes: usize,
+    /// The bug to inject.
+    #[cfg(feature = "testing")]
+    pub fault: Option<super::testing::Fault>,
+}
+
+impl Config {
+    /// Kafka's default session timeout and batch limit, without early fencing or periodic tasks.
+    pub fn new(cluster_id: String, registration: Controller) -> Self {
+        Self {
+            cluster_id,
+            controller: ControllerConfig::new(registration.id),
+            registration,
+            local_broker: None,
+            session_timeout: Duration::from_secs(9),
+            connection_loss_grace: None,
+            rebalance_interval: None,
+            unclean_election_interval: None,
+            token_expiry_interval: None,
+            max_idle_interval: None,
+            batch_bytes: 1 << 20,
+            atomic_batch_bytes: 8 << 20,
+            #[cfg(feature = "testing")]
+            fault: None,
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! The runtime's outputs, and the queue that holds them until their records commit.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use klamm_metadata::{Features, Image};
+use klamm_protocol::{BrokerId, Offset, Uuid};
+use klamm_raft::Effect;
+
+use super::replay::Replay;
+use super::{Snapshot, WriteError};
+use crate::{LeaderChange, Why};
+
+/// An action for the driver, or an event to log or count.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Output<T> {
+    /// A Raft message or event.
+    Raft(Effect),
+    /// Send this response: every record that it depends on is committed.
+    Respond(T),
+    /// Fail this request: the controller stepped down, and its records may or may not commit.
+    NotController(T),
+    /// Write this committed snapshot, then call
+    /// [`Runtime::snapshot_finished`](super::Runtime::snapshot_finished).
+    Snapshot(Box<Snapshot>),
+    /// The controller appended records up to this offset.
+    Appended(Offset),
+    /// Partition leader changes have committed.
+    LeadersChanged(LeaderChanges),
+    /// The failure detector appended the records that fence a broker.
+    Fencing(BrokerId, Why),
+    /// More than half of the unfenced brokers are disconnected.
+    EarlyFencingSuspended,
+    /// The controller did not run for this long. Broker timeouts were extended accordingly.
+    Stalled(Duration),
+    /// Fencing or a periodic task failed.
+    TaskFailed(WriteError),
+    /// A write failed after it had changed the image, so the image was rebuilt from the log.
+    ImageRebuilt,
+}
+
+/// The leader changes of one decision.
+#[derive(Debug)]
+pub struct LeaderChanges {
+    changes: Vec<LeaderChange>,
+    /// Copied from the image, because a topic can be deleted before the changes commit.
+    topics: BTreeMap<Uuid, String>,
+    principal: Option<String>,
+}
+
+impl LeaderChanges {
+    pub(super) fn new(changes: Vec<LeaderChange>, image: &Image, principal: Option<&str>) -> Self {
+        let mut topics = BTreeMap::new();
+        for change in &changes {
+            topics.entry(change.place.topic).or_insert_with_key(|id| {
+                let topic = image.topics().by_id(*id);
+                topic.map_or_else(|| id.to_string(), |topic| topic.name().to_owned())
+            });
+        }
+        Self {
+            changes,
+            topics,
+            principal: principal.map(str::to_owned),
+        }
+    }
+
+    /// Each change with the name of its topic.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &LeaderChange)> {
+        self.changes
+            .iter()
+            .map(|change| (&*self.topics[&change.place.topic], change))
+    }
+
+    /// The principal whose request caused the changes; `None` for the controller's own decisions.
+    pub fn principal(&self) -> Option<&str> {
+        self.principal.as_deref()
+    }
+}
+
+/// A result that was derived from records that may be uncommitted.
+#[derive(Debug)]
+pub(super) enum Deferred<T> {
+    Response(T),
+    LeaderChanges(LeaderChanges),
+    Features(Features),
+    Snapshot(Box<Snapshot>),
+    Checkpoint(Box<Replay>),
+}
+
+#[derive(Debug)]
+pub(super) struct Outbox<T> {
+    ready: VecDeque<Output<T>>,
+    /// Sorted by the high watermark that releases each entry.
+    deferred: VecDeque<(Offset, Deferred<T>)>,
+}
+
+impl<T> Outbox<T> {
+    pub(super) fn new() -> Self {
+        Self {
+            ready: VecDeque::new(),
+            deferred: VecDeque::new(),
+        }
+    }
+
+    pub(super) fn push(&mut self, output: Output<T>) {
+        self.ready.push_back(output);
+    }
+
+    pub(super) fn pop(&mut self) -> Option<Output<T>> {
+        self.ready.pop_front()
+    }
+
+    pub(super) fn defer(&mut self, until: Offset, deferred: Deferred<T>) {
+        let index = self.deferred.partition_point(|(at, _)| *at <= until);
+        self.deferred.insert(index, (until, deferred));
+    }
+
+    pub(super) fn pop_deferred(&mut self, up_to: Offset) -> Option<Deferred<T>> {
+        self.deferred.front().filter(|(at, _)| *at <= up_to)?;
+        self.deferred.pop_front().map(|(_, deferred)| deferred)
+    }
+
+    pub(super) fn pending_responses(&self) -> usize {
+        self.deferred
+            .iter()
+            .filter(|(_, deferred)| matches!(deferred, Deferred::Response(_)))
+            .count()
+    }
+}

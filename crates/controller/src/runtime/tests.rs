@@ -1,0 +1,385 @@
+//! Single-node tests with a manually flushed log. The simulator covers several voters.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use klamm_metadata::{Loader, Record};
+use klamm_protocol::data::metadata::{
+    FeatureLevelRecord, PartitionChangeRecord, ProducerIdsRecord, RemoveTopicRecord,
+};
+use klamm_protocol::messages::vote::VoteRequest;
+use klamm_protocol::records::{Batch, Batches, DecompressLimit, RecordBatch};
+use klamm_protocol::{BrokerId, Uuid, VersionRange};
+use klamm_raft::{
+    AnswerId, Append, ControlRecords, ElectionState, Endpoint, Endpoints, Inbound, KRaftVersion,
+    OffsetAndEpoch, ReplicaKey, Request, Settings, SnapshotPart, Start, Storage, Voter, VoterSet,
+};
+
+use super::*;
+use crate::testing::{Fixture, NODE, topic_id};
+use crate::{Decision, Why, fence};
+
+/// The metadata batches in `bytes`, each with its records.
+pub(super) fn decode(bytes: Bytes) -> Vec<(RecordBatch, Vec<Record>)> {
+    let mut decoded = Vec::new();
+    for batch in Batches::new(bytes) {
+        let Ok(Batch::V2(batch)) = batch else {
+            panic!("{batch:?}")
+        };
+        if !batch.header().attributes.is_control() {
+            let mut records = Vec::new();
+            for record in &batch.records(DecompressLimit::DEFAULT).unwrap() {
+                records.push(Record::decode(&record.unwrap().value_bytes().unwrap()).unwrap());
+            }
+            decoded.push((batch, records));
+        }
+    }
+    decoded
+}
+
+#[derive(Default)]
+struct MemoryStorage {
+    bootstrap: Vec<Record>,
+    log: Vec<Append>,
+    is_full: bool,
+}
+
+impl Storage for MemoryStorage {
+    type Error = &'static str;
+
+    fn persist(
+        &mut self,
+        _: ElectionState,
+        _: KRaftVersion,
+        _: &VoterSet,
+    ) -> Result<(), Self::Error> {
+        if self.is_full {
+            Err("disk full")
+        } else {
+            Ok(())
+        }
+    }
+
+    fn append(&mut self, append: Append, _: Now) -> Result<(), Self::Error> {
+        self.log.push(append);
+        Ok(())
+    }
+
+    fn truncate(&mut self, _: Offset) -> Result<(), Self::Error> {
+        Err("unexpected truncation")
+    }
+
+    fn write_snapshot(&mut self, _: &SnapshotPart) -> Result<(), Self::Error> {
+        Err("unexpected snapshot")
+    }
+
+    fn install_snapshot(
+        &mut self,
+        _: OffsetAndEpoch,
+    ) -> Result<(u64, ControlRecords), Self::Error> {
+        Err("unexpected snapshot")
+    }
+}
+
+impl MetadataStorage for MemoryStorage {
+    fn load_snapshot(&mut self, _: OffsetAndEpoch) -> Result<Loader, Self::Error> {
+        Err("unexpected snapshot")
+    }
+
+    fn replay(&mut self, range: Range<Offset>, loader: &mut Loader) -> Result<u64, Self::Error> {
+        let mut bytes = 0;
+        for append in self
+            .log
+            .iter()
+            .filter(|append| range.contains(&append.base))
+        {
+            bytes += append.batches.len() as u64;
+            for (_, records) in decode(append.batches.clone()) {
+                records
+                    .into_iter()
+                    .for_each(|record| loader.apply(record).unwrap());
+            }
+        }
+        Ok(bytes)
+    }
+
+    fn bootstrap_records(&mut self) -> Result<Vec<Record>, Self::Error> {
+        Ok(self.bootstrap.clone())
+    }
+}
+
+struct Node {
+    runtime: Runtime<&'static str>,
+    raft: DurableRaft,
+    storage: MemoryStorage,
+    now: Now,
+}
+
+impl Node {
+    /// One of `voters` voters, which bootstraps the log with the fixture's metadata.
+    fn new(voters: i32, fixture: &Fixture) -> Self {
+        let endpoint = Endpoint {
+            host: "controller".into(),
+            port: 9093,
+        };
+        let voter = |index| Voter {
+            key: ReplicaKey {
+                id: BrokerId(NODE.0 + index),
+                directory: None,
+            },
+            endpoints: Endpoints::one("CONTROLLER", endpoint.clone()),
+            kraft_versions: VersionRange::new(0, 0),
+        };
+        let start = Start {
+            static_voters: (0..voters).map(voter).collect(),
+            ..Start::default()
+        };
+        let settings = Settings::new(NODE, Uuid::from_bytes([9; 16]), "CONTROLLER", endpoint);
+        let config = Config::new(String::new(), testing::registration(NODE, 1));
+        Self {
+            runtime: Runtime::new(config, SnapshotPolicy::new(u64::MAX, None)),
+            raft: DurableRaft::new(Raft::new(settings, start, Now::default())),
+            storage: MemoryStorage {
+                bootstrap: fixture.image.snapshot().collect(),
+                ..MemoryStorage::default()
+            },
+            now: Now::default(),
+        }
+    }
+
+    /// An active sole voter with two brokers and a partition that broker 1 leads.
+    fn active() -> Self {
+        let mut fixture = Fixture::new(2);
+        fixture.topic("orders", &[&[1, 2]]);
+        let mut node = Self::new(1, &fixture);
+        node.drain();
+        assert!(node.runtime.is_activating());
+        node.flush();
+        assert!(node.runtime.is_active() && !node.runtime.is_activating());
+        node
+    }
+
+    fn poll(&mut self) -> Result<Option<Output<&'static str>>, Error<&'static str>> {
+        self.runtime
+            .poll(&mut self.raft, &mut self.storage, self.now)
+    }
+
+    /// The outputs, without Raft's and without append notifications.
+    fn drain(&mut self) -> Vec<Output<&'static str>> {
+        std::iter::from_fn(|| self.poll().unwrap())
+            .filter(|output| !matches!(output, Output::Raft(_) | Output::Appended(_)))
+            .collect()
+    }
+
+    fn flush(&mut self) -> Vec<Output<&'static str>> {
+        self.raft
+            .flushed(self.storage.log.last().unwrap().id, self.now);
+        self.drain()
+    }
+
+    fn tick(&mut self, millis: u64, queued_since: Option<u64>) -> Vec<Output<&'static str>> {
+        self.now.elapsed = Duration::from_millis(millis);
+        self.runtime.tick(
+            &mut self.raft,
+            self.now,
+            queued_since.map(Duration::from_millis),
+        );
+        self.drain()
+    }
+
+    fn write(&mut self, records: Vec<Record>) -> Result<(), WriteError> {
+        let mut active = self.runtime.active(&mut self.raft, self.now).unwrap();
+        active
+            .write(
+                Decision {
+                    records,
+                    ..Decision::answer(())
+                },
+                None,
+            )
+            .map(drop)
+    }
+
+    fn fence_broker_1(&mut self) {
+        let mut active = self.runtime.active(&mut self.raft, self.now).unwrap();
+        let broker = active.image().cluster().broker(BrokerId(1)).unwrap();
+        let decision = fence(&active.view().unwrap(), broker, Why::FenceRequested);
+        let pending = active.write(decision, Some("User:admin")).unwrap();
+        self.runtime.respond_after(pending.at, "write");
+        assert!(self.drain().is_empty());
+    }
+}
+
+fn remove_topic(name: &str) -> Record {
+    RemoveTopicRecord {
+        topic_id: topic_id(name),
+        ..Default::default()
+    }
+    .into()
+}
+
+#[test]
+fn responses_and_leader_changes_wait_for_the_commit() {
+    let mut node = Node::active();
+    node.fence_broker_1();
+    node.write(vec![remove_topic("orders")]).unwrap();
+    node.runtime
+        .respond_after(node.runtime.end(&node.raft), "read");
+    assert!(node.drain().is_empty());
+    assert_eq!(node.runtime.pending_responses(), 2);
+    let outputs = node.flush();
+    let [
+        Output::LeadersChanged(changes),
+        Output::Respond("write"),
+        Output::Respond("read"),
+    ] = &outputs[..]
+    else {
+        panic!("{outputs:?}")
+    };
+    assert_eq!(changes.principal(), Some("User:admin"));
+    assert!(
+        changes
+            .iter()
+            .map(|(topic, change)| (topic, change.to.0))
+            .eq([("orders", 2)])
+    );
+}
+
+#[test]
+fn step_down_fails_pending_responses_and_reports_no_leader_change() {
+    let mut node = Node::active();
+    node.fence_broker_1();
+    node.raft.resign(node.raft.epoch(), node.now);
+    assert!(matches!(node.drain()[..], [Output::NotController("write")]));
+    assert!(node.runtime.image().cluster().is_active(BrokerId(1)));
+    assert!(node.flush().is_empty());
+}
+
+#[test]
+fn voter_without_a_high_watermark_responds_at_once() {
+    let mut node = Node::new(3, &Fixture::new(0));
+    node.drain();
+    assert_eq!(node.raft.high_watermark(), None);
+    assert_eq!(node.runtime.committed_features().metadata_version(), None);
+    node.runtime
+        .respond_after(node.runtime.end(&node.raft), "read");
+    assert!(matches!(node.drain()[..], [Output::Respond("read")]));
+}
+
+#[test]
+fn committed_features_exclude_an_uncommitted_upgrade() {
+    let mut node = Node::active();
+    let before = node.runtime.image().features().clone();
+    let upgrade = FeatureLevelRecord {
+        name: "group.version".into(),
+        feature_level: 1,
+        ..Default::default()
+    };
+    node.write(vec![upgrade.into()]).unwrap();
+    node.drain();
+    assert_eq!(*node.runtime.committed_features(), before);
+    node.flush();
+    assert_ne!(*node.runtime.committed_features(), before);
+}
+
+#[test]
+fn nothing_is_sent_or_written_after_a_failed_persist() {
+    for is_full in [false, true] {
+        let mut node = Node::new(1, &Fixture::new(0));
+        node.storage.is_full = is_full;
+        let vote = Inbound {
+            id: AnswerId(1),
+            listener: "CONTROLLER".into(),
+            version: 2,
+            request: Request::Vote(VoteRequest::default()),
+        };
+        node.raft.handle_request(vote, node.now);
+        assert_eq!(node.poll().is_err(), is_full);
+        node.storage.is_full = false;
+        let responded = std::iter::from_fn(|| node.poll().unwrap())
+            .any(|output| matches!(output, Output::Raft(klamm_raft::Effect::Respond(_))));
+        assert_eq!(responded, !is_full);
+        assert_eq!(node.storage.log.is_empty(), is_full);
+    }
+}
+
+#[test]
+fn sessions_expire_only_up_to_the_oldest_queued_request() {
+    let mut node = Node::active();
+    for millis in (0..20_000).step_by(100) {
+        assert!(node.tick(millis, Some(millis.min(8_999))).is_empty());
+    }
+    // The queue does not have to become empty.
+    let outputs = node.tick(20_000, Some(9_001));
+    assert!(matches!(
+        outputs[..],
+        [Output::Fencing(..), Output::Fencing(..)]
+    ));
+}
+
+#[test]
+fn long_pause_is_reported_and_fences_no_broker() {
+    let mut node = Node::active();
+    assert!(matches!(node.tick(12_000, None)[..], [Output::Stalled(_)]));
+}
+
+#[test]
+fn rebalance_yields_after_each_round() {
+    let mut fixture = Fixture::new(2);
+    fixture.topic("orders", &vec![&[1, 2][..]; 2_500]);
+    for index in 0..2_500 {
+        fixture.change(
+            "orders",
+            index,
+            PartitionChangeRecord {
+                leader: 2,
+                ..Default::default()
+            },
+        );
+    }
+    let mut node = Node::new(1, &fixture);
+    node.runtime.config.rebalance_interval = Some(Duration::from_millis(10));
+    node.drain();
+    for remaining in [1_500, 500, 0] {
+        assert_eq!(
+            node.runtime.deadline(&node.raft),
+            Some(Duration::from_millis(10))
+        );
+        node.tick(10, None);
+        assert_eq!(
+            node.runtime.image().topics().off_preferred_count(),
+            remaining
+        );
+    }
+}
+
+#[test]
+fn rejected_write_changes_neither_log_nor_image() {
+    let mut node = Node::active();
+    node.fence_broker_1();
+    let (image, end) = (node.runtime.image().clone(), node.raft.log().end());
+    let valid = ProducerIdsRecord {
+        next_producer_id: 7,
+        ..Default::default()
+    };
+    let result = node.write(vec![valid.into(), remove_topic("unknown")]);
+    assert!(matches!(result, Err(WriteError::Apply(_))));
+    assert!(matches!(node.drain()[..], [Output::ImageRebuilt]));
+    assert_eq!((node.runtime.image(), node.raft.log().end()), (&image, end));
+}
+
+#[test]
+fn bootstrap_is_one_transaction_at_any_batch_size() {
+    for batch_bytes in [1, 100, 200, 8 << 20] {
+        let mut node = Node::new(1, &Fixture::new(2));
+        node.runtime.config.atomic_batch_bytes = batch_bytes;
+        node.drain();
+        let batches = node
+            .storage
+            .log
+            .iter()
+            .flat_map(|append| decode(append.batches.clone()));
+        let records = batches.flat_map(|(_, records)| records);
+        assert_eq!(records.filter(batches::is_transaction_marker).count(), 2);
+    }
+}

@@ -1,0 +1,207 @@
+//! Enforces the durability order of [`Raft`]'s outputs.
+
+use std::ops::Deref;
+
+use bytes::Bytes;
+use klamm_protocol::{LeaderEpoch, Offset};
+
+use crate::{
+    Answer, Append, AppendError, AppendId, ControlRecord, ElectionState, Inbound, Incident,
+    KRaftVersion, Leadership, Now, OffsetAndEpoch, Output, Raft, RequestId, Response, Send,
+    SendError, SnapshotError, SnapshotPart, UpgradeError, VoterSet,
+};
+
+/// Control records with their offsets.
+pub type ControlRecords = Vec<(Offset, ControlRecord)>;
+
+/// The persistent state of a Raft node. Operations take effect in the order of the calls.
+pub trait Storage {
+    /// A failed operation. The node must stop, because the stored state is unknown.
+    type Error;
+
+    /// Writes `quorum-state` and returns when it is durable.
+    fn persist(
+        &mut self,
+        state: ElectionState,
+        version: KRaftVersion,
+        voters: &VoterSet,
+    ) -> Result<(), Self::Error>;
+
+    /// Starts an append. The driver calls [`DurableRaft::flushed`] when it is durable.
+    fn append(&mut self, append: Append, now: Now) -> Result<(), Self::Error>;
+
+    /// Removes all records at or after `end`.
+    fn truncate(&mut self, end: Offset) -> Result<(), Self::Error>;
+
+    /// Writes a part of a fetched snapshot. Position 0 discards any incomplete snapshot.
+    fn write_snapshot(&mut self, part: &SnapshotPart) -> Result<(), Self::Error>;
+
+    /// Durably replaces the log with the fetched snapshot. Returns its size and control records.
+    fn install_snapshot(
+        &mut self,
+        id: OffsetAndEpoch,
+    ) -> Result<(u64, ControlRecords), Self::Error>;
+}
+
+/// An output that is safe to act on, because the writes that it depends on have succeeded.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Effect {
+    /// Send a request, and pass the result to [`DurableRaft::handle_response`].
+    Send(Send),
+    /// Respond to a request.
+    Respond(Answer),
+    /// The records before this offset are committed.
+    HighWatermark(Offset),
+    /// The epoch or its leader has changed.
+    Leadership(Leadership),
+    /// A fetched snapshot has replaced the log.
+    SnapshotInstalled(OffsetAndEpoch),
+    /// A problem to log.
+    Incident(Incident),
+}
+
+/// A [`Raft`] that cannot send a message before the state it depends on is durable.
+///
+/// It dereferences only to `&Raft`, so [`DurableRaft::poll`] is the only source of messages.
+#[derive(Debug)]
+pub struct DurableRaft {
+    raft: Raft,
+    has_failed: bool,
+    #[cfg(feature = "testing")]
+    skips_persist: bool,
+}
+
+impl Deref for DurableRaft {
+    type Target = Raft;
+
+    fn deref(&self) -> &Raft {
+        &self.raft
+    }
+}
+
+impl DurableRaft {
+    /// Wraps a node whose outputs have not been polled yet.
+    pub fn new(raft: Raft) -> Self {
+        Self {
+            raft,
+            has_failed: false,
+            #[cfg(feature = "testing")]
+            skips_persist: false,
+        }
+    }
+
+    /// Performs pending writes and returns the next effect. Call it after every input until it
+    /// returns `None`. After an error it never writes or returns an effect again.
+    pub fn poll<S: Storage>(
+        &mut self,
+        storage: &mut S,
+        now: Now,
+    ) -> Result<Option<Effect>, S::Error> {
+        while !self.has_failed
+            && let Some(output) = self.raft.poll_output()
+        {
+            let result = self.execute(output, storage, now);
+            self.has_failed = result.is_err();
+            if let Some(effect) = result? {
+                return Ok(Some(effect));
+            }
+        }
+        Ok(None)
+    }
+
+    fn execute<S: Storage>(
+        &mut self,
+        output: Output,
+        storage: &mut S,
+        now: Now,
+    ) -> Result<Option<Effect>, S::Error> {
+        match output {
+            #[cfg(feature = "testing")]
+            Output::Persist(_) if self.skips_persist => {}
+            Output::Persist(state) => {
+                storage.persist(state, self.kraft_version(), self.voters())?
+            }
+            Output::Append(append) => storage.append(append, now)?,
+            Output::Truncate(end) => storage.truncate(end)?,
+            Output::WriteSnapshot(part) => storage.write_snapshot(&part)?,
+            Output::InstallSnapshot(id) => {
+                let (len, control) = storage.install_snapshot(id)?;
+                self.raft.snapshot_installed(id, len, &control, now);
+                return Ok(Some(Effect::SnapshotInstalled(id)));
+            }
+            Output::Send(send) => return Ok(Some(Effect::Send(send))),
+            Output::Answer(answer) => return Ok(Some(Effect::Respond(answer))),
+            Output::HighWatermark(offset) => return Ok(Some(Effect::HighWatermark(offset))),
+            Output::Leadership(leadership) => return Ok(Some(Effect::Leadership(leadership))),
+            Output::Incident(incident) => return Ok(Some(Effect::Incident(incident))),
+        }
+        Ok(None)
+    }
+
+    /// See [`Raft::handle_request`].
+    pub fn handle_request(&mut self, inbound: Inbound, now: Now) {
+        self.raft.handle_request(inbound, now);
+    }
+
+    /// See [`Raft::handle_response`].
+    pub fn handle_response(
+        &mut self,
+        id: RequestId,
+        result: Result<Response, SendError>,
+        now: Now,
+    ) {
+        self.raft.handle_response(id, result, now);
+    }
+
+    /// See [`Raft::flushed`].
+    pub fn flushed(&mut self, append: AppendId, now: Now) {
+        self.raft.flushed(append, now);
+    }
+
+    /// See [`Raft::tick`].
+    pub fn tick(&mut self, now: Now) {
+        self.raft.tick(now);
+    }
+
+    /// See [`Raft::resign`].
+    pub fn resign(&mut self, epoch: LeaderEpoch, now: Now) {
+        self.raft.resign(epoch, now);
+    }
+
+    /// See [`Raft::append`].
+    pub fn append(
+        &mut self,
+        epoch: LeaderEpoch,
+        batches: Bytes,
+        now: Now,
+    ) -> Result<Offset, AppendError> {
+        self.raft.append(epoch, batches, now)
+    }
+
+    /// See [`Raft::upgrade`].
+    pub fn upgrade(
+        &mut self,
+        epoch: LeaderEpoch,
+        version: KRaftVersion,
+        now: Now,
+    ) -> Result<Offset, UpgradeError> {
+        self.raft.upgrade(epoch, version, now)
+    }
+
+    /// See [`Raft::snapshot_made`].
+    pub fn snapshot_made(&mut self, id: OffsetAndEpoch, len: u64) -> Result<(), SnapshotError> {
+        self.raft.snapshot_made(id, len)
+    }
+
+    /// See [`Raft::trim`].
+    pub fn trim(&mut self, id: OffsetAndEpoch) -> Result<(), SnapshotError> {
+        self.raft.trim(id)
+    }
+
+    /// Injects a bug for the simulator to catch: `quorum-state` is no longer written.
+    #[cfg(feature = "testing")]
+    pub fn skip_persist(&mut self) {
+        self.skips_persist = true;
+    }
+}

@@ -1,0 +1,30 @@
+//! The identity and settings of a controller node.
+
+use klamm_controller::runtime::Config;
+
+use crate::settings::{ControllerSettings, Role};
+
+#[derive(Clone, Debug)]
+pub(crate) struct NodeInfo {
+    pub(crate) cluster_id: String,
+    pub(crate) registration: klamm_metadata::Controller,
+    pub(crate) settings: ControllerSettings,
+}
+
+impl NodeInfo {
+    pub(super) fn runtime_config(&self) -> Config {
+        let (settings, node) = (&self.settings, &self.settings.node);
+        let mut config = Config::new(self.cluster_id.clone(), self.registration.clone());
+        config.controller = settings.controller.clone();
+        config.local_broker = node.roles.contains(&Role::Broker).then_some(node.id);
+        config.session_timeout = settings.broker_session_timeout;
+        config.connection_loss_grace = settings.connection_loss_grace;
+        config.rebalance_interval = settings.leader_rebalance_interval;
+        config.unclean_election_interval = Some(settings.unclean_election_interval);
+        config.token_expiry_interval = Some(settings.tokens.expiry_check_interval);
+        config.max_idle_interval = settings.metadata_log.max_idle_interval;
+        config.atomic_batch_bytes = settings.metadata_log.max_batch_bytes as usize;
+        config.batch_bytes = config.batch_bytes.min(config.atomic_batch_bytes);
+        config
+    }
+}

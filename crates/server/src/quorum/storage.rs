@@ -1,0 +1,186 @@
+//! Implements the storage traits of Raft and of the controller runtime.
+
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use klamm_controller::runtime::{MetadataStorage, Snapshot};
+use klamm_log::SnapshotWriter;
+use klamm_metadata::{Loader, Record};
+use klamm_protocol::Offset;
+use klamm_protocol::records::RecordBatch;
+use klamm_raft::{
+    Append, ControlRecords, ElectionState, KRaftVersion, Now, OffsetAndEpoch, Read, SnapshotPart,
+    Storage, VoterSet,
+};
+use tokio::sync::mpsc::UnboundedSender;
+
+use super::disk::{Disk, DiskEvent, Durability};
+use super::snapshots::SnapshotJob;
+use super::store::{Store, StoreError, log_truncation, snapshot_id};
+use super::tail::Tail;
+use super::{Records, replay};
+use crate::settings::MetadataLogSettings;
+
+/// Bytes read from memory at a time during a replay.
+const VISIT_BYTES: usize = 1 << 20;
+
+/// The metadata log's files, its writer thread and its in-memory tail.
+#[derive(Debug)]
+pub(crate) struct LogStorage {
+    pub(super) store: Arc<Store>,
+    pub(super) disk: Disk,
+    pub(super) tail: Tail,
+    /// The snapshot that is being fetched from the leader.
+    download: Option<SnapshotWriter>,
+    events: UnboundedSender<DiskEvent>,
+}
+
+impl LogStorage {
+    pub(super) fn start(
+        store: Arc<Store>,
+        durability: Durability,
+        events: UnboundedSender<DiskEvent>,
+    ) -> io::Result<Self> {
+        Ok(Self {
+            disk: Disk::start(Arc::clone(&store), durability, events.clone())?,
+            store,
+            tail: Tail::default(),
+            download: None,
+            events,
+        })
+    }
+
+    /// Finds the records of a response, in memory if possible.
+    pub(super) fn locate(&self, read: Read) -> Records {
+        if let Read::Log { from, max_bytes } = read
+            && let Some(records) = self.tail.read(from, max_bytes as usize)
+        {
+            return Records::Memory(records);
+        }
+        Records::Files(Arc::clone(&self.store), read)
+    }
+
+    /// Visits the batches between two offsets, including those that are not written yet.
+    pub(crate) fn visit(
+        &self,
+        from: Offset,
+        up_to: Offset,
+        visit: &mut dyn FnMut(&RecordBatch) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        let mut next = from;
+        while next < up_to {
+            let Some(records) = self.tail.read(next, VISIT_BYTES) else {
+                // The end of the range may still be in the writer's queue.
+                self.disk.barrier()?;
+                return self.store.visit_log(next, up_to, visit);
+            };
+            for batch in replay::batches(records) {
+                let batch = batch.map_err(self.store.replay_error())?;
+                next = Offset(batch.header().last_offset().0 + 1);
+                if next > up_to {
+                    return Ok(());
+                }
+                visit(&batch)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes a committed snapshot in the background. A [`DiskEvent`] reports the result.
+    pub(crate) fn start_snapshot(
+        &self,
+        snapshot: Snapshot,
+        settings: &MetadataLogSettings,
+        timestamp_ms: i64,
+    ) {
+        let job = SnapshotJob {
+            id: snapshot_id(snapshot.id),
+            image: snapshot.image,
+            control: snapshot.control,
+            timestamp_ms,
+            store: Arc::clone(&self.store),
+            events: self.events.clone(),
+            settings: settings.clone(),
+        };
+        job.start();
+    }
+}
+
+impl Storage for LogStorage {
+    type Error = StoreError;
+
+    fn persist(
+        &mut self,
+        state: ElectionState,
+        version: KRaftVersion,
+        voters: &VoterSet,
+    ) -> Result<(), StoreError> {
+        self.disk.barrier()?;
+        self.store.persist(state, version, voters)
+    }
+
+    fn append(&mut self, append: Append, now: Now) -> Result<(), StoreError> {
+        self.tail.push(append.clone());
+        self.disk.append(append, now.timestamp_ms);
+        Ok(())
+    }
+
+    fn truncate(&mut self, end: Offset) -> Result<(), StoreError> {
+        self.disk.barrier()?;
+        self.tail.truncate(end);
+        let mut log = self.store.log_mut();
+        log_truncation(end..log.end(), "diverged from the leader");
+        log.truncate_to(end)?;
+        Ok(())
+    }
+
+    fn write_snapshot(&mut self, part: &SnapshotPart) -> Result<(), StoreError> {
+        if part.position == 0 {
+            // Drop the incomplete file first: the new one may have the same name.
+            self.download = None;
+            self.download = Some(self.store.snapshots().create(snapshot_id(part.id))?);
+        }
+        let writer = self.download.as_mut().expect("parts start at position 0");
+        assert_eq!(writer.len(), part.position, "parts arrive in order");
+        Ok(writer.append(&part.bytes)?)
+    }
+
+    fn install_snapshot(
+        &mut self,
+        id: OffsetAndEpoch,
+    ) -> Result<(u64, ControlRecords), StoreError> {
+        self.disk.barrier()?;
+        let writer = self.download.take().expect("a snapshot has parts");
+        let bytes = writer.finish()?.len();
+        self.tail.truncate(Offset(0));
+        let mut log = self.store.log_mut();
+        log_truncation(log.start()..log.end(), "replaced by a snapshot");
+        log.reset_to(id.offset)?;
+        drop(log);
+        let control = self.store.control(snapshot_id(id))?;
+        let (end, epoch) = (id.offset.0, id.epoch.0);
+        tracing::info!(end, epoch, bytes, "fetched metadata snapshot");
+        self.disk.trim(snapshot_id(id));
+        Ok((bytes, control))
+    }
+}
+
+impl MetadataStorage for LogStorage {
+    fn load_snapshot(&mut self, id: OffsetAndEpoch) -> Result<Loader, StoreError> {
+        Ok(self.store.load(id.offset)?.loader)
+    }
+
+    fn replay(&mut self, range: Range<Offset>, loader: &mut Loader) -> Result<u64, StoreError> {
+        let mut bytes = 0;
+        self.visit(range.start, range.end, &mut |batch| {
+            bytes += batch.bytes().len() as u64;
+            self.store.apply(loader, batch)
+        })?;
+        Ok(bytes)
+    }
+
+    fn bootstrap_records(&mut self) -> Result<Vec<Record>, StoreError> {
+        self.store.bootstrap()
+    }
+}

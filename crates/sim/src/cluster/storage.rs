@@ -1,0 +1,133 @@
+//! Connects Raft and the controller runtime to a simulated disk, and checks every operation.
+
+use std::ops::Range;
+
+use klamm_controller::runtime::MetadataStorage;
+use klamm_metadata::{Loader, Record};
+use klamm_protocol::{BrokerId, Offset};
+use klamm_raft::{
+    Append, ControlRecords, ElectionState, KRaftVersion, Now, OffsetAndEpoch, SnapshotPart,
+    Storage, VoterSet,
+};
+use thiserror::Error;
+
+use super::Cluster;
+use super::events::Event;
+use crate::controller::bootstrap_records;
+use crate::records::replay;
+
+/// Why a node stops processing its outputs.
+#[derive(Debug, Error)]
+pub(super) enum Halt {
+    #[error("simulated crash")]
+    Crash,
+    #[error("{0}")]
+    Violation(String),
+}
+
+impl From<String> for Halt {
+    fn from(violation: String) -> Self {
+        Self::Violation(violation)
+    }
+}
+
+pub(super) struct NodeStorage<'a> {
+    pub(super) cluster: &'a mut Cluster,
+    pub(super) id: BrokerId,
+}
+
+impl NodeStorage<'_> {
+    /// Traces a write, unless the node crashes first.
+    fn begin(&mut self, write: std::fmt::Arguments<'_>) -> Result<(), Halt> {
+        self.cluster.node(self.id).step()?;
+        if self.cluster.trace.is_some() {
+            self.cluster.log(Some(self.id), &write.to_string());
+        }
+        Ok(())
+    }
+
+    fn check_committed_records_remain(&self) -> Result<(), String> {
+        let Cluster { nodes, checker, .. } = &*self.cluster;
+        let disks = |id| nodes.get(&id).map(|node| &node.disk);
+        checker.kept(self.id, nodes[&self.id].disk.voters(), disks)
+    }
+
+    /// Fails if a voter with peers reads again what it has already applied as a standby.
+    fn check_incremental(&self, from: Offset) -> Result<(), String> {
+        let (id, applied) = (self.id, self.cluster.controllers[&self.id].applied);
+        if self.cluster.plan.voters > 1 && from < applied {
+            return Err(format!("{id} reloads from {from} after applying {applied}"));
+        }
+        Ok(())
+    }
+}
+
+impl Storage for NodeStorage<'_> {
+    type Error = Halt;
+
+    fn persist(&mut self, state: ElectionState, _: KRaftVersion, _: &VoterSet) -> Result<(), Halt> {
+        self.begin(format_args!("Persist({state:?})"))?;
+        self.cluster.checker.persisted(self.id, state)?;
+        self.cluster.node(self.id).disk.persist(state);
+        Ok(())
+    }
+
+    fn append(&mut self, append: Append, now: Now) -> Result<(), Halt> {
+        self.begin(format_args!("Append({}..{})", append.base, append.end))?;
+        let node = self.cluster.node(self.id);
+        node.disk.append(&append)?;
+        let flushed = Event::Flushed {
+            node: self.id,
+            life: node.life,
+            append: append.id,
+        };
+        let at = now.elapsed + self.cluster.up_to(self.cluster.plan.flush);
+        self.cluster.queue.push(at, flushed);
+        Ok(self
+            .cluster
+            .trace_records(self.id, append.base..append.end)?)
+    }
+
+    fn truncate(&mut self, end: Offset) -> Result<(), Halt> {
+        self.begin(format_args!("Truncate({end})"))?;
+        self.cluster.node(self.id).disk.truncate(end);
+        self.cluster.report.truncations += 1;
+        Ok(self.check_committed_records_remain()?)
+    }
+
+    fn write_snapshot(&mut self, part: &SnapshotPart) -> Result<(), Halt> {
+        self.begin(format_args!("WriteSnapshot({})", part.position))?;
+        Ok(self.cluster.node(self.id).disk.write_snapshot(part)?)
+    }
+
+    fn install_snapshot(&mut self, id: OffsetAndEpoch) -> Result<(u64, ControlRecords), Halt> {
+        self.begin(format_args!("InstallSnapshot({id})"))?;
+        let installed = self.cluster.node(self.id).disk.install(id)?;
+        let disk = &self.cluster.nodes[&self.id].disk;
+        self.cluster.checker.installed(self.id, disk)?;
+        self.cluster.report.installs += 1;
+        self.check_committed_records_remain()?;
+        if let Some(controller) = self.cluster.controllers.get_mut(&self.id) {
+            controller.applied = Offset(0);
+        }
+        Ok(installed)
+    }
+}
+
+impl MetadataStorage for NodeStorage<'_> {
+    fn load_snapshot(&mut self, id: OffsetAndEpoch) -> Result<Loader, Halt> {
+        // A simulated snapshot is a copy of the log.
+        let mut loader = Loader::default();
+        self.replay(Offset(0)..id.offset, &mut loader)?;
+        Ok(loader)
+    }
+
+    fn replay(&mut self, range: Range<Offset>, loader: &mut Loader) -> Result<u64, Halt> {
+        self.check_incremental(range.start)?;
+        Ok(replay(&self.cluster.nodes[&self.id].disk, range, loader)?)
+    }
+
+    fn bootstrap_records(&mut self) -> Result<Vec<Record>, Halt> {
+        Ok(bootstrap_records(self.cluster.broker_plan()))
+    }
+}
