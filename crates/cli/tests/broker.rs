@@ -51,6 +51,6 @@ async fn a_broker_without_a_controller_says_whom_it_asked() {
     let refused = "connection refused; check the address, and that a Kafka server listens there";
     let refused = said(format!("{gone_at}: {refused}"));
     assert_eq!(alone(dir.path(), &gone_at.to_string()).await, refused);
-    let silence = said(format!("{silent_at}: it has not answered yet"));
+    let silence = said(format!("{silent_at}: no response yet"));
     assert_eq!(alone(dir.path(), &silent_at.to_string()).await, silence);
 }

@@ -123,7 +123,7 @@ impl Endpoint {
                 StatusCode::SERVICE_UNAVAILABLE,
                 "the quorum has no leader that this node knows of\n",
             ),
-            Readiness::Beginning => (
+            Readiness::Activating => (
                 StatusCode::SERVICE_UNAVAILABLE,
                 "elected, and nothing is committed yet\n",
             ),
@@ -138,11 +138,11 @@ impl Endpoint {
     async fn metrics(&self) -> Response<Full<Bytes>> {
         // What waits besides this question.
         let queued = self.handle.queued();
-        let Ok(reading) = self.ask(Controller::reading).await else {
+        let Ok(metrics) = self.ask(Controller::metrics).await else {
             return silent();
         };
         let scrape = Scrape {
-            controller: reading,
+            controller: metrics,
             listeners: self.tallies.all(),
             queued,
             started_ms: self.started_ms,

@@ -26,9 +26,9 @@ pub fn count_dropped_log_line() {
     DROPPED_LOG_LINES.fetch_add(1, Ordering::Relaxed);
 }
 
-/// What the controller's task tells when it is asked. It costs no look at any partition.
+/// A snapshot of the controller's metrics.
 #[derive(Clone, Debug)]
-pub(crate) struct Reading {
+pub(crate) struct ControllerMetrics {
     pub(crate) is_active: bool,
     /// The active controller, where it is known.
     pub(crate) leader: Option<BrokerId>,
@@ -48,7 +48,7 @@ pub(crate) struct Reading {
     pub(crate) metadata_version: i16,
     /// The levels of features by their names.
     pub(crate) features: Vec<(String, i16)>,
-    pub(crate) brokers: Vec<BrokerReading>,
+    pub(crate) brokers: Vec<BrokerMetrics>,
     pub(crate) topics: usize,
     pub(crate) partitions: usize,
     pub(crate) leaderless: usize,
@@ -63,20 +63,20 @@ pub(crate) struct Reading {
     pub(crate) processing_time: Summary,
     pub(crate) commit_latency: Summary,
     pub(crate) idle_ratio: f64,
-    pub(crate) waiting_answers: usize,
+    pub(crate) pending_responses: usize,
     pub(crate) snapshot_bytes: u64,
     pub(crate) snapshot_age_ms: u64,
 }
 
-/// What is told of a broker.
+/// The controller's metrics for one broker.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct BrokerReading {
+pub(crate) struct BrokerMetrics {
     pub(crate) id: BrokerId,
     pub(crate) state: BrokerState,
-    /// Whether it hands over its partitions, or has, fenced or not.
+    /// Whether it is in controlled shutdown, fenced or not.
     pub(crate) in_controlled_shutdown: bool,
-    /// How long it was not heard of; only the active controller knows.
-    pub(crate) unheard_ms: Option<u64>,
+    /// The time since its last heartbeat; only the active controller knows.
+    pub(crate) heartbeat_age_ms: Option<u64>,
 }
 
 /// The state of a registered broker, with the numbers that Apache Kafka has for it.
@@ -90,7 +90,7 @@ pub(crate) enum BrokerState {
 /// All that a scrape is made of.
 #[derive(Debug)]
 pub(crate) struct Scrape {
-    pub(crate) controller: Reading,
+    pub(crate) controller: ControllerMetrics,
     /// The connections by listener.
     pub(crate) listeners: Vec<(Arc<str>, Tally)>,
     /// How much work waits for the controller's task.

@@ -6,13 +6,13 @@
 //! the log stops the node, because the contents of the disk are then unknown.
 
 mod disk;
+mod last_errors;
 mod replay;
 mod snapshots;
 mod storage;
 mod store;
 mod tail;
 mod transport;
-mod troubles;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -28,13 +28,13 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
 
 pub(crate) use disk::{DiskEvent, Durability};
+pub(crate) use last_errors::LastErrors;
 pub use replay::ReplayError;
 pub(crate) use replay::records;
 pub(crate) use snapshots::snapshot_policy;
 pub use store::StoreError;
 pub(crate) use store::{Loaded, METADATA_DIR, Opened, Store};
 pub(crate) use transport::{Outcome, Transport};
-pub(crate) use troubles::Troubles;
 
 use crate::paced::Paced;
 use storage::LogStorage;

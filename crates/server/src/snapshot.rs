@@ -6,7 +6,7 @@ use klamm_protocol::records::{BatchBuilder, BatchOptions, BuildError, ControlTyp
 use klamm_protocol::{LeaderEpoch, Message, Offset, encode};
 use klamm_raft::ControlRecord;
 
-/// Makes the batches of a snapshot, in which offsets count from 0 whatever the log has.
+/// Builds the batches of a snapshot. Their offsets start at 0, independently of the log.
 #[derive(Debug)]
 pub(crate) struct SnapshotBatches {
     next: Offset,
@@ -15,8 +15,8 @@ pub(crate) struct SnapshotBatches {
 }
 
 impl SnapshotBatches {
-    /// The first batch: the header, and what KRaft has to know. `last_timestamp_ms` is that of the
-    /// last batch of the log that is in the snapshot.
+    /// The first batch: the header and Raft's control records. `last_timestamp_ms` is the timestamp
+    /// of the last log batch in the snapshot.
     pub(crate) fn begin(
         epoch: LeaderEpoch,
         control: &[ControlRecord],
@@ -77,7 +77,7 @@ impl SnapshotBatches {
     }
 
     fn append<M: Message>(&self, builder: &mut BatchBuilder, kind: ControlType, message: &M) {
-        let value = encode(message, 0).expect("KRaft's own records fit their versions");
+        let value = encode(message, 0).expect("KRaft's own records can be encoded");
         builder
             .append_control(kind, self.timestamp_ms, &value)
             .expect("control records go into a control batch");

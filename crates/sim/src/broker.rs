@@ -41,7 +41,7 @@ pub(crate) struct Run {
     pub(crate) unfenced: bool,
     pub(crate) stopping: bool,
     /// Requests that wait for an answer.
-    pub(crate) open: BTreeMap<u64, Errand>,
+    pub(crate) open: BTreeMap<u64, RequestKind>,
     pub(crate) next_beat: Duration,
     /// How often it was told in a row that its registration is not the present one.
     pub(crate) disowned: u32,
@@ -53,9 +53,9 @@ pub(crate) struct Run {
 
 /// What a request to the controller is about. There is one of each at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Errand {
+pub(crate) enum RequestKind {
     Register,
-    Beat,
+    Heartbeat,
     AlterPartition,
     AssignDirs,
 }
@@ -72,8 +72,8 @@ impl Broker {
             .is_some_and(|epoch| self.run.applied.0 > epoch)
     }
 
-    pub(crate) fn is_out_on(&self, errand: Errand) -> bool {
-        self.run.open.values().any(|open| *open == errand)
+    pub(crate) fn has_in_flight(&self, kind: RequestKind) -> bool {
+        self.run.open.values().any(|open| *open == kind)
     }
 
     pub(crate) fn online_dirs(&self) -> impl Iterator<Item = Uuid> {

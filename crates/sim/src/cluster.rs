@@ -37,10 +37,10 @@ use crate::{Failure, Report, RuntimeFault};
 /// The listener of the controllers.
 const LISTENER: &str = "CONTROLLER";
 
-/// The most events of a run: more are a machine that goes in circles.
+/// A run with more events than this is in a livelock.
 const MAX_EVENTS: u64 = 2_000_000;
 
-/// A run.
+/// The state of one simulation run.
 pub(crate) struct Cluster {
     plan: Plan,
     fault: Option<RuntimeFault>,
@@ -54,16 +54,16 @@ pub(crate) struct Cluster {
     trace: Option<Vec<String>>,
     failed: Option<String>,
     healed: bool,
-    /// What runs on the quorum, in runs that have it.
+    /// The controllers and brokers of a cluster run.
     controllers: BTreeMap<BrokerId, Controller>,
     brokers: BTreeMap<BrokerId, Broker>,
     client: Client,
     producers: Producers,
     truth: Truth,
     answers: Answers,
-    /// What KRaft has told of late.
+    /// High watermarks that brokers have yet to replay up to.
     commits: VecDeque<(BrokerId, Offset)>,
-    /// How many requests there were.
+    /// The last request id.
     tickets: u64,
 }
 
@@ -128,7 +128,7 @@ impl Cluster {
         (result, trace)
     }
 
-    /// Runs up to a time, or until something holds. Says whether it does.
+    /// Runs until `end` or until a condition holds, and returns whether it holds.
     fn run_until(&mut self, end: Duration, holds: impl Fn(&Self) -> bool) -> bool {
         while self.failed.is_none() {
             if holds(self) {
@@ -141,7 +141,7 @@ impl Cluster {
             self.now = at;
             self.report.events += 1;
             if self.report.events > MAX_EVENTS {
-                self.failed = Some("too many events: a machine goes in circles".into());
+                self.failed = Some("too many events: a state machine is in a livelock".into());
                 return false;
             }
             self.happen(event);
@@ -190,17 +190,25 @@ impl Cluster {
     fn happen(&mut self, event: Event) {
         match event {
             Event::Start(id) => self.start(id),
-            Event::Tick { node, life } => self.with_raft(node, life, |raft, now| raft.tick(now)),
-            Event::Flushed { node, life, append } => {
-                if self.nodes[&node].life == life {
+            Event::Tick { node, generation } => {
+                self.with_raft(node, generation, |raft, now| raft.tick(now))
+            }
+            Event::Flushed {
+                node,
+                generation,
+                append,
+            } => {
+                if self.nodes[&node].generation == generation {
                     self.node(node).disk.flush(append);
-                    self.with_raft(node, life, |raft, now| raft.flushed(append, now));
+                    self.with_raft(node, generation, |raft, now| raft.flushed(append, now));
                 }
             }
             Event::Deliver(delivery) => self.deliver(delivery),
             Event::Mail(mail) => self.arrive(mail),
-            Event::Alarm(Alarm::Controller { node, life }) => self.serve_inbox(node, life),
-            Event::Alarm(Alarm::Broker { node, life }) => self.broker_tick(node, life),
+            Event::Alarm(Alarm::Controller { node, generation }) => {
+                self.serve_inbox(node, generation)
+            }
+            Event::Alarm(Alarm::Broker { node, generation }) => self.broker_tick(node, generation),
             Event::Propose => self.propose(),
             Event::Crash => self.crash_one(),
             Event::Partition => self.partition(),
@@ -222,8 +230,8 @@ impl Cluster {
             return;
         }
         node.start(now);
-        let life = node.life;
-        // A snapshot is known to be committed: the machine has nothing to say of it.
+        let generation = node.generation;
+        // A snapshot is committed, but Raft emits no high watermark for it.
         let committed = node.raft.as_ref().and_then(|raft| raft.high_watermark());
         self.checker.restarted(id);
         self.log(Some(id), "starts");
@@ -231,7 +239,7 @@ impl Cluster {
         self.start_controller(id);
         self.commits.extend(committed.map(|offset| (id, offset)));
         let skips_persist = self.fault == Some(RuntimeFault::SkipPersist);
-        self.with_raft(id, life, |raft, _| {
+        self.with_raft(id, generation, |raft, _| {
             if skips_persist {
                 raft.skip_persist();
             }
@@ -239,10 +247,15 @@ impl Cluster {
     }
 
     /// Passes an input to a node's Raft, unless the node has crashed since the input was scheduled.
-    fn with_raft(&mut self, id: BrokerId, life: u64, input: impl FnOnce(&mut DurableRaft, Now)) {
+    fn with_raft(
+        &mut self,
+        id: BrokerId,
+        generation: u64,
+        input: impl FnOnce(&mut DurableRaft, Now),
+    ) {
         let now = self.clock();
         let node = self.node(id);
-        if node.life == life
+        if node.generation == generation
             && let Some(raft) = &mut node.raft
         {
             input(raft, now);
@@ -287,8 +300,14 @@ impl Cluster {
             && node.next_tick.is_none_or(|next| next > at || next <= now)
         {
             node.next_tick = Some(at);
-            let life = node.life;
-            self.queue.push(at, Event::Tick { node: id, life });
+            let generation = node.generation;
+            self.queue.push(
+                at,
+                Event::Tick {
+                    node: id,
+                    generation,
+                },
+            );
         }
     }
 

@@ -16,9 +16,9 @@ use klamm_protocol::messages::broker_registration::BrokerRegistrationResponse;
 use klamm_protocol::messages::unregister_broker::UnregisterBrokerResponse;
 use klamm_protocol::{BrokerId, ErrorCode, Uuid};
 
-use crate::asks::{Ask, Reply};
 use crate::checker::place;
 use crate::plan::{BrokerPlan, Flaw};
+use crate::requests::{Request, Response};
 
 pub(crate) const CLUSTER_ID: &str = "simulated";
 
@@ -68,14 +68,14 @@ pub(crate) fn bootstrap_records(plan: &BrokerPlan) -> Vec<Record> {
 /// Handles a request from a fully authorized client.
 pub(crate) fn handle<T>(
     active: &mut Active<'_, T>,
-    request: &Ask,
+    request: &Request,
     connection: Option<ConnectionId>,
     rng: &mut Rng,
-) -> Result<Pending<Reply>, WriteError> {
+) -> Result<Pending<Response>, WriteError> {
     let (view, now) = (active.view()?, active.now());
     let allow = &|_: &str| true;
     match request {
-        Ask::Register(request) => {
+        Request::Register(request) => {
             let pending = active.register_broker(request, 4, connection, None)?;
             let mut response = BrokerRegistrationResponse::default();
             match &pending.response {
@@ -84,8 +84,10 @@ pub(crate) fn handle<T>(
             }
             Ok(pending.map(|_| response.into()))
         }
-        Ask::Beat(request) => Ok(active.heartbeat(request, connection, None)?.map(Into::into)),
-        Ask::Unregister(request) => {
+        Request::Heartbeat(request) => {
+            Ok(active.heartbeat(request, connection, None)?.map(Into::into))
+        }
+        Request::Unregister(request) => {
             let pending = active.unregister_broker(BrokerId(request.broker_id), None)?;
             let response = UnregisterBrokerResponse {
                 error_code: pending.response.err().unwrap_or(ErrorCode::NONE).0,
@@ -93,12 +95,12 @@ pub(crate) fn handle<T>(
             };
             Ok(pending.map(|_| response.into()))
         }
-        Ask::AlterPartition(request) => {
+        Request::AlterPartition(request) => {
             let version = 3;
             write(AlterPartition { request, version }.decide(&view), active)
         }
-        Ask::AssignDirs(request) => write(assign_replicas_to_dirs(&view, request), active),
-        Ask::CreateTopics(request) => {
+        Request::AssignDirs(request) => write(assign_replicas_to_dirs(&view, request), active),
+        Request::CreateTopics(request) => {
             let handler = CreateTopics {
                 request,
                 may_create: allow,
@@ -108,14 +110,14 @@ pub(crate) fn handle<T>(
             let id = || Uuid::from_bytes((ids.u128(..) | 1 << 100).to_be_bytes());
             write(handler.decide(&view, id, |n| rng.usize(..n)), active)
         }
-        Ask::CreatePartitions(request) => {
+        Request::CreatePartitions(request) => {
             let handler = CreatePartitions {
                 request,
                 may_alter: allow,
             };
             write(handler.decide(&view, |n| rng.usize(..n)), active)
         }
-        Ask::DeleteTopics(request) => {
+        Request::DeleteTopics(request) => {
             let handler = DeleteTopics {
                 request,
                 may_describe: allow,
@@ -123,7 +125,7 @@ pub(crate) fn handle<T>(
             };
             write(handler.decide(&view), active)
         }
-        Ask::Elect(request) => {
+        Request::Elect(request) => {
             let handler = ElectLeaders {
                 request,
                 version: 2,
@@ -132,7 +134,7 @@ pub(crate) fn handle<T>(
             };
             write(handler.decide(&view, now), active)
         }
-        Ask::Configs(request) => {
+        Request::Configs(request) => {
             let handler = IncrementalAlterConfigs {
                 request,
                 forwarded: true,
@@ -141,15 +143,17 @@ pub(crate) fn handle<T>(
             };
             write(handler.decide(&view), active)
         }
-        Ask::Reassign(request) => write(alter_partition_reassignments(&view, request), active),
-        Ask::List(request) => Ok(active.read(list_partition_reassignments(&view, request).into())),
+        Request::Reassign(request) => write(alter_partition_reassignments(&view, request), active),
+        Request::List(request) => {
+            Ok(active.read(list_partition_reassignments(&view, request).into()))
+        }
     }
 }
 
 fn write<T>(
-    decision: Decision<impl Into<Reply>>,
+    decision: Decision<impl Into<Response>>,
     active: &mut Active<'_, T>,
-) -> Result<Pending<Reply>, WriteError> {
+) -> Result<Pending<Response>, WriteError> {
     Ok(active.write(decision, None)?.map(Into::into))
 }
 

@@ -1,13 +1,34 @@
-//! The cores on virtual time: nodes, disks and a network that are all made up, with faults.
+//! Deterministic simulation of KRaft, the controller and partition replicas, with injected faults.
 //!
-//! One seed decides everything, so a run that fails fails again: `cargo run -p klamm-sim -- --seed N`
-//! prints what happened. A run has two phases. With faults, nothing that must not happen may happen:
-//! checkers of their own watch every disk and every claim of a machine. Then the faults end, and the
-//! cluster has to commit something new on all of its nodes.
+//! One seed decides everything, so `cargo run -p klamm-sim -- --seed N` replays a failure. A run has
+//! two phases. In the first, faults occur while independent checkers verify safety. Then the faults
+//! stop, and the cluster must recover and commit new records on every node.
 //!
-//! Messages go through the codec, in versions as nodes of different releases have them.
+//! # Quorum runs
+//!
+//! Nodes crash between any two outputs, and disks lose unflushed writes. The network drops, duplicates
+//! and delays messages, and partitions. Raft messages pass through the codec in the versions of
+//! different releases.
+//!
+//! # Cluster runs (`--controller`)
+//!
+//! Each voter drives the production [`klamm_controller::runtime::Runtime`], sometimes with a request
+//! backlog. Each observer is a broker with a [`klamm_replica::Replica`] and an in-memory log per
+//! partition; the code that routes requests to those replicas is the simulator's own. Brokers shut
+//! down, crash with or without power loss, and lose directories and connections. Clients change
+//! topics, assignments, configs and leaders, and idempotent producers retry.
+//!
+//! The checkers build their own model from the committed records, and verify that:
+//!
+//! - leaders and ISRs follow the election rules after every batch;
+//! - responses, images, snapshots and reported leader changes match the committed log;
+//! - records acknowledged with `acks=all` survive clean elections, without duplicates or gaps;
+//! - replicas agree below their high watermarks, which never move back for a client;
+//! - each leader epoch has one leader;
+//! - after recovery, every partition that can have its preferred leader and a full ISR has them.
+//!
+//! Tests inject a [`Flaw`] or a [`RuntimeFault`] to show that the checkers catch it.
 
-mod asks;
 mod broker;
 mod checker;
 mod cluster;
@@ -15,6 +36,7 @@ mod controller;
 mod disk;
 mod plan;
 mod records;
+mod requests;
 mod wire;
 
 use std::time::Duration;
@@ -24,7 +46,7 @@ use thiserror::Error;
 
 pub use plan::{BrokerPlan, Flaw, Plan};
 
-/// What a run did.
+/// Statistics of a run.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Report {
     /// How many events there were.
@@ -43,28 +65,28 @@ pub struct Report {
     pub proposals: u64,
     /// How far the log was committed.
     pub committed: Offset,
-    /// How many answers of controllers were held to what is committed.
+    /// How many controller responses were checked against the committed log.
     pub answers: u64,
-    /// How often controllers fenced a broker by themselves.
+    /// How many brokers the failure detector fenced.
     pub fenced: u64,
-    /// How often a broker stopped after it had handed over its partitions.
+    /// How many controlled shutdowns completed.
     pub stops: u64,
     /// How many leaders of partitions were elected.
     pub leaders: u64,
-    /// How many of them may have lacked records.
+    /// How many of those elections were unclean.
     pub unclean: u64,
     /// How many batches leaders have acknowledged with acks=all.
     pub acknowledged: u64,
     /// How often a replica lost records with its disk.
     pub lost: u64,
-    /// How often a replica cut its log, since the leader has other records.
+    /// How often a replica truncated a diverging log.
     pub cuts: u64,
-    /// How often clients were told where the committed records end.
+    /// How many reads returned a high watermark.
     pub reads: u64,
 }
 
 impl Report {
-    /// Adds what another run did.
+    /// Adds the statistics of another run.
     pub fn add(&mut self, other: Self) {
         let Self {
             events,
@@ -105,7 +127,7 @@ impl Report {
     }
 }
 
-/// A run in which something happened that must not.
+/// A violation found by a checker.
 #[derive(Clone, Debug, Error)]
 #[error(
     "seed {seed}, at {at:?}: {what}; `cargo run -p klamm-sim -- {}--seed {seed}` shows it",
@@ -142,7 +164,7 @@ pub fn run_with_fault(plan: Plan, fault: RuntimeFault) -> Result<Report, Failure
     cluster::Cluster::new(plan, false, Some(fault)).run().0
 }
 
-/// Runs a plan, and tells what happened line by line.
+/// Runs a plan and returns its event trace as well.
 pub fn trace(plan: Plan) -> (Result<Report, Failure>, Vec<String>) {
     cluster::Cluster::new(plan, true, None).run()
 }

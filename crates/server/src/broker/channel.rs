@@ -19,7 +19,7 @@ use thiserror::Error;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use crate::quorum::Troubles;
+use crate::quorum::LastErrors;
 
 /// The least and the longest pause before a request is sent again.
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
@@ -127,7 +127,7 @@ pub(crate) struct Controllers {
     connector: Arc<dyn Connector>,
     options: ConnectionOptions,
     timeout: Duration,
-    troubles: Troubles,
+    last_errors: LastErrors,
     /// What the one that was connected to last offers.
     offered: Arc<watch::Sender<Option<ServerVersions>>>,
 }
@@ -141,21 +141,21 @@ impl fmt::Debug for Controllers {
 }
 
 impl Controllers {
-    /// `timeout` is the longest wait for one answer, `controller.socket.timeout.ms`. `troubles` are
+    /// `timeout` is the longest wait for one answer, `controller.socket.timeout.ms`. `last_errors` are
     /// those of the observer, who looks for the one that leads.
     pub(crate) fn new(
         active: watch::Receiver<Option<ActiveController>>,
         connector: Arc<dyn Connector>,
         options: ConnectionOptions,
         timeout: Duration,
-        troubles: Troubles,
+        last_errors: LastErrors,
     ) -> Self {
         Self {
             active,
             connector,
             options,
             timeout,
-            troubles,
+            last_errors,
             offered: Arc::new(watch::Sender::new(None)),
         }
     }
@@ -192,8 +192,8 @@ impl ControllerChannel {
     }
 
     /// What is wrong with the controllers that were asked who leads.
-    pub(crate) fn troubles(&self) -> Vec<(ServerAddress, String)> {
-        self.controllers.troubles.all()
+    pub(crate) fn last_errors(&self) -> Vec<(ServerAddress, String)> {
+        self.controllers.last_errors.all()
     }
 
     /// Asks the active controller until it answers, in the latest version that both have. A

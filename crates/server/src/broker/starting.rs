@@ -30,7 +30,7 @@ use crate::node::StartError;
 use crate::parts::{
     Home, Homes, PLAINTEXT, bind, endpoints, joined, open_store, raft_settings, static_voters,
 };
-use crate::quorum::{Durability, Quorum, Transport, Troubles};
+use crate::quorum::{Durability, LastErrors, Quorum, Transport};
 use crate::replicas::{LogDir, Opening, Question, Replicas};
 use crate::settings::BrokerSettings;
 use crate::shared::Shared;
@@ -123,7 +123,7 @@ pub(super) async fn start(
     let starting = Starting {
         clock: Clock::start(),
         connector: network.connector,
-        troubles: Troubles::default(),
+        last_errors: LastErrors::default(),
         settings,
         homes: Arc::new(homes),
     };
@@ -225,7 +225,7 @@ fn follow(shared: Shared, feed: Feed) -> Result<Following, StartError> {
 struct Starting {
     clock: Clock,
     connector: Arc<dyn Connector>,
-    troubles: Troubles,
+    last_errors: LastErrors,
     settings: BrokerSettings,
     homes: Arc<Homes>,
 }
@@ -278,7 +278,7 @@ impl Starting {
             Arc::clone(&self.connector),
             self.options(),
             self.settings.controller_timeout,
-            self.troubles.clone(),
+            self.last_errors.clone(),
         )
     }
 
@@ -305,7 +305,7 @@ impl Starting {
                 self.options(),
                 timeout,
                 outcomes,
-                self.troubles.clone(),
+                self.last_errors.clone(),
             ),
             Outputs { active, feed },
         )?;

@@ -1,3 +1,5 @@
+//! The queues that lead to the controller's task.
+
 use std::fmt;
 use std::time::Duration;
 
@@ -9,12 +11,12 @@ use super::peer::{ConnectionId, Peer};
 use crate::clock::{Clock, Now};
 use crate::quorum::DiskEvent;
 
-/// How many requests wait for the controller at a time; connections that have more wait with them.
+/// The capacity of the work queue. A full queue applies backpressure to connections.
 const MAX_QUEUED: usize = 1_000;
 
-/// Something for the controller to do on its own task.
+/// A closure to run on the controller's task.
 pub(super) struct Work {
-    /// When it was handed over.
+    /// When it was submitted.
     pub(super) queued: Duration,
     pub(super) run: Box<dyn FnOnce(&mut Controller) + Send>,
 }
@@ -25,7 +27,7 @@ impl fmt::Debug for Work {
     }
 }
 
-/// How others reach the controller.
+/// Submits work to the controller.
 #[derive(Clone, Debug)]
 pub(crate) struct Handle {
     work: mpsc::Sender<Work>,
@@ -39,7 +41,7 @@ pub(crate) struct Handle {
 pub(crate) struct Stopped;
 
 impl Handle {
-    /// Hands work over, and waits while there is too much of it.
+    /// Submits work, and waits if the queue is full.
     pub(crate) async fn run(
         &self,
         work: impl FnOnce(&mut Controller) + Send + 'static,
@@ -51,14 +53,14 @@ impl Handle {
         self.work.send(work).await.map_err(|_| Stopped)
     }
 
-    /// Notes that a connection is gone.
+    /// Reports that a connection has closed.
     pub(crate) fn closed(&self, peer: &Peer) {
         peer.close();
-        // A controller that has stopped needs no news.
+        // The controller may have stopped.
         let _ = self.closed.send(peer.id);
     }
 
-    /// How much work waits for the controller.
+    /// The length of the work queue.
     pub(crate) fn queued(&self) -> usize {
         self.work.max_capacity() - self.work.capacity()
     }
@@ -68,7 +70,7 @@ impl Handle {
     }
 }
 
-/// What comes in to the controller's task.
+/// The receiving ends of the controller's channels.
 #[derive(Debug)]
 pub(crate) struct Inputs {
     pub(super) work: mpsc::Receiver<Work>,
@@ -77,7 +79,7 @@ pub(crate) struct Inputs {
     pub(super) stop: oneshot::Receiver<()>,
 }
 
-/// The channels of a controller: how others reach it, and what it listens to.
+/// Creates a controller's channels.
 pub(crate) fn channels(
     clock: Clock,
     disk: mpsc::UnboundedReceiver<DiskEvent>,

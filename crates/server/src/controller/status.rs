@@ -1,22 +1,22 @@
-//! What the controller tells of itself.
+//! The controller's readiness and metrics.
 
 use klamm_metadata::{Broker, Feature, MetadataVersion};
 
 use super::Controller;
-use crate::metrics::{BrokerReading, BrokerState, Reading};
+use crate::metrics::{BrokerMetrics, BrokerState, ControllerMetrics};
 
-/// Whether a controller can be relied on.
+/// Whether a controller is ready to serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Readiness {
-    /// It is the active controller, and what it began with is committed.
+    /// Active, with its activation records committed.
     Active,
-    /// It follows the active controller and has all that it knows to be committed.
+    /// A standby that is caught up.
     Following,
-    /// There is no active controller that it knows of.
+    /// No active controller is known.
     NoLeader,
-    /// It has become the active controller, and the quorum has not committed that yet.
-    Beginning,
-    /// It has still to fetch what is committed.
+    /// Active, but its activation records are not committed yet.
+    Activating,
+    /// A standby that is catching up.
     Behind,
 }
 
@@ -25,7 +25,7 @@ impl Controller {
         let raft = self.quorum.raft();
         let committed = raft.high_watermark();
         if self.runtime.is_activating() {
-            return Readiness::Beginning;
+            return Readiness::Activating;
         }
         if self.runtime.is_active() {
             return Readiness::Active;
@@ -37,8 +37,8 @@ impl Controller {
         }
     }
 
-    /// Everything at the moment. The image counts its partitions itself: nothing here looks at them.
-    pub(crate) fn reading(&mut self) -> Reading {
+    /// The current metrics. Partition counts come from the image's indexes, without a scan.
+    pub(crate) fn metrics(&mut self) -> ControllerMetrics {
         let now = self.clock.now();
         let [queue_time, processing_time, commit_latency] = self.meters.summaries(now.elapsed);
         let (snapshot_bytes, snapshot_age) = self.meters.snapshot(now.elapsed);
@@ -50,7 +50,7 @@ impl Controller {
         let kraft_version = (Feature::KRAFT_VERSION.name, raft.kraft_version().0);
         let static_voters = &self.node.settings.node.quorum.static_voters;
         let millis = |time: std::time::Duration| u64::try_from(time.as_millis());
-        Reading {
+        ControllerMetrics {
             is_active: self.runtime.is_active(),
             leader: raft.leader(),
             quorum_state: raft.state(),
@@ -74,7 +74,7 @@ impl Controller {
             brokers: image
                 .cluster()
                 .brokers()
-                .map(|broker| self.broker_reading(broker))
+                .map(|broker| self.broker_metrics(broker))
                 .collect(),
             topics: topics.len(),
             partitions: topics.partition_count(),
@@ -90,16 +90,16 @@ impl Controller {
             processing_time,
             commit_latency,
             idle_ratio: self.meters.idle_ratio(now.elapsed),
-            waiting_answers: self.runtime.pending_responses(),
+            pending_responses: self.runtime.pending_responses(),
             snapshot_bytes,
             snapshot_age_ms: millis(snapshot_age).unwrap_or(u64::MAX),
         }
     }
 
-    fn broker_reading(&self, broker: &Broker) -> BrokerReading {
+    fn broker_metrics(&self, broker: &Broker) -> BrokerMetrics {
         let now = self.clock.now().into();
         let age = self.runtime.heartbeat_age(broker, now);
-        BrokerReading {
+        BrokerMetrics {
             id: broker.id,
             state: match (broker.fenced, broker.in_controlled_shutdown) {
                 (true, _) => BrokerState::Fenced,
@@ -107,7 +107,7 @@ impl Controller {
                 (false, false) => BrokerState::Active,
             },
             in_controlled_shutdown: broker.in_controlled_shutdown,
-            unheard_ms: age.and_then(|time| u64::try_from(time.as_millis()).ok()),
+            heartbeat_age_ms: age.and_then(|time| u64::try_from(time.as_millis()).ok()),
         }
     }
 }

@@ -6,13 +6,12 @@ use klamm_protocol::Offset;
 
 use super::window::{Idle, Summary, Window};
 
-/// What the controller counts and measures of its own work. Its task owns them, so that counting
-/// costs no more than an addition.
+/// The controller's counters and timers. Its task owns them, so they need no synchronization.
 #[derive(Debug)]
 pub(crate) struct Meters {
-    /// From when work is handed over until it begins.
+    /// From submission until handling starts.
     queue_time: Window,
-    /// From when it begins until what it wanted is on its way.
+    /// From the start of handling until the outputs are dispatched.
     processing_time: Window,
     /// From when records are appended until they are committed.
     commit_latency: Window,
@@ -50,12 +49,12 @@ impl Meters {
         }
     }
 
-    /// Nothing was to be done from one moment to the other.
+    /// Records idle time.
     pub(crate) fn waited(&mut self, since: Duration, now: Duration) {
         self.idle.waited(now.saturating_sub(since), now);
     }
 
-    /// Work that was handed over at one moment was done from the next to the last.
+    /// Records the queue time and processing time of one request.
     pub(crate) fn worked(&mut self, queued: Duration, begun: Duration, now: Duration) {
         self.queue_time.record(begun.saturating_sub(queued), now);
         self.processing_time.record(now.saturating_sub(begun), now);
@@ -75,7 +74,7 @@ impl Meters {
         self.last_append_ms = now.timestamp_ms;
     }
 
-    /// What is before an offset is committed.
+    /// The high watermark has reached `offset`.
     pub(crate) fn committed(&mut self, offset: Offset, now: Duration) {
         if let Some((end, since)) = self.uncommitted
             && end <= offset
@@ -85,7 +84,7 @@ impl Meters {
         }
     }
 
-    /// What is not committed may never be.
+    /// Abandons the commit latency sample, because its records may never commit.
     pub(crate) fn stopped_leading(&mut self) {
         self.uncommitted = None;
     }

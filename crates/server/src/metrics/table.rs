@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use super::text::{Head, Kind, Samples};
-use super::{BrokerReading, BrokerState, DROPPED_LOG_LINES, Scrape};
+use super::{BrokerMetrics, BrokerState, DROPPED_LOG_LINES, Scrape};
 
 /// A metric.
 #[derive(Debug)]
@@ -60,7 +60,7 @@ pub(super) const METRICS: &[Metric] = &[
         "Time since the broker's last heartbeat. Reported by the active controller only.",
         |scrape, out| {
             for broker in &scrape.controller.brokers {
-                if let Some(unheard) = broker.unheard_ms {
+                if let Some(unheard) = broker.heartbeat_age_ms {
                     out.labelled(broker.id.0, unheard);
                 }
             }
@@ -263,7 +263,7 @@ pub(super) const METRICS: &[Metric] = &[
     gauge(
         "klamm_waiting_answers",
         "Responses waiting for a commit.",
-        |scrape, out| out.value(scrape.controller.waiting_answers),
+        |scrape, out| out.value(scrape.controller.pending_responses),
     ),
     labelled(
         "klamm_connections",
@@ -360,7 +360,7 @@ const fn labelled(
     Metric { head, write }
 }
 
-fn brokers(scrape: &Scrape, is_meant: fn(&BrokerReading) -> bool) -> usize {
+fn brokers(scrape: &Scrape, is_meant: fn(&BrokerMetrics) -> bool) -> usize {
     let brokers = scrape.controller.brokers.iter();
     brokers.filter(|broker| is_meant(broker)).count()
 }

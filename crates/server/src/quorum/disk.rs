@@ -1,3 +1,5 @@
+//! The thread that appends to, flushes and trims the metadata log.
+
 use std::cell::RefCell;
 use std::io;
 use std::path::PathBuf;

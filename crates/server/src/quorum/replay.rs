@@ -1,4 +1,4 @@
-//! Records out of batches, and back into the image.
+//! Decodes metadata batches and applies their records.
 
 use bytes::Bytes;
 use klamm_metadata::{ApplyError, Loader, Record, RecordError};
@@ -6,39 +6,39 @@ use klamm_protocol::Offset;
 use klamm_protocol::records::{Batch, Batches, DecompressLimit, RecordBatch, RecordsError};
 use thiserror::Error;
 
-/// A batch of the metadata log has something that this release cannot act on.
+/// A batch of the metadata log cannot be replayed.
 #[derive(Debug, Error)]
 pub enum ReplayError {
-    /// The batch is damaged, or of an old format.
-    #[error("the batch at offset {offset} cannot be read: {source}")]
+    /// The batch is corrupt.
+    #[error("failed to read the batch at offset {offset}: {source}")]
     Batch {
         /// The batch's first offset.
         offset: Offset,
-        /// What is wrong.
+        /// The cause.
         source: RecordsError,
     },
-    /// The batch is of a format that the metadata log never has.
-    #[error("a batch of format {0}, which the metadata log never has")]
+    /// The batch has a legacy message format.
+    #[error("unsupported batch format {0} in the metadata log")]
     Format(i8),
-    /// A record is none that this release knows.
-    #[error("the record at offset {offset} cannot be read: {source}")]
+    /// A record is malformed, or unknown to this release.
+    #[error("failed to decode the record at offset {offset}: {source}")]
     Record {
         /// The record's offset.
         offset: Offset,
-        /// What is wrong.
+        /// The cause.
         source: RecordError,
     },
-    /// A record does not fit those before it.
-    #[error("the record at offset {offset} does not fit those before it: {source}")]
+    /// A record is inconsistent with the preceding ones.
+    #[error("failed to apply the record at offset {offset}: {source}")]
     Apply {
         /// The record's offset.
         offset: Offset,
-        /// What is wrong.
+        /// The cause.
         source: ApplyError,
     },
 }
 
-/// The whole batches among bytes.
+/// The complete batches in `bytes`.
 pub(crate) fn batches(bytes: Bytes) -> impl Iterator<Item = Result<RecordBatch, ReplayError>> {
     Batches::new(bytes).map(|batch| match batch {
         Ok(Batch::V2(batch)) => Ok(batch),

@@ -1,4 +1,4 @@
-//! Snapshots of what is committed (KIP-630), and what they make superfluous.
+//! Writes metadata snapshots (KIP-630) and applies metadata retention.
 
 use std::sync::Arc;
 use std::thread;
@@ -18,7 +18,7 @@ use super::store::{Store, StoreError};
 use crate::settings::MetadataLogSettings;
 use crate::snapshot::SnapshotBatches;
 
-/// About how many bytes of records a batch of a snapshot gets.
+/// The approximate size of a snapshot batch.
 const BATCH_BYTES: usize = 1 << 20;
 
 pub(crate) fn snapshot_policy(settings: &MetadataLogSettings) -> SnapshotPolicy {
@@ -28,7 +28,7 @@ pub(crate) fn snapshot_policy(settings: &MetadataLogSettings) -> SnapshotPolicy 
     )
 }
 
-/// A snapshot could not be made. The log goes on without it.
+/// Writing a snapshot failed. This is not fatal.
 #[derive(Debug, Error)]
 pub(crate) enum SnapshotError {
     /// The files cannot be written.
@@ -37,24 +37,24 @@ pub(crate) enum SnapshotError {
     /// The files cannot be read.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// A record does not fit its version.
+    /// A record cannot be encoded.
     #[error(transparent)]
     Encode(#[from] EncodeError),
     /// A batch cannot be built.
     #[error(transparent)]
     Build(#[from] BuildError),
-    /// The system gives no thread.
-    #[error("no thread for it: {0}")]
+    /// The thread could not be started.
+    #[error("failed to start the snapshot thread: {0}")]
     Thread(std::io::Error),
 }
 
-/// A snapshot that is to be made.
+/// A snapshot to write in the background.
 #[derive(Debug)]
 pub(crate) struct SnapshotJob {
     pub(super) id: SnapshotId,
     pub(super) image: Frozen,
     pub(super) control: Vec<ControlRecord>,
-    /// When it is made, which is when the last record in it was written, or a little later.
+    /// The creation time, which is at or after the last record's timestamp.
     pub(super) timestamp_ms: i64,
     pub(super) store: Arc<Store>,
     pub(super) events: UnboundedSender<DiskEvent>,
@@ -62,16 +62,16 @@ pub(crate) struct SnapshotJob {
 }
 
 impl SnapshotJob {
-    /// Makes it on a thread of its own, and tells the controller.
+    /// Starts the job on a new thread. A [`DiskEvent`] reports the result.
     pub(crate) fn start(self) {
         let events = self.events.clone();
         let thread = thread::Builder::new().name("klamm-snapshot".into());
         let spawned = thread.spawn(move || {
-            let event = match self.make() {
+            let event = match self.run() {
                 Ok(event) => event,
                 Err(error) => DiskEvent::SnapshotFailed(error),
             };
-            // The node may be gone.
+            // The node may have stopped.
             let _ = self.events.send(event);
         });
         if let Err(error) = spawned {
@@ -79,8 +79,8 @@ impl SnapshotJob {
         }
     }
 
-    fn make(&self) -> Result<DiskEvent, SnapshotError> {
-        // The next start takes what a snapshot has for flushed.
+    fn run(&self) -> Result<DiskEvent, SnapshotError> {
+        // Recovery assumes that the log before a snapshot was flushed.
         if self.store.log().flushed() < self.id.end {
             self.store.flush()?;
         }
@@ -120,8 +120,8 @@ impl SnapshotJob {
 }
 
 impl Store {
-    /// The latest snapshot before which log and snapshots may go: where they are more than is to be
-    /// kept, or older. The latest snapshot stays in any case, and so does the log after it.
+    /// The snapshot before which the log and older snapshots exceed the retention size or time. The
+    /// latest snapshot and the log after it are always kept.
     fn trim_to(
         &self,
         settings: &MetadataLogSettings,
@@ -131,18 +131,18 @@ impl Store {
         let mut snapshots = Vec::new();
         for id in ids.into_iter().filter(|id| *id != SnapshotId::BOOTSTRAP) {
             if let Some(snapshot) = self.snapshots().read(id)? {
-                let made_ms = self.made_ms(&snapshot)?;
-                snapshots.push((id, snapshot.len(), made_ms));
+                let created_ms = self.created_ms(&snapshot)?;
+                snapshots.push((id, snapshot.len(), created_ms));
             }
         }
-        let of_snapshots: u64 = snapshots.iter().map(|(_, len, _)| len).sum();
-        let mut kept = self.log().len() + of_snapshots;
+        let snapshot_bytes: u64 = snapshots.iter().map(|(_, len, _)| len).sum();
+        let mut kept = self.log().len() + snapshot_bytes;
         let mut trim_to = None;
         let mut log_before = self.log().start();
-        for (id, len, made_ms) in snapshots {
+        for (id, len, created_ms) in snapshots {
             let is_too_much = settings.max_retention_bytes.is_some_and(|max| kept > max);
             let is_too_old = settings.max_retention.is_some_and(|max| {
-                let age = now_ms.saturating_sub(made_ms);
+                let age = now_ms.saturating_sub(created_ms);
                 u128::try_from(age).is_ok_and(|age| age > max.as_millis())
             });
             if !is_too_much && !is_too_old {
@@ -155,7 +155,7 @@ impl Store {
         Ok(trim_to)
     }
 
-    /// How many bytes the log has between two offsets at which batches begin.
+    /// The size of the log between two batch boundaries.
     fn log_len(&self, from: Offset, to: Offset) -> Result<u64, StoreError> {
         let log = self.log();
         let mut len = 0;

@@ -1,3 +1,5 @@
+//! The files of the metadata log.
+
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -36,20 +38,20 @@ pub enum StoreError {
     /// A file cannot be read or written.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// The disk refuses something.
+    /// An I/O operation failed.
     #[error("{}: {source}", path.display())]
     Io {
-        /// Where.
+        /// The file or directory.
         path: PathBuf,
-        /// What the operating system says.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// A record cannot be acted on.
+    /// A record cannot be replayed.
     #[error("{}: {source}", path.display())]
     Replay {
         /// The file, or the directory of the log.
         path: PathBuf,
-        /// What is wrong.
+        /// The cause.
         source: ReplayError,
     },
     /// A control record cannot be read.
@@ -57,19 +59,19 @@ pub enum StoreError {
     Control {
         /// The file, or the directory of the log.
         path: PathBuf,
-        /// What is wrong.
+        /// The cause.
         source: ControlError,
     },
-    /// The beginning of the log is gone, and no snapshot has it.
+    /// The start of the log was deleted, and no snapshot covers it.
     #[error(
-        "{}: the log begins at offset {start}, and no snapshot has what was before; restore the \
+        "{}: the log starts at offset {start}, but no snapshot covers earlier records; restore the \
          directory from a backup",
         path.display()
     )]
     NoSnapshot {
         /// The directory of the log.
         path: PathBuf,
-        /// Where the log begins.
+        /// The log start offset.
         start: Offset,
     },
 }
@@ -86,7 +88,7 @@ impl StoreError {
     }
 }
 
-/// The log of the metadata with its snapshots and `quorum-state`.
+/// The metadata log, its snapshots and `quorum-state`.
 #[derive(Debug)]
 pub(crate) struct Store {
     dir: Arc<dyn Dir>,
@@ -94,16 +96,16 @@ pub(crate) struct Store {
     snapshots: Snapshots,
 }
 
-/// What was found in the files.
+/// The result of [`Store::open`].
 #[derive(Debug)]
 pub(crate) struct Opened {
     pub(crate) store: Store,
     pub(crate) start: Start,
-    /// What was cut off the end of the log after a crash.
+    /// The torn tail that recovery truncated.
     pub(crate) cut: Option<Cut>,
 }
 
-/// The state of the cluster, out of the files.
+/// The result of [`Store::load`].
 #[derive(Debug)]
 pub(crate) struct Loaded {
     pub(crate) loader: Loader,
@@ -112,12 +114,12 @@ pub(crate) struct Loaded {
 }
 
 impl Store {
-    /// Opens the files in a directory, which is there.
+    /// Opens and recovers the files in an existing directory.
     pub(crate) fn open(dir: Arc<dyn Dir>, options: LogOptions) -> Result<Opened, StoreError> {
         let snapshots = Snapshots::open(Arc::clone(&dir))?;
         let ids = snapshots.list()?;
         let latest = ids.last().copied().unwrap_or(SnapshotId::BOOTSTRAP);
-        // All that a snapshot has was flushed before.
+        // The log is flushed before a snapshot is written.
         let recover = match latest {
             SnapshotId::BOOTSTRAP => Recover::All,
             SnapshotId { end, .. } => Recover::From(end),
@@ -127,7 +129,7 @@ impl Store {
         let last = Offset(latest.end.0 - 1);
         let is_in_log = log.start() >= latest.end || log.epochs().of(last) == Some(latest.epoch);
         if log.end() < latest.end || !is_in_log {
-            // The log was about to be begun anew behind a snapshot that came from the leader.
+            // The node crashed while it was installing a fetched snapshot.
             log_truncation(log.start()..log.end(), "replaced by a snapshot");
             log.reset_to(latest.end)?;
         }
@@ -147,7 +149,7 @@ impl Store {
             log: RwLock::new(log),
             snapshots,
         };
-        // Of those before the log begins, what comes next is gone: they are of no use any more.
+        // A snapshot before the log start is useless, because the records after it are deleted.
         let start = shape.start();
         for id in ids.into_iter().filter(|id| id.end >= start) {
             if let Some(snapshot) = store.snapshots.read(id)? {
@@ -169,7 +171,7 @@ impl Store {
         })
     }
 
-    /// Where the files are.
+    /// The log's directory.
     pub(crate) fn path(&self) -> &Path {
         self.dir.path()
     }
@@ -186,7 +188,7 @@ impl Store {
         self.log.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Flushes the log, without a lock on it, so that reads go on.
+    /// Flushes the log. The lock is not held during the fsync, so reads continue.
     pub(super) fn flush(&self) -> Result<(), StoreError> {
         let to_flush = self.log().unflushed()?;
         let flushed = to_flush.flush();
@@ -214,7 +216,7 @@ impl Store {
         Ok(state.write(&*self.dir)?)
     }
 
-    /// Reads what an answer is to bring.
+    /// Reads the records of a Fetch or FetchSnapshot response.
     pub(crate) fn read(&self, read: Read) -> Result<Bytes, StoreError> {
         match read {
             Read::Log { from, max_bytes } => {
@@ -264,14 +266,13 @@ impl Store {
         ControlRecord::read(batch).map_err(|source| StoreError::Control { path, source })
     }
 
-    /// The state of the cluster at an offset: of the latest snapshot before it and the log after that,
-    /// and how many bytes that part of the log has.
+    /// Loads the metadata at an offset from the latest snapshot before it and the log after that.
     pub(crate) fn load(&self, up_to: Offset) -> Result<Loaded, StoreError> {
         let ids = self.snapshots.list()?;
         let latest = ids.into_iter().rev().find(|id| id.end <= up_to);
         let mut loader = Loader::default();
         let from = match latest {
-            // The bootstrap snapshot is never replicated: what it has gets into the log.
+            // The first active controller copies the bootstrap snapshot's records into the log.
             None | Some(SnapshotId::BOOTSTRAP) => Offset(0),
             Some(id) => {
                 self.visit_snapshot(id, &mut |batch| self.apply(&mut loader, batch))?;
@@ -286,7 +287,7 @@ impl Store {
         Ok(Loaded { loader, log_bytes })
     }
 
-    /// The records that a new cluster begins with.
+    /// The bootstrap records of a new cluster.
     pub(crate) fn bootstrap(&self) -> Result<Vec<klamm_metadata::Record>, StoreError> {
         let mut found = Vec::new();
         let mut take = |batch: &RecordBatch| {
@@ -301,7 +302,7 @@ impl Store {
         Ok(found)
     }
 
-    /// The same as older releases wrote it, beside the directory of the log; none without the file.
+    /// Reads `bootstrap.checkpoint` in the parent directory. A missing file has no records.
     fn old_bootstrap(&self) -> Result<Vec<klamm_metadata::Record>, StoreError> {
         let root = self.path().parent().unwrap_or(self.path());
         let path = root.join(OLD_BOOTSTRAP);
@@ -331,7 +332,7 @@ impl Store {
             found.extend(records.into_iter().map(|(_, record)| record));
         }
         if read < bytes.len() {
-            let text = "it ends within a batch; format the directory again";
+            let text = "the last batch is truncated; format the directory again";
             return Err(io_error(io::Error::new(io::ErrorKind::UnexpectedEof, text)));
         }
         Ok(found)
@@ -346,8 +347,8 @@ impl Store {
         move |source| StoreError::Replay { path, source }
     }
 
-    /// When a snapshot was made, in milliseconds since 1970.
-    pub(super) fn made_ms(&self, snapshot: &Snapshot) -> Result<i64, StoreError> {
+    /// A snapshot's creation time, in milliseconds since the Unix epoch.
+    pub(super) fn created_ms(&self, snapshot: &Snapshot) -> Result<i64, StoreError> {
         let first = snapshot.batches(0, 1)?;
         match replay::batches(first).next() {
             Some(batch) => Ok(batch.map_err(self.replay_error())?.header().max_timestamp),
@@ -376,7 +377,7 @@ impl Store {
         }
     }
 
-    /// Visits the batches from an offset on that end before another.
+    /// Visits the batches between two offsets.
     pub(crate) fn visit_log(
         &self,
         from: Offset,

@@ -1,3 +1,5 @@
+//! An in-memory cache of the end of the metadata log.
+
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
@@ -6,10 +8,10 @@ use klamm_raft::{Append, AppendId};
 
 use super::replay::batches;
 
-/// How many bytes of durable records stay in memory. Brokers that follow closely are served of them.
+/// Bytes of written records that stay in memory for followers that are caught up.
 const KEPT_BYTES: usize = 4 << 20;
 
-/// The latest records of the log, in memory: those that are on their way to the disk, and some more.
+/// All appends that are not written yet, and the most recent written ones.
 #[derive(Debug, Default)]
 pub(crate) struct Tail {
     chunks: VecDeque<Append>,
@@ -19,14 +21,14 @@ pub(crate) struct Tail {
 }
 
 impl Tail {
-    /// Takes over what is about to be written.
+    /// Adds an append before it is written.
     pub(crate) fn push(&mut self, append: Append) {
         self.bytes += append.batches.len();
         self.chunks.push_back(append);
         self.evict();
     }
 
-    /// Notes that an append is in the files, and all before it.
+    /// Marks an append and all earlier ones as written.
     pub(crate) fn written(&mut self, id: AppendId) {
         self.written = self.written.max(Some(id));
         self.evict();
@@ -42,19 +44,19 @@ impl Tail {
         }
     }
 
-    /// Forgets everything from an offset on.
+    /// Drops the records at or after `end`.
     pub(crate) fn truncate(&mut self, end: Offset) {
         while let Some(last) = self.chunks.back()
             && last.end > end
         {
-            // What is left of a chunk that is cut is in the files.
+            // The rest of a partly truncated append is read from the files.
             self.bytes -= last.batches.len();
             self.chunks.pop_back();
         }
     }
 
-    /// Batches from the one with an offset on, at most so many bytes but at least one batch; `None`
-    /// where the files have to be asked.
+    /// Reads up to `max_bytes`, but at least the batch that contains `from`. Returns `None` if that
+    /// batch is not in memory.
     pub(crate) fn read(&self, from: Offset, max_bytes: usize) -> Option<Bytes> {
         let at = self.chunks.partition_point(|chunk| chunk.end <= from);
         let first = self.chunks.get(at).filter(|chunk| chunk.base <= from)?;
@@ -75,7 +77,7 @@ impl Tail {
     }
 }
 
-/// The bytes from the batch with an offset on.
+/// The bytes of an append, starting at the batch that contains `from`.
 fn batches_from(chunk: &Append, from: Offset) -> Option<Bytes> {
     let mut position = 0;
     for batch in batches(chunk.batches.clone()) {
@@ -88,7 +90,7 @@ fn batches_from(chunk: &Append, from: Offset) -> Option<Bytes> {
     None
 }
 
-/// How many bytes the batches have that fit, the first in any case.
+/// The size of the leading batches that fit in `max_bytes`, at least one.
 fn whole_batches(bytes: &Bytes, max_bytes: usize) -> usize {
     let lens = batches(bytes.clone()).map_while(|batch| Some(batch.ok()?.bytes().len()));
     let mut end = 0;
@@ -137,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_begin_at_any_batch_and_go_on_over_appends() {
+    fn read_starts_at_any_batch_and_spans_appends() {
         let mut tail = Tail::default();
         assert_eq!(tail.read(Offset(0), 1000), None);
         tail.push(append(1, 10, 2, 10));
@@ -156,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_written_is_kept_and_the_rest_is_limited() {
+    fn only_written_appends_are_evicted() {
         let mut tail = Tail::default();
         let len = KEPT_BYTES / 2;
         for id in 1..=4 {
@@ -172,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn truncation_forgets_what_is_cut() {
+    fn truncation_drops_affected_appends() {
         let mut tail = Tail::default();
         tail.push(append(1, 0, 2, 10));
         tail.push(append(2, 2, 2, 10));

@@ -1,3 +1,5 @@
+//! Sends Raft requests to other nodes.
+
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
@@ -11,25 +13,25 @@ use klamm_raft::{Request, RequestId, Response, Send, SendError};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::Instant;
 
-use super::troubles::{Troubles, of_answer};
+use super::last_errors::{LastErrors, response_error};
 
-/// What became of a request to another node.
+/// The result of a request to another node.
 pub(crate) struct Outcome {
     pub(crate) id: RequestId,
     pub(crate) response: Result<Response, SendError>,
 }
 
-/// Carries KRaft's requests to other nodes, over one connection an address.
+/// Sends Raft requests, over one connection per address.
 pub(crate) struct Transport {
     connector: Arc<dyn Connector>,
     options: ConnectionOptions,
     timeout: Duration,
     links: HashMap<ServerAddress, Arc<Mutex<Option<Link>>>>,
     outcomes: mpsc::UnboundedSender<Outcome>,
-    troubles: Troubles,
+    last_errors: LastErrors,
 }
 
-/// A connection to a node that has said what it offers.
+/// A connection with negotiated API versions.
 #[derive(Clone, Debug)]
 struct Link {
     connection: Connection,
@@ -46,14 +48,13 @@ impl fmt::Debug for Transport {
 }
 
 impl Transport {
-    /// `timeout` is `controller.quorum.request.timeout.ms`. What becomes of requests is told to
-    /// `outcomes`, and what is wrong with nodes to `troubles`.
+    /// `timeout` is `controller.quorum.request.timeout.ms`. Results go to `outcomes`.
     pub(crate) fn new(
         connector: Arc<dyn Connector>,
         options: ConnectionOptions,
         timeout: Duration,
         outcomes: mpsc::UnboundedSender<Outcome>,
-        troubles: Troubles,
+        last_errors: LastErrors,
     ) -> Self {
         Self {
             connector,
@@ -61,13 +62,13 @@ impl Transport {
             timeout,
             links: HashMap::new(),
             outcomes,
-            troubles,
+            last_errors,
         }
     }
 
     /// Sends a request. Must be called within a tokio runtime.
     pub(crate) fn send(&mut self, send: Send) {
-        // A node whose place in the link nobody uses was at another address before.
+        // Drop closed, unused links, because nodes can change their addresses.
         self.links
             .retain(|_, link| Arc::strong_count(link) > 1 || is_open(link));
         let endpoint = &send.to.endpoint;
@@ -75,35 +76,35 @@ impl Transport {
         let link = Arc::clone(self.links.entry(address.clone()).or_default());
         let (connector, options) = (Arc::clone(&self.connector), self.options.clone());
         let (timeout, outcomes) = (self.timeout, self.outcomes.clone());
-        let troubles = self.troubles.clone();
+        let last_errors = self.last_errors.clone();
         tokio::spawn(async move {
             let mut link = link.lock().await;
-            let at = Instant::now() + timeout;
-            let asked = async {
-                let made = match link.as_ref().filter(|link| !link.connection.is_closed()) {
-                    Some(made) => made.clone(),
+            let deadline = Instant::now() + timeout;
+            let exchange = async {
+                let open = match link.as_ref().filter(|link| !link.connection.is_closed()) {
+                    Some(open) => open.clone(),
                     None => {
-                        troubles.asking(&address);
-                        connect(&*connector, &address, &options, at).await?
+                        last_errors.connecting(&address);
+                        connect(&*connector, &address, &options, deadline).await?
                     }
                 };
-                let response = ask(&made, &send.request, at).await;
-                Ok::<_, Failed>((made, response?))
+                let response = call(&open, &send.request, deadline).await;
+                Ok::<_, RequestError>((open, response?))
             };
-            let response = match asked.await {
-                Ok((made, response)) => {
-                    *link = Some(made);
-                    troubles.note(&address, of_answer(&response));
+            let response = match exchange.await {
+                Ok((open, response)) => {
+                    *link = Some(open);
+                    last_errors.record(&address, response_error(&response));
                     Ok(response)
                 }
                 Err(failed) => {
                     *link = None;
-                    tracing::debug!(server = %address, %failed, "metadata quorum");
-                    troubles.note(&address, Some(failed.about(&address)));
+                    tracing::debug!(server = %address, %failed, "Raft request failed");
+                    last_errors.record(&address, Some(failed.describe(&address)));
                     Err(failed.into())
                 }
             };
-            // The node may be about to stop.
+            // The node may be describe to stop.
             let _ = outcomes.send(Outcome {
                 id: send.id,
                 response,
@@ -121,16 +122,16 @@ fn is_open(link: &Mutex<Option<Link>>) -> bool {
 
 /// Why there is no response.
 #[derive(Debug, thiserror::Error)]
-enum Failed {
+enum RequestError {
     #[error(transparent)]
     Net(#[from] VersionsError),
-    #[error("it offers no version that can carry the request")]
+    #[error("no supported API version can encode the request")]
     Unsupported,
 }
 
-impl Failed {
-    /// What is wrong, for a reader who sees the server's address before it.
-    fn about(&self, server: &ServerAddress) -> String {
+impl RequestError {
+    /// The error message without the server's address.
+    fn describe(&self, server: &ServerAddress) -> String {
         match self {
             Self::Net(VersionsError::Net(error)) if error.server == *server => {
                 error.cause.to_string()
@@ -140,11 +141,11 @@ impl Failed {
     }
 }
 
-impl From<Failed> for SendError {
-    fn from(failed: Failed) -> Self {
+impl From<RequestError> for SendError {
+    fn from(failed: RequestError) -> Self {
         match failed {
-            Failed::Net(_) => Self::Unreachable,
-            Failed::Unsupported => Self::UnsupportedVersion,
+            RequestError::Net(_) => Self::Unreachable,
+            RequestError::Unsupported => Self::UnsupportedVersion,
         }
     }
 }
@@ -153,39 +154,48 @@ async fn connect(
     connector: &dyn Connector,
     address: &ServerAddress,
     options: &ConnectionOptions,
-    at: Instant,
+    deadline: Instant,
 ) -> Result<Link, VersionsError> {
-    let opened = Connection::open_negotiated(connector, address, options, at).await;
+    let opened = Connection::open_negotiated(connector, address, options, deadline).await;
     opened.map(|(connection, versions)| Link {
         connection,
         versions,
     })
 }
 
-/// Asks in the latest version that both sides have.
-async fn ask(link: &Link, request: &Request, at: Instant) -> Result<Response, Failed> {
+/// Sends a request in the latest version that both sides support.
+async fn call(link: &Link, request: &Request, deadline: Instant) -> Result<Response, RequestError> {
     match request {
-        Request::Vote(request) => link.call(request, at).await.map(Response::Vote),
-        Request::BeginQuorumEpoch(request) => {
-            link.call(request, at).await.map(Response::BeginQuorumEpoch)
-        }
-        Request::EndQuorumEpoch(request) => {
-            link.call(request, at).await.map(Response::EndQuorumEpoch)
-        }
-        Request::Fetch(request) => link.call(request, at).await.map(Response::Fetch),
-        Request::FetchSnapshot(request) => {
-            link.call(request, at).await.map(Response::FetchSnapshot)
-        }
-        Request::DescribeQuorum(request) => {
-            link.call(request, at).await.map(Response::DescribeQuorum)
-        }
-        Request::AddRaftVoter(request) => link.call(request, at).await.map(Response::AddRaftVoter),
-        Request::RemoveRaftVoter(request) => {
-            link.call(request, at).await.map(Response::RemoveRaftVoter)
-        }
-        Request::UpdateRaftVoter(request) => {
-            link.call(request, at).await.map(Response::UpdateRaftVoter)
-        }
+        Request::Vote(request) => link.call(request, deadline).await.map(Response::Vote),
+        Request::BeginQuorumEpoch(request) => link
+            .call(request, deadline)
+            .await
+            .map(Response::BeginQuorumEpoch),
+        Request::EndQuorumEpoch(request) => link
+            .call(request, deadline)
+            .await
+            .map(Response::EndQuorumEpoch),
+        Request::Fetch(request) => link.call(request, deadline).await.map(Response::Fetch),
+        Request::FetchSnapshot(request) => link
+            .call(request, deadline)
+            .await
+            .map(Response::FetchSnapshot),
+        Request::DescribeQuorum(request) => link
+            .call(request, deadline)
+            .await
+            .map(Response::DescribeQuorum),
+        Request::AddRaftVoter(request) => link
+            .call(request, deadline)
+            .await
+            .map(Response::AddRaftVoter),
+        Request::RemoveRaftVoter(request) => link
+            .call(request, deadline)
+            .await
+            .map(Response::RemoveRaftVoter),
+        Request::UpdateRaftVoter(request) => link
+            .call(request, deadline)
+            .await
+            .map(Response::UpdateRaftVoter),
     }
 }
 
@@ -193,20 +203,20 @@ impl Link {
     async fn call<R: klamm_protocol::Request>(
         &self,
         request: &R,
-        at: Instant,
-    ) -> Result<R::Response, Failed> {
+        deadline: Instant,
+    ) -> Result<R::Response, RequestError> {
         let version = self
             .versions
             .latest::<R>(R::STABLE)
-            .ok_or(Failed::Unsupported)?;
-        let answer = self
+            .ok_or(RequestError::Unsupported)?;
+        let response = self
             .connection
-            .call(version, request, at, |_| Duration::ZERO);
-        answer.await.map_err(|error| match error {
+            .call(version, request, deadline, |_| Duration::ZERO);
+        response.await.map_err(|error| match error {
             NetError {
                 cause: Cause::Encode { .. },
                 ..
-            } => Failed::Unsupported,
+            } => RequestError::Unsupported,
             error => VersionsError::from(error).into(),
         })
     }

@@ -82,6 +82,6 @@ async fn a_controller_of_another_cluster_is_named() {
                 (initial.broker.registration.timeout.ms): no controller is known to lead; check \
                 that the controllers run and can be reached\nasked 127.0.0.1:";
     assert!(failed.starts_with(said), "{failed}");
-    let why = "it is a controller of another cluster than this node's directories";
+    let why = "its cluster id differs from the one in this node's meta.properties";
     assert!(failed.ends_with(why), "{failed}");
 }

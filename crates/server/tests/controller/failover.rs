@@ -1,4 +1,4 @@
-//! A broker that loses its connections is fenced soon, and nothing is at risk by that.
+//! Early fencing after connection loss, and its safety rules.
 
 use klamm_protocol::BrokerId;
 use klamm_protocol::messages::alter_partition::{
@@ -8,7 +8,7 @@ use klamm_protocol::messages::alter_partition::{
 use crate::support::admin::{topic, topic_with};
 use crate::support::{Broker, Client, Controller, Follower, Home, until};
 
-/// A session that no test sees the end of.
+/// A session that outlasts every test.
 const LONG_SESSION: &str = "3600000";
 
 fn home(grace_ms: &str, session_ms: &str) -> Home {
@@ -95,7 +95,7 @@ async fn one_connection_left_is_enough() {
     let mut observer = Follower::new(&controller, -1).await;
     let _three = Broker::started(&controller, 3).await;
     let follower = one.into_follower();
-    // Broker 2 loses all after broker 1 has lost one: when it is fenced, broker 1 could be.
+    // Broker 1 lost its connection first, so its grace period would have expired first.
     drop(two);
     observer.until_fenced(2, true).await;
     assert!(!observer.is_fenced(1));
@@ -105,7 +105,7 @@ async fn one_connection_left_is_enough() {
 
 #[tokio::test]
 async fn a_live_broker_whose_connections_are_reset_is_not_fenced() {
-    // Longer than this test may stand still on a busy machine before it is connected again.
+    // Long enough to reconnect on a busy machine.
     let home = home("3000", LONG_SESSION);
     let controller = home.start().await;
     let mut one = Broker::started(&controller, 1).await;
@@ -120,7 +120,7 @@ async fn a_live_broker_whose_connections_are_reset_is_not_fenced() {
 }
 
 #[tokio::test]
-async fn nothing_is_elected_uncleanly_before_the_session_would_end() {
+async fn early_fencing_causes_no_unclean_election() {
     let home = home("1", LONG_SESSION);
     let controller = home.start().await;
     let (one, mut two, mut observer) = out_of_sync(&controller).await;
@@ -130,7 +130,7 @@ async fn nothing_is_elected_uncleanly_before_the_session_would_end() {
     drop(one);
     observer.until_fenced(1, true).await;
     observer.until_led("orders", 0, -1).await;
-    // What makes leaders elsewhere makes none here.
+    // Unfencing triggers elections, but not an unclean one here.
     two.heartbeat_with(|request| request.want_fence = true)
         .await;
     observer.until_fenced(2, true).await;
@@ -138,7 +138,7 @@ async fn nothing_is_elected_uncleanly_before_the_session_would_end() {
     two.unfence().await;
     observer.until_fenced(2, false).await;
     assert_eq!(observer.partition("orders", 0).leader(), BrokerId(-1));
-    // The same run comes back, and gets back what it led.
+    // The same incarnation returns and regains leadership.
     let mut back = Broker::new(&controller, 1, 1).await;
     back.epoch = epoch;
     back.unfence().await;
@@ -151,7 +151,7 @@ async fn nothing_is_elected_uncleanly_before_the_session_would_end() {
 }
 
 #[tokio::test]
-async fn what_is_allowed_happens_when_the_session_is_over() {
+async fn unclean_election_runs_when_the_session_expires() {
     let mut home = home("1", LONG_SESSION);
     let controller = home.start().await;
     let (mut one, mut two, _) = out_of_sync(&controller).await;
@@ -180,8 +180,8 @@ async fn what_is_allowed_happens_when_the_session_is_over() {
 }
 
 #[tokio::test]
-async fn another_run_registers_at_once_when_the_first_has_no_connection() {
-    // The grace has not passed: the first run is not fenced yet.
+async fn new_incarnation_registers_at_once_when_the_first_has_no_connection() {
+    // The first incarnation is still within its grace period.
     let home = home(LONG_SESSION, LONG_SESSION);
     let controller = home.start().await;
     let first = Broker::started(&controller, 1).await;
@@ -189,7 +189,7 @@ async fn another_run_registers_at_once_when_the_first_has_no_connection() {
     drop(first);
     let mut second = Broker::new(&controller, 1, 2).await;
     second.follower.fetch(0).await;
-    until("the second run is registered", async || {
+    until("the new incarnation is registered", async || {
         second.try_register().await.error_code == 0
     })
     .await;
@@ -199,7 +199,7 @@ async fn another_run_registers_at_once_when_the_first_has_no_connection() {
 }
 
 #[tokio::test]
-async fn another_run_registers_at_once_after_a_start_of_the_controller() {
+async fn new_incarnation_registers_at_once_after_a_controller_restart() {
     let home = home(LONG_SESSION, LONG_SESSION);
     let controller = home.start().await;
     let first = Broker::started(&controller, 1).await;
@@ -208,7 +208,7 @@ async fn another_run_registers_at_once_after_a_start_of_the_controller() {
     drop(first);
     let controller = home.start().await;
     let mut second = Broker::new(&controller, 1, 2).await;
-    // It follows the log before it asks, and that might be the first run.
+    // It fetches before it registers, and the controller cannot tell which incarnation that is.
     second.follower.until_fenced(1, false).await;
     second.register().await;
     assert!(second.epoch > epoch);
@@ -216,13 +216,13 @@ async fn another_run_registers_at_once_after_a_start_of_the_controller() {
 }
 
 #[tokio::test]
-async fn another_run_that_registers_at_once_costs_no_records() {
+async fn new_incarnation_that_registers_at_once_costs_no_records() {
     let home = home(LONG_SESSION, LONG_SESSION);
     let controller = home.start().await;
     let (one, _two, mut observer) = out_of_sync(&controller).await;
     drop(one);
     let mut second = Broker::new(&controller, 1, 2).await;
-    until("the second run is registered", async || {
+    until("the new incarnation is registered", async || {
         second.try_register().await.error_code == 0
     })
     .await;
@@ -234,7 +234,7 @@ async fn another_run_that_registers_at_once_costs_no_records() {
 }
 
 #[tokio::test]
-async fn nobody_is_fenced_early_after_a_start_of_the_controller() {
+async fn no_broker_is_fenced_early_after_a_controller_restart() {
     let mut home = home("1", LONG_SESSION);
     home.set("metadata.max.idle.interval.ms", "1");
     let controller = home.start().await;
@@ -245,13 +245,13 @@ async fn nobody_is_fenced_early_after_a_start_of_the_controller() {
     let controller = home.start().await;
     let mut observer = Follower::new(&controller, -1).await;
     observer.fetch(100).await;
-    // Many graces later: the log goes on by a record after each.
+    // Each record takes at least one grace period.
     observer.fetch_records(50).await;
     assert!(!observer.is_fenced(1));
 }
 
 #[tokio::test]
-async fn it_can_be_turned_off() {
+async fn zero_grace_disables_early_fencing() {
     let mut home = home("0", LONG_SESSION);
     home.set("metadata.max.idle.interval.ms", "1");
     let controller = home.start().await;

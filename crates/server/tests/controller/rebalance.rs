@@ -1,10 +1,10 @@
-//! What the controller does for leaders by itself.
+//! Automatic preferred leader election.
 
 use crate::support::admin::topic;
 use crate::support::{Broker, Follower, Home};
 
 #[tokio::test]
-async fn leaders_go_home_by_themselves() {
+async fn auto_rebalance_elects_preferred_leaders() {
     let mut home = Home::new();
     home.set("auto.leader.rebalance.enable", "true");
     home.set("leader.imbalance.check.interval.seconds", "1");
@@ -17,7 +17,7 @@ async fn leaders_go_home_by_themselves() {
     client.create(&topic("orders", &[&[1, 2], &[1, 2]])).await;
     let mut observer = Follower::new(&controller, -1).await;
     observer.until_led("orders", 0, 1).await;
-    // The other one is the preferred leader now, and nobody asks for an election.
+    // Make broker 2 the preferred leader without requesting an election.
     client.reassign("orders", 2, &[2, 1]).await;
     observer.until_led("orders", 0, 2).await;
     observer.until_led("orders", 1, 2).await;

@@ -12,7 +12,7 @@ use klamm_protocol::messages::list_partition_reassignments::ListPartitionReassig
 use klamm_protocol::{Offset, Uuid};
 
 use super::model::{Model, State, place};
-use crate::asks::{Ask, Reply};
+use crate::requests::{Request, Response};
 
 /// What clients were told.
 #[derive(Debug, Default)]
@@ -55,18 +55,18 @@ impl Answers {
     /// An answer goes out to a request that arrived when the log ended at `arrived`.
     pub(crate) fn told(
         &mut self,
-        ask: &Ask,
-        reply: &Reply,
+        ask: &Request,
+        reply: &Response,
         arrived: Offset,
         model: &Model,
     ) -> Result<(), String> {
         self.count += 1;
         let holds = match (ask, reply) {
-            (Ask::Register(request), Reply::Register(response)) => {
+            (Request::Register(request), Response::Register(response)) => {
                 let named = (request.broker_id, response.broker_epoch);
                 response.error_code != 0 || model.registrations.contains(&named)
             }
-            (Ask::Beat(request), Reply::Beat(response)) => {
+            (Request::Heartbeat(request), Response::Heartbeat(response)) => {
                 let named = (request.broker_id, request.broker_epoch);
                 let broker = model.brokers.get(&named.0);
                 let is_gone = broker.is_none_or(|b| b.fenced || b.epoch != named.1);
@@ -74,12 +74,16 @@ impl Answers {
                     || (response.is_fenced || model.unfenced.contains(&named))
                         && (!response.should_shut_down || is_gone)
             }
-            (Ask::AlterPartition(request), Reply::AlterPartition(response)) => {
+            (Request::AlterPartition(request), Response::AlterPartition(response)) => {
                 altered(request, response, model)
             }
-            (Ask::CreateTopics(_), Reply::CreateTopics(response)) => self.made(response, model),
-            (Ask::DeleteTopics(_), Reply::DeleteTopics(response)) => self.gone(response, model),
-            (Ask::CreatePartitions(request), Reply::CreatePartitions(response)) => {
+            (Request::CreateTopics(_), Response::CreateTopics(response)) => {
+                self.made(response, model)
+            }
+            (Request::DeleteTopics(_), Response::DeleteTopics(response)) => {
+                self.gone(response, model)
+            }
+            (Request::CreatePartitions(request), Response::CreatePartitions(response)) => {
                 let good = response
                     .results
                     .iter()
@@ -98,8 +102,8 @@ impl Answers {
                     })
                 })
             }
-            (Ask::Elect(_), Reply::Elect(response)) => elected(response, arrived, model),
-            (Ask::Reassign(request), Reply::Reassign(response)) => request
+            (Request::Elect(_), Response::Elect(response)) => elected(response, arrived, model),
+            (Request::Reassign(request), Response::Reassign(response)) => request
                 .topics
                 .iter()
                 .zip(&response.responses)
@@ -120,8 +124,8 @@ impl Answers {
                                 })
                         })
                 }),
-            (Ask::List(_), Reply::List(response)) => listed(response, arrived, model),
-            (Ask::Unregister(request), Reply::Unregister(response)) => {
+            (Request::List(_), Response::List(response)) => listed(response, arrived, model),
+            (Request::Unregister(request), Response::Unregister(response)) => {
                 let last = model.unregistered.get(&request.broker_id);
                 response.error_code != 0 || last.is_some_and(|at| *at >= arrived)
             }

@@ -13,7 +13,7 @@ use klamm_protocol::{BrokerId, Offset, Uuid};
 
 use super::Cluster;
 use super::events::{Alarm, Event};
-use crate::broker::{Broker, Errand, Run};
+use crate::broker::{Broker, RequestKind, Run};
 use crate::records::replay;
 
 /// How often a broker looks at its clock.
@@ -27,7 +27,7 @@ impl Cluster {
         }
         let incarnation = Uuid::from_bytes(self.rng.u128(..).to_be_bytes());
         let new_dir = Uuid::from_bytes((self.rng.u128(..) | 1 << 100).to_be_bytes());
-        let life = self.nodes[&id].life;
+        let generation = self.nodes[&id].generation;
         let Some(broker) = self.brokers.get_mut(&id) else {
             return;
         };
@@ -48,8 +48,13 @@ impl Cluster {
             ..Run::default()
         };
         let at = self.now + TICK;
-        self.queue
-            .push(at, Event::Alarm(Alarm::Broker { node: id, life }));
+        self.queue.push(
+            at,
+            Event::Alarm(Alarm::Broker {
+                node: id,
+                generation,
+            }),
+        );
     }
 
     /// A broker has handed over everything, and stops.
@@ -71,21 +76,26 @@ impl Cluster {
     }
 
     /// What a broker does in time.
-    pub(super) fn broker_tick(&mut self, id: BrokerId, life: u64) {
-        if self.nodes[&id].life != life || !self.is_up(id) {
+    pub(super) fn broker_tick(&mut self, id: BrokerId, generation: u64) {
+        if self.nodes[&id].generation != generation || !self.is_up(id) {
             return;
         }
         let at = self.now + TICK;
-        self.queue
-            .push(at, Event::Alarm(Alarm::Broker { node: id, life }));
+        self.queue.push(
+            at,
+            Event::Alarm(Alarm::Broker {
+                node: id,
+                generation,
+            }),
+        );
         let broker = &self.brokers[&id];
         if broker.run.epoch.is_none() {
-            if !broker.is_out_on(Errand::Register) && broker.run.applied > Offset(0) {
+            if !broker.has_in_flight(RequestKind::Register) && broker.run.applied > Offset(0) {
                 self.register(id);
             }
             return;
         }
-        if broker.run.next_beat <= self.now && !broker.is_out_on(Errand::Beat) {
+        if broker.run.next_beat <= self.now && !broker.has_in_flight(RequestKind::Heartbeat) {
             self.beat(id);
         }
         if self.brokers[&id].is_ready() {

@@ -21,7 +21,7 @@ use klamm_protocol::messages::unregister_broker::UnregisterBrokerRequest;
 
 use super::Cluster;
 use super::events::Event;
-use crate::asks::{Ask, Party, Reply};
+use crate::requests::{Party, Request, Response};
 
 /// How many topics there are at most.
 const TOPICS: usize = 5;
@@ -52,7 +52,7 @@ impl Cluster {
         }
     }
 
-    pub(super) fn client_sends(&mut self, ask: Ask) {
+    pub(super) fn client_sends(&mut self, ask: Request) {
         let voters = self.plan.voters as i32;
         let any = BrokerId(self.rng.i32(1..=voters));
         let to = self.client.controller.unwrap_or(any);
@@ -61,16 +61,16 @@ impl Cluster {
     }
 
     /// A controller has answered the client, or nobody has.
-    pub(super) fn client_told(&mut self, ticket: u64, reply: Option<Reply>) {
+    pub(super) fn client_told(&mut self, ticket: u64, reply: Option<Response>) {
         if let Some(asked) = self.client.open.remove(&ticket) {
             self.client.controller = match reply {
-                None | Some(Reply::NotController) => None,
+                None | Some(Response::NotController) => None,
                 Some(_) => Some(asked),
             };
         }
     }
 
-    fn any_ask(&mut self) -> Option<Ask> {
+    fn any_ask(&mut self) -> Option<Request> {
         let name = format!("topic-{}", self.rng.usize(..TOPICS));
         let topic = self.truth.image().topics().by_name(&name);
         let Some(topic) = topic else {
@@ -118,7 +118,7 @@ impl Cluster {
         })
     }
 
-    fn create(&mut self, name: String) -> Ask {
+    fn create(&mut self, name: String) -> Request {
         let brokers = self.brokers.len() as i32;
         let factor = self.rng.i16(1..=3.min(brokers as i16));
         let mut topic = CreatableTopic {
@@ -164,7 +164,7 @@ impl Cluster {
         ids
     }
 
-    fn reassign(&mut self, name: &str, place: Place) -> Ask {
+    fn reassign(&mut self, name: &str, place: Place) -> Request {
         let target = (self.rng.u8(..4) > 0).then(|| {
             let count = self.rng.usize(1..=3);
             self.some_brokers(count)[..].into()
@@ -186,7 +186,7 @@ impl Cluster {
     }
 
     /// Sets, or takes back, a config of a topic or of the cluster.
-    fn configure(&mut self, name: &str) -> Ask {
+    fn configure(&mut self, name: &str) -> Request {
         let (key, value) = match self.rng.u8(..4) {
             0 => ("unclean.leader.election.enable", "true"),
             1 => ("unclean.leader.election.enable", "false"),
@@ -212,7 +212,7 @@ impl Cluster {
         .into()
     }
 
-    fn elect(&mut self, election_type: i8, name: &str, place: Place) -> Ask {
+    fn elect(&mut self, election_type: i8, name: &str, place: Place) -> Request {
         let everywhere = self.rng.bool();
         let topic_partitions = (!everywhere).then(|| {
             vec![TopicPartitions {

@@ -11,9 +11,9 @@ use klamm_protocol::{BrokerId, Offset};
 
 use super::Cluster;
 use super::events::{Alarm, Event};
-use crate::asks::{Ask, Party, Reply};
 use crate::plan::{BrokerPlan, Flaw};
 use crate::records::records_of;
+use crate::requests::{Party, Request, Response};
 use crate::{RuntimeFault, controller};
 
 /// The driver's state for one controller process.
@@ -39,7 +39,7 @@ impl Controller {
 struct Inbound {
     from: Party,
     ticket: u64,
-    request: Ask,
+    request: Request,
     arrived: Duration,
 }
 
@@ -47,7 +47,7 @@ struct Inbound {
 #[derive(Debug)]
 pub(super) struct PendingResponse {
     inbound: Inbound,
-    response: Reply,
+    response: Response,
     /// The log end before the request was handled.
     base: Offset,
 }
@@ -66,8 +66,8 @@ impl Cluster {
         if !self.controllers.contains_key(&id) {
             return;
         }
-        let life = self.nodes[&id].life;
-        let mut config = controller::config(self.broker_plan(), self.plan.seed, id, life);
+        let generation = self.nodes[&id].generation;
+        let mut config = controller::config(self.broker_plan(), self.plan.seed, id, generation);
         if self.fault == Some(RuntimeFault::FenceWithHeartbeatQueued) {
             config.fault = Some(Fault::IgnoreQueue);
         }
@@ -78,14 +78,25 @@ impl Cluster {
     }
 
     /// Queues a request. In plans with slow messages, a backlog can outlast a session.
-    pub(super) fn receive_request(&mut self, id: BrokerId, from: Party, ticket: u64, request: Ask) {
-        let (arrived, life) = (self.now, self.nodes[&id].life);
+    pub(super) fn receive_request(
+        &mut self,
+        id: BrokerId,
+        from: Party,
+        ticket: u64,
+        request: Request,
+    ) {
+        let (arrived, generation) = (self.now, self.nodes[&id].generation);
         if !self.healed && self.plan.slow > 0 && self.rng.u16(..300) == 0 {
             self.log(Some(id), "has a request backlog");
             let until = arrived + self.up_to(self.broker_plan().session * 2);
             self.controller(id).backlog_until = until;
-            self.queue
-                .push(until, Event::Alarm(Alarm::Controller { node: id, life }));
+            self.queue.push(
+                until,
+                Event::Alarm(Alarm::Controller {
+                    node: id,
+                    generation,
+                }),
+            );
         }
         self.controller(id).inbox.push_back(Inbound {
             from,
@@ -93,12 +104,12 @@ impl Cluster {
             request,
             arrived,
         });
-        self.serve_inbox(id, life);
+        self.serve_inbox(id, generation);
     }
 
-    pub(super) fn serve_inbox(&mut self, id: BrokerId, life: u64) {
+    pub(super) fn serve_inbox(&mut self, id: BrokerId, generation: u64) {
         while self.is_up(id)
-            && self.nodes[&id].life == life
+            && self.nodes[&id].generation == generation
             && (self.healed || self.controllers[&id].backlog_until <= self.now)
             && let Some(inbound) = self.controller(id).inbox.pop_front()
         {
@@ -119,23 +130,23 @@ impl Cluster {
         };
         let (now, flaw) = (self.clock(), self.broker_plan().flaw);
         let Some(mut active) = self.nodes.get_mut(&id).and_then(|node| node.active(now)) else {
-            self.reply_to(id, inbound.from, inbound.ticket, Reply::NotController);
+            self.reply_to(id, inbound.from, inbound.ticket, Response::NotController);
             return Ok(());
         };
         let (epoch, base) = (active.raft().epoch(), active.raft().log().end());
         match &mut inbound.request {
-            Ask::Register(request) if flaw == Some(Flaw::TrustsEveryStop) => {
+            Request::Register(request) if flaw == Some(Flaw::TrustsEveryStop) => {
                 let known = active.image().cluster().broker(BrokerId(request.broker_id));
                 request.previous_broker_epoch = known.map_or(-1, |known| known.epoch.0);
             }
-            Ask::Elect(request) if request.election_type == 1 => {
+            Request::Elect(request) if request.election_type == 1 => {
                 self.truth.asked.unclean.insert((epoch, base));
             }
             _ => {}
         }
         let pending = controller::handle(&mut active, &inbound.request, connection, &mut self.rng)
             .map_err(|error| format!("{id} failed to handle a request: {error}"))?;
-        if let Ask::Beat(request) = &inbound.request {
+        if let Request::Heartbeat(request) = &inbound.request {
             let key = (request.broker_id, request.broker_epoch);
             self.controller(id).heartbeats.insert(key, now.elapsed);
         }
@@ -181,7 +192,7 @@ impl Cluster {
             Output::Respond(pending) => self.respond(id, *pending)?,
             Output::NotController(pending) => {
                 let Inbound { from, ticket, .. } = pending.inbound;
-                self.reply_to(id, from, ticket, Reply::NotController);
+                self.reply_to(id, from, ticket, Response::NotController);
             }
             Output::Snapshot(snapshot) => {
                 if snapshot.id.offset == self.truth.end
@@ -224,7 +235,7 @@ impl Cluster {
         } = pending;
         let request = &inbound.request;
         self.report.answers += 1;
-        if self.trace.is_some() && !matches!(request, Ask::Beat(_)) {
+        if self.trace.is_some() && !matches!(request, Request::Heartbeat(_)) {
             let line = format!("responds {response:?} to {request:?}");
             self.log(Some(id), &abbreviate(&line));
         }
@@ -247,7 +258,7 @@ impl Cluster {
         }
         let (controller, key) = (self.controller(id), (broker.0, epoch));
         for inbound in &controller.inbox {
-            if let Ask::Beat(request) = &inbound.request
+            if let Request::Heartbeat(request) = &inbound.request
                 && (request.broker_id, request.broker_epoch) == key
                 && let Some(previous) = controller.heartbeats.get(&key)
                 && inbound.arrived <= *previous + session

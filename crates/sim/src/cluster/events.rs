@@ -7,17 +7,17 @@ use klamm_raft::AppendId;
 use super::mail::Mail;
 use super::network::Delivery;
 
-/// What happens at some time. `life` counts a node's starts: what belongs to an earlier one is void.
+/// A scheduled event. One for an earlier `generation` of its node is ignored.
 #[derive(Clone, Debug)]
 pub(super) enum Event {
     Start(BrokerId),
     Tick {
         node: BrokerId,
-        life: u64,
+        generation: u64,
     },
     Flushed {
         node: BrokerId,
-        life: u64,
+        generation: u64,
         append: AppendId,
     },
     Deliver(Delivery),
@@ -28,7 +28,7 @@ pub(super) enum Event {
     Partition,
     Resign,
     Snapshot,
-    /// The client asks for something.
+    /// The admin client sends a request.
     Client,
     /// A producer writes a batch.
     Produce,
@@ -36,17 +36,17 @@ pub(super) enum Event {
     Read,
     /// A broker's connections are reset.
     Reset,
-    /// A broker is asked to stop.
+    /// A broker begins a controlled shutdown.
     Stop,
     /// A log directory fails.
     DirectoryFails,
 }
 
-/// Somebody looks at the clock.
+/// The end of a controller's request backlog, or a broker's periodic tick.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Alarm {
-    Controller { node: BrokerId, life: u64 },
-    Broker { node: BrokerId, life: u64 },
+    Controller { node: BrokerId, generation: u64 },
+    Broker { node: BrokerId, generation: u64 },
 }
 
 /// Events in the order of their times; those of one time in the order they were put in.

@@ -40,7 +40,7 @@ impl Cluster {
         self.queue.push(self.now + down, Event::Start(id));
     }
 
-    /// A node stops in good order, and starts again later.
+    /// Shuts a node down gracefully and schedules its restart.
     pub(super) fn stop(&mut self, id: BrokerId) {
         let node = self.node(id);
         node.crash();
@@ -64,12 +64,13 @@ impl Cluster {
         self.again(self.plan.resign_every, Event::Resign);
         let leader = self.nodes.iter().find_map(|(id, node)| {
             let raft = node.raft.as_ref()?;
-            raft.is_leader().then_some((*id, node.life, raft.epoch()))
+            raft.is_leader()
+                .then_some((*id, node.generation, raft.epoch()))
         });
-        if let Some((id, life, epoch)) = leader
+        if let Some((id, generation, epoch)) = leader
             && !self.healed
         {
-            self.with_raft(id, life, |raft, now| raft.resign(epoch, now));
+            self.with_raft(id, generation, |raft, now| raft.resign(epoch, now));
         }
     }
 
@@ -80,10 +81,10 @@ impl Cluster {
         }
     }
 
-    /// A node makes a snapshot of what it knows to be committed, and may remove the log before it.
+    /// Takes a snapshot on a random node.
     pub(super) fn snapshot_one(&mut self) {
         if self.healed {
-            // Who removes snapshots sooner than they are fetched keeps others from recovery.
+            // Deleting snapshots faster than followers fetch them would prevent recovery.
             return;
         }
         self.again(self.plan.snapshot_every, Event::Snapshot);

@@ -9,7 +9,7 @@ use klamm_replica::{Acks, Fetch, FetchAnswer};
 
 use super::Cluster;
 use super::events::Event;
-use crate::asks::{Ask, Party, Reply};
+use crate::requests::{Party, Request, Response};
 
 /// How long a request waits for its answer.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(1_000);
@@ -18,17 +18,17 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(1_000);
 #[derive(Clone, Debug)]
 pub(super) enum Mail {
     /// A request for a controller.
-    Ask {
+    Request {
         to: BrokerId,
         from: Party,
         ticket: u64,
-        ask: Ask,
+        ask: Request,
     },
     /// An answer of a controller; none where the connection is gone.
-    Reply {
+    Response {
         to: Party,
         ticket: u64,
-        reply: Option<Reply>,
+        reply: Option<Response>,
     },
     /// A connection of a broker to a controller is gone.
     Closed {
@@ -40,14 +40,14 @@ pub(super) enum Mail {
     Fetch {
         to: BrokerId,
         from: BrokerId,
-        life: u64,
+        generation: u64,
         broker_epoch: i64,
         partitions: Vec<(Place, Fetch)>,
     },
     /// A leader has records, or knows where the logs part.
     Fetched {
         to: BrokerId,
-        life: u64,
+        generation: u64,
         from: BrokerId,
         partitions: Vec<Answered>,
     },
@@ -95,13 +95,13 @@ impl Party {
 
 impl Cluster {
     /// Asks a controller.
-    pub(super) fn ask(&mut self, from: Party, to: BrokerId, ask: Ask) -> u64 {
+    pub(super) fn ask(&mut self, from: Party, to: BrokerId, ask: Request) -> u64 {
         self.tickets += 1;
         let ticket = self.tickets;
         self.post(
             from.node(),
             to,
-            Mail::Ask {
+            Mail::Request {
                 to,
                 from,
                 ticket,
@@ -109,7 +109,7 @@ impl Cluster {
             },
         );
         let at = self.now + REQUEST_TIMEOUT;
-        let timeout = Mail::Reply {
+        let timeout = Mail::Response {
             to: from,
             ticket,
             reply: None,
@@ -128,7 +128,7 @@ impl Cluster {
     /// A message arrives.
     pub(super) fn arrive(&mut self, mail: Mail) {
         match mail {
-            Mail::Ask {
+            Mail::Request {
                 to,
                 from,
                 ticket,
@@ -139,7 +139,7 @@ impl Cluster {
                 }
                 if self.nodes[&to].raft.is_none() {
                     let (to_party, reply) = (from, None);
-                    let refused = Mail::Reply {
+                    let refused = Mail::Response {
                         to: to_party,
                         ticket,
                         reply,
@@ -148,10 +148,10 @@ impl Cluster {
                 }
                 self.receive_request(to, from, ticket, ask);
             }
-            Mail::Reply { to, ticket, reply } => match to {
+            Mail::Response { to, ticket, reply } => match to {
                 Party::Client => self.client_told(ticket, reply),
-                Party::Broker { id, life, .. } => {
-                    if self.nodes[&id].life == life && self.nodes[&id].raft.is_some() {
+                Party::Broker { id, generation, .. } => {
+                    if self.nodes[&id].generation == generation && self.nodes[&id].raft.is_some() {
                         self.broker_told(id, ticket, reply);
                     }
                 }
@@ -166,21 +166,21 @@ impl Cluster {
             Mail::Fetch {
                 to,
                 from,
-                life,
+                generation,
                 broker_epoch,
                 partitions,
             } => {
                 if self.is_up(to) && self.connects(from, to) {
-                    self.fetch_asked(to, (from, life, broker_epoch), partitions);
+                    self.fetch_asked(to, (from, generation, broker_epoch), partitions);
                 }
             }
             Mail::Fetched {
                 to,
-                life,
+                generation,
                 from,
                 partitions,
             } => {
-                if self.is_up(to) && self.nodes[&to].life == life {
+                if self.is_up(to) && self.nodes[&to].generation == generation {
                     self.fetch_told(to, from, partitions);
                 }
             }
@@ -219,9 +219,9 @@ impl Cluster {
     }
 
     /// Sends an answer to whoever asked.
-    pub(super) fn reply_to(&mut self, from: BrokerId, to: Party, ticket: u64, reply: Reply) {
+    pub(super) fn reply_to(&mut self, from: BrokerId, to: Party, ticket: u64, reply: Response) {
         let reply = Some(reply);
-        self.post(from, to.node(), Mail::Reply { to, ticket, reply });
+        self.post(from, to.node(), Mail::Response { to, ticket, reply });
     }
 
     /// The controllers learn that the connections of a broker are gone, as far as they can.

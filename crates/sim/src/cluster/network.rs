@@ -6,7 +6,7 @@ use klamm_protocol::BrokerId;
 use klamm_raft::{Answer, Inbound, RequestId, Response, Send, SendError};
 
 use super::events::Event;
-use super::node::Asked;
+use super::node::RaftRequest;
 use super::{Cluster, LISTENER};
 use crate::checker::Checker;
 use crate::wire::{Frame, decode_request, decode_response, encode_request, encode_response};
@@ -23,11 +23,11 @@ pub(super) struct Network {
 pub(super) enum Delivery {
     Request {
         to: BrokerId,
-        asked: Asked,
+        asked: RaftRequest,
     },
     Response {
         to: BrokerId,
-        life: u64,
+        generation: u64,
         request: RequestId,
         result: Result<Frame, SendError>,
     },
@@ -63,9 +63,9 @@ impl Cluster {
 
     /// All connections of a node are reset: what it has asked is not answered any more.
     pub(super) fn raft_connections_lost(&mut self, id: BrokerId) {
-        let life = self.nodes[&id].life;
+        let generation = self.nodes[&id].generation;
         for request in std::mem::take(&mut self.node(id).sent) {
-            self.with_raft(id, life, |raft, now| {
+            self.with_raft(id, generation, |raft, now| {
                 raft.handle_response(request, Err(SendError::Unreachable), now);
             });
         }
@@ -76,16 +76,16 @@ impl Cluster {
         let host = &send.to.endpoint.host;
         let to = host.strip_prefix("node-").and_then(|id| id.parse().ok());
         let to = BrokerId(to.expect("a host of the simulation"));
-        let (life, offers) = (self.nodes[&from].life, self.nodes[&from].offers);
+        let (generation, offers) = (self.nodes[&from].generation, self.nodes[&from].offers);
         match encode_request(&send.request, offers, self.nodes[&to].offers) {
             Ok(frame) => {
                 let connection = self
                     .brokers
                     .get(&from)
                     .map_or(0, |broker| broker.connection);
-                let asked = Asked {
+                let asked = RaftRequest {
                     by: from,
-                    life,
+                    generation,
                     request: send.id,
                     connection,
                     frame,
@@ -96,7 +96,7 @@ impl Cluster {
             Err(error) => {
                 let delivery = Delivery::Response {
                     to: from,
-                    life,
+                    generation,
                     request: send.id,
                     result: Err(error),
                 };
@@ -130,7 +130,7 @@ impl Cluster {
             .map_err(|error| format!("{from} gives an answer that does not fit: {error}"))?;
         let delivery = Delivery::Response {
             to: asked.by,
-            life: asked.life,
+            generation: asked.generation,
             request: asked.request,
             result: Ok(frame),
         };
@@ -169,7 +169,7 @@ impl Cluster {
                     // The connection is refused.
                     let delivery = Delivery::Response {
                         to: asked.by,
-                        life: asked.life,
+                        generation: asked.generation,
                         request: asked.request,
                         result: Err(SendError::Unreachable),
                     };
@@ -177,11 +177,11 @@ impl Cluster {
                 }
                 let request = decode_request(&asked.frame);
                 let version = asked.frame.version;
-                let life = self.nodes[&to].life;
+                let generation = self.nodes[&to].generation;
                 self.broker_fetched(to, asked.by, asked.connection);
                 let id = self.node(to).ask(asked);
                 let listener = LISTENER.to_owned();
-                self.with_raft(to, life, |raft, now| {
+                self.with_raft(to, generation, |raft, now| {
                     let inbound = Inbound {
                         id,
                         listener,
@@ -193,16 +193,16 @@ impl Cluster {
             }
             Delivery::Response {
                 to,
-                life,
+                generation,
                 request,
                 result,
             } => {
-                if self.nodes[&to].life == life {
+                if self.nodes[&to].generation == generation {
                     self.node(to).sent.remove(&request);
                 }
                 // That the two cannot reach each other is seen when the request goes out.
                 let result = result.map(|frame| decode_response(&frame));
-                self.with_raft(to, life, |raft, now| {
+                self.with_raft(to, generation, |raft, now| {
                     raft.handle_response(request, result, now);
                 });
             }

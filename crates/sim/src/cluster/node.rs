@@ -10,7 +10,7 @@ use super::storage::Halt;
 use crate::disk::Disk;
 use crate::wire::{Frame, Offers};
 
-/// A node: its disk, and its machine while it is up.
+/// A node's disk, and its state machines while it is running.
 #[derive(Debug)]
 pub(super) struct Node {
     settings: Settings,
@@ -21,22 +21,22 @@ pub(super) struct Node {
     /// The number of writes and outputs that remain before a planned crash.
     pub(super) crash_after: Option<usize>,
     /// How often it has started.
-    pub(super) life: u64,
+    pub(super) generation: u64,
     pub(super) next_tick: Option<Duration>,
-    /// Requests that wait for an answer.
-    pub(super) open: BTreeMap<AnswerId, Asked>,
-    /// Its own requests that are under way.
+    /// Inbound Raft requests without a response yet.
+    pub(super) open: BTreeMap<AnswerId, RaftRequest>,
+    /// Outbound Raft requests in flight.
     pub(super) sent: BTreeSet<RequestId>,
     next_answer: u64,
 }
 
-/// Who asked what.
+/// An inbound Raft request and its sender.
 #[derive(Clone, Debug)]
-pub(super) struct Asked {
+pub(super) struct RaftRequest {
     pub(super) by: BrokerId,
-    pub(super) life: u64,
+    pub(super) generation: u64,
     pub(super) request: RequestId,
-    /// The connection that it came by, where a broker asked.
+    /// The connection number, if the sender is a broker.
     pub(super) connection: u64,
     pub(super) frame: Frame,
 }
@@ -50,7 +50,7 @@ impl Node {
             raft: None,
             runtime: None,
             crash_after: None,
-            life: 0,
+            generation: 0,
             next_tick: None,
             open: BTreeMap::new(),
             sent: BTreeSet::new(),
@@ -59,10 +59,10 @@ impl Node {
     }
 
     pub(super) fn start(&mut self, now: Now) {
-        self.life += 1;
+        self.generation += 1;
         self.next_tick = None;
         let settings = Settings {
-            seed: self.settings.seed.wrapping_add(self.life),
+            seed: self.settings.seed.wrapping_add(self.generation),
             ..self.settings.clone()
         };
         self.raft = Some(Box::new(DurableRaft::new(Raft::new(
@@ -103,7 +103,7 @@ impl Node {
         }
     }
 
-    pub(super) fn ask(&mut self, asked: Asked) -> AnswerId {
+    pub(super) fn ask(&mut self, asked: RaftRequest) -> AnswerId {
         self.next_answer += 1;
         let id = AnswerId(self.next_answer);
         self.open.insert(id, asked);

@@ -78,7 +78,7 @@ impl Storage for NodeStorage<'_> {
         node.disk.append(&append)?;
         let flushed = Event::Flushed {
             node: self.id,
-            life: node.life,
+            generation: node.generation,
             append: append.id,
         };
         let at = now.elapsed + self.cluster.up_to(self.cluster.plan.flush);

@@ -13,13 +13,13 @@ impl Cluster {
             .nodes
             .iter()
             .filter(|(_, node)| node.raft.as_ref().is_some_and(|raft| raft.is_leader()))
-            .map(|(id, node)| (*id, node.life))
+            .map(|(id, node)| (*id, node.generation))
             .collect();
-        for (id, life) in leaders {
+        for (id, generation) in leaders {
             self.report.proposals += 1;
             let number = self.report.proposals;
             let count = self.rng.u64(1..4);
-            self.with_raft(id, life, |raft, now| {
+            self.with_raft(id, generation, |raft, now| {
                 let mut builder = BatchBuilder::new(BatchOptions {
                     base_offset: raft.log().end(),
                     partition_leader_epoch: raft.epoch(),

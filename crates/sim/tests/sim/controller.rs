@@ -1,4 +1,4 @@
-//! What holds in every run of a cluster: controllers, brokers, clients.
+//! Simulation of whole clusters: controllers, brokers and clients.
 
 use std::time::Duration;
 
@@ -68,9 +68,9 @@ fn plan(seed: u64, change: impl Fn(&mut BrokerPlan)) -> Plan {
     plan
 }
 
-/// What is done wrong on purpose is found out, each by the checker that is there for it.
+/// Asserts that an injected bug fails some seed with the expected checker's message.
 #[track_caller]
-fn is_found_out(flaw: Flaw, by: &str, change: impl Fn(&mut BrokerPlan)) {
+fn assert_caught(flaw: Flaw, by: &str, change: impl Fn(&mut BrokerPlan)) {
     let mut others = Vec::new();
     for seed in 0..1_000 {
         let plan = plan(seed, |brokers| {
@@ -83,7 +83,7 @@ fn is_found_out(flaw: Flaw, by: &str, change: impl Fn(&mut BrokerPlan)) {
             Ok(_) => {}
         }
     }
-    panic!("{flaw:?} is not found out; what failed: {others:#?}");
+    panic!("{flaw:?} is not caught; what failed: {others:#?}");
 }
 
 #[track_caller]
@@ -110,8 +110,8 @@ fn skipped_persist_is_caught() {
 }
 
 #[test]
-fn an_answer_before_its_commit_is_found_out() {
-    is_found_out(
+fn a_response_before_its_commit_is_caught() {
+    assert_caught(
         Flaw::AnswersEarly,
         "an answer of what is not committed",
         |_| {},
@@ -119,8 +119,8 @@ fn an_answer_before_its_commit_is_found_out() {
 }
 
 #[test]
-fn a_leader_that_is_not_in_sync_is_found_out() {
-    is_found_out(
+fn a_leader_that_is_not_in_sync_is_caught() {
+    assert_caught(
         Flaw::ElectsOutOfSync,
         "a leader outside of the rules",
         |plan| {
@@ -130,18 +130,18 @@ fn a_leader_that_is_not_in_sync_is_found_out() {
 }
 
 #[test]
-fn a_fence_that_leaves_partitions_alone_is_found_out() {
-    is_found_out(Flaw::ForgetsFence, "who is not live is in sync", |_| {});
+fn a_fence_that_leaves_partitions_alone_is_caught() {
+    assert_caught(Flaw::ForgetsFence, "who is not live is in sync", |_| {});
 }
 
 #[test]
-fn a_controller_that_keeps_what_it_had_decided_is_found_out() {
-    is_found_out(Flaw::KeepsDecisions, "the image of", |_| {});
+fn uncommitted_state_after_step_down_is_caught() {
+    assert_caught(Flaw::KeepsDecisions, "the image of", |_| {});
 }
 
 #[test]
-fn a_lost_disk_that_counts_as_whole_is_found_out() {
-    is_found_out(Flaw::TrustsEveryStop, "has no acknowledged", |plan| {
+fn an_unclean_shutdown_treated_as_clean_is_caught() {
+    assert_caught(Flaw::TrustsEveryStop, "has no acknowledged", |plan| {
         plan.elr = true;
         plan.metadata_level = 33;
         plan.power = 1_000;
@@ -150,28 +150,28 @@ fn a_lost_disk_that_counts_as_whole_is_found_out() {
 }
 
 #[test]
-fn records_that_are_acknowledged_too_early_are_found_out() {
-    is_found_out(Flaw::AcknowledgesEarly, "is acknowledged in epoch", |_| {});
+fn records_that_are_acknowledged_too_early_are_caught() {
+    assert_caught(Flaw::AcknowledgesEarly, "is acknowledged in epoch", |_| {});
 }
 
 #[test]
-fn who_leads_in_the_epoch_of_another_is_found_out() {
-    is_found_out(Flaw::LeadsUninvited, "both lead", |_| {});
+fn a_second_leader_in_one_epoch_is_caught() {
+    assert_caught(Flaw::LeadsUninvited, "both lead", |_| {});
 }
 
 #[test]
-fn records_that_differ_below_a_high_watermark_are_found_out() {
-    is_found_out(Flaw::HidesDivergence, "below its high watermark", |_| {});
+fn records_that_differ_below_a_high_watermark_are_caught() {
+    assert_caught(Flaw::HidesDivergence, "below its high watermark", |_| {});
 }
 
 #[test]
-fn a_replica_that_cuts_committed_records_is_found_out() {
-    is_found_out(Flaw::SaysAllDiverges, "committed batches in epoch", |_| {});
+fn a_replica_that_truncates_committed_records_is_caught() {
+    assert_caught(Flaw::SaysAllDiverges, "committed batches in epoch", |_| {});
 }
 
 #[test]
-fn an_end_that_goes_back_for_clients_is_found_out() {
-    is_found_out(
+fn a_high_watermark_that_moves_back_for_clients_is_caught() {
+    assert_caught(
         Flaw::TellsOffsetsEarly,
         "what clients can read ends",
         |_| {},
@@ -179,28 +179,28 @@ fn an_end_that_goes_back_for_clients_is_found_out() {
 }
 
 #[test]
-fn a_batch_that_is_there_twice_is_found_out() {
-    is_found_out(Flaw::ForgetsProducers, "is committed after", |_| {});
+fn a_batch_that_is_there_twice_is_caught() {
+    assert_caught(Flaw::ForgetsProducers, "is committed after", |_| {});
 }
 
 #[test]
-fn a_follower_that_fetches_no_more_is_found_out() {
-    is_found_out(Flaw::StopsFetching, "that are not in sync", |_| {});
+fn a_follower_that_fetches_no_more_is_caught() {
+    assert_caught(Flaw::StopsFetching, "that are not in sync", |_| {});
 }
 
 #[test]
-fn a_replica_in_sync_that_lacks_records_is_found_out() {
-    is_found_out(Flaw::StopsFetching, "in sync that lack something", |plan| {
+fn a_replica_in_sync_that_lacks_records_is_caught() {
+    assert_caught(Flaw::StopsFetching, "in sync that lack something", |plan| {
         plan.lag = Duration::from_secs(1_000);
     });
 }
 
 #[test]
-fn a_partition_without_the_leader_that_it_could_have_is_found_out() {
-    is_found_out(Flaw::LeavesLeaderless, "no leader although", |_| {});
+fn a_partition_without_the_leader_that_it_could_have_is_caught() {
+    assert_caught(Flaw::LeavesLeaderless, "no leader although", |_| {});
 }
 
-/// Nothing but resets of all connections of brokers that live: nobody is fenced for it.
+/// Connection resets alone fence no healthy broker.
 #[test]
 fn a_broker_that_connects_again_is_not_fenced() {
     for seed in 0..10 {

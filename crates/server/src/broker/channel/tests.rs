@@ -38,8 +38,8 @@ impl Quorum {
         let connector = Arc::new(self.network.clone());
         let options = ConnectionOptions::default();
         let timeout = Duration::from_secs(5);
-        let (active, troubles) = (self.active.subscribe(), Troubles::default());
-        Controllers::new(active, connector, options, timeout, troubles).channel()
+        let (active, last_errors) = (self.active.subscribe(), LastErrors::default());
+        Controllers::new(active, connector, options, timeout, last_errors).channel()
     }
 }
 

@@ -190,7 +190,7 @@ impl Keeper {
                     node: id,
                     after: self.registration_timeout,
                     last,
-                    asked: self.channel.troubles(),
+                    asked: self.channel.last_errors(),
                 });
             }
         }
@@ -207,7 +207,7 @@ impl Keeper {
             "no controller has taken this broker yet; it waits for {limit} at most \
              (initial.broker.registration.timeout.ms)"
         );
-        for (server, what) in self.channel.troubles() {
+        for (server, what) in self.channel.last_errors() {
             tracing::warn!(broker, %server, "a controller does not help: {what}");
         }
     }

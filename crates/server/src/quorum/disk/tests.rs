@@ -28,33 +28,33 @@ fn append(offset: i64) -> Append {
     }
 }
 
-/// Appends, and waits until all is said to be durable.
+/// Appends, and waits until every append is reported as durable.
 fn write_all(store: &Arc<Store>, durability: Durability) -> UnboundedReceiver<DiskEvent> {
-    let (events, mut told) = unbounded_channel();
+    let (events, mut received) = unbounded_channel();
     let disk = Disk::start(Arc::clone(store), durability, events).unwrap();
     for offset in 0..RECORDS {
         disk.append(append(offset), 7);
     }
     loop {
-        match told.blocking_recv() {
+        match received.blocking_recv() {
             Some(DiskEvent::Flushed(AppendId(id))) if id < RECORDS as u64 => {}
-            Some(DiskEvent::Flushed(_)) => return told,
+            Some(DiskEvent::Flushed(_)) => return received,
             other => panic!("{other:?}"),
         }
     }
 }
 
 #[test]
-fn what_a_voter_has_survives_a_crash() {
+fn voter_log_survives_a_crash() {
     let dir = MemDir::default();
     write_all(&open(&dir), Durability::Flushed);
     dir.crash(Crash::Lose, |_| 0);
     assert_eq!(open(&dir).log().end(), Offset(RECORDS));
 }
 
-/// Whatever a crash leaves of an observer's log, it opens, and has what was before.
+/// After any crash, an observer's log opens and holds a prefix of its records.
 #[test]
-fn what_an_observer_has_may_be_lost_and_nothing_else() {
+fn observer_log_loses_at_most_a_suffix() {
     let mut lost = 0;
     for seed in 0..500_u64 {
         let dir = MemDir::default();
@@ -69,14 +69,14 @@ fn what_an_observer_has_may_be_lost_and_nothing_else() {
         let end = open(&dir).log().end();
         assert!(end <= Offset(RECORDS), "{end:?}");
         lost += u64::from(end < Offset(RECORDS));
-        // What is fetched again goes on where it ends.
+        // Fetching resumes at the log end.
         let store = open(&dir);
         store.log_mut().append(append(end.0).batches, 7).unwrap();
     }
     assert!(lost > 0);
 }
 
-/// The next start takes the log before a snapshot for flushed, and refuses it where it is not.
+/// Recovery assumes that the log before a snapshot was flushed.
 #[test]
 fn an_observer_flushes_before_a_snapshot() {
     let dir = MemDir::default();
@@ -84,7 +84,7 @@ fn an_observer_flushes_before_a_snapshot() {
     write_all(&store, Durability::Written);
     assert_eq!(store.log().flushed(), Offset(0));
     let end = Offset(RECORDS);
-    let (events, mut told) = unbounded_channel();
+    let (events, mut received) = unbounded_channel();
     let job = SnapshotJob {
         id: SnapshotId {
             end,
@@ -106,7 +106,7 @@ fn an_observer_flushes_before_a_snapshot() {
         },
     };
     job.start();
-    let made = told.blocking_recv();
+    let made = received.blocking_recv();
     assert!(
         matches!(made, Some(DiskEvent::SnapshotWritten { .. })),
         "{made:?}"

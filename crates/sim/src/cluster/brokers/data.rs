@@ -23,7 +23,7 @@ impl Cluster {
     pub(super) fn fetch_all(&mut self, id: BrokerId) {
         let now = self.now;
         let stops = self.broker_plan().flaw == Some(Flaw::StopsFetching);
-        let life = self.nodes[&id].life;
+        let generation = self.nodes[&id].generation;
         let Some(broker) = self.brokers.get_mut(&id) else {
             return;
         };
@@ -47,7 +47,7 @@ impl Cluster {
             let fetch = Mail::Fetch {
                 to,
                 from: id,
-                life,
+                generation,
                 broker_epoch,
                 partitions,
             };
@@ -59,7 +59,7 @@ impl Cluster {
     pub(in crate::cluster) fn fetch_asked(
         &mut self,
         id: BrokerId,
-        (from, life, broker_epoch): (BrokerId, u64, i64),
+        (from, generation, broker_epoch): (BrokerId, u64, i64),
         partitions: Vec<(Place, Fetch)>,
     ) {
         let flaw = self.broker_plan().flaw;
@@ -94,7 +94,7 @@ impl Cluster {
         self.ask_for_isrs(id);
         let mail = Mail::Fetched {
             to: from,
-            life,
+            generation,
             from: id,
             partitions: answers,
         };

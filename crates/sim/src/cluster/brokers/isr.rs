@@ -9,7 +9,7 @@ use klamm_protocol::messages::alter_partition::{
 use klamm_protocol::{BrokerId, ErrorCode};
 use klamm_replica::CommittedIsr;
 
-use crate::broker::Errand;
+use crate::broker::RequestKind;
 use crate::checker;
 use crate::cluster::Cluster;
 
@@ -33,7 +33,7 @@ impl Cluster {
         let Some(broker_epoch) = broker.run.epoch else {
             return;
         };
-        if broker.is_out_on(Errand::AlterPartition) {
+        if broker.has_in_flight(RequestKind::AlterPartition) {
             return;
         }
         let mut topics = Vec::new();
@@ -63,7 +63,7 @@ impl Cluster {
             topics,
             ..Default::default()
         };
-        self.go_on(id, Errand::AlterPartition, request.into());
+        self.go_on(id, RequestKind::AlterPartition, request.into());
     }
 
     /// The controller has decided on ISRs, or did not answer.

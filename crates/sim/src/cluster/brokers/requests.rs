@@ -8,28 +8,28 @@ use klamm_protocol::messages::broker_heartbeat::{BrokerHeartbeatRequest, BrokerH
 use klamm_protocol::messages::broker_registration::{BrokerRegistrationRequest, Feature};
 use klamm_protocol::{BrokerId, ErrorCode};
 
-use crate::asks::{Ask, Party, Reply};
-use crate::broker::Errand;
+use crate::broker::RequestKind;
 use crate::cluster::Cluster;
 use crate::controller::CLUSTER_ID;
+use crate::requests::{Party, Request, Response};
 
 /// How often a broker is told that it is not registered before somebody starts it anew.
 const MAX_DISOWNED: u32 = 5;
 
 impl Cluster {
     /// Sends something to whoever the broker takes for the controller.
-    pub(super) fn go_on(&mut self, id: BrokerId, errand: Errand, ask: Ask) {
+    pub(super) fn go_on(&mut self, id: BrokerId, kind: RequestKind, ask: Request) {
         let node = &self.nodes[&id];
         let leader = node.raft.as_ref().and_then(|raft| raft.leader());
         let to = leader.unwrap_or_else(|| BrokerId(self.rng.i32(1..=self.plan.voters as i32)));
         let from = Party::Broker {
             id,
-            life: self.nodes[&id].life,
+            generation: self.nodes[&id].generation,
             connection: self.brokers[&id].connection,
         };
         let ticket = self.ask(from, to, ask);
         if let Some(broker) = self.brokers.get_mut(&id) {
-            broker.run.open.insert(ticket, errand);
+            broker.run.open.insert(ticket, kind);
         }
     }
 
@@ -53,7 +53,7 @@ impl Cluster {
             previous_broker_epoch: broker.run.previous_epoch,
             ..Default::default()
         };
-        self.go_on(id, Errand::Register, request.into());
+        self.go_on(id, RequestKind::Register, request.into());
     }
 
     pub(super) fn beat(&mut self, id: BrokerId) {
@@ -66,13 +66,13 @@ impl Cluster {
             offline_log_dirs: broker.failed.iter().copied().collect(),
             ..Default::default()
         };
-        self.go_on(id, Errand::Beat, request.into());
+        self.go_on(id, RequestKind::Heartbeat, request.into());
     }
 
     /// Tells the controller in which directories replicas are.
     pub(super) fn assign_dirs(&mut self, id: BrokerId) {
         let broker = &self.brokers[&id];
-        if broker.is_out_on(Errand::AssignDirs) {
+        if broker.has_in_flight(RequestKind::AssignDirs) {
             return;
         }
         let topics = broker.image().topics();
@@ -103,7 +103,7 @@ impl Cluster {
             directories,
             ..Default::default()
         };
-        self.go_on(id, Errand::AssignDirs, request.into());
+        self.go_on(id, RequestKind::AssignDirs, request.into());
     }
 
     /// The controller has answered, or its answer is not waited for any more.
@@ -111,31 +111,31 @@ impl Cluster {
         &mut self,
         id: BrokerId,
         ticket: u64,
-        reply: Option<Reply>,
+        reply: Option<Response>,
     ) {
         let now = self.now;
         let beat_every = self.broker_plan().heartbeat;
         let Some(broker) = self.brokers.get_mut(&id) else {
             return;
         };
-        let Some(errand) = broker.run.open.remove(&ticket) else {
+        let Some(kind) = broker.run.open.remove(&ticket) else {
             return;
         };
         match reply {
-            Some(Reply::Register(response)) if response.error_code == 0 => {
+            Some(Response::Register(response)) if response.error_code == 0 => {
                 broker.run.epoch = Some(response.broker_epoch);
                 broker.run.next_beat = now;
                 self.publish(id);
             }
-            Some(Reply::Beat(response)) => {
+            Some(Response::Heartbeat(response)) => {
                 broker.run.next_beat = now + beat_every;
                 self.beat_answered(id, &response);
             }
-            Some(Reply::AlterPartition(response)) => self.isr_answered(id, Ok(response)),
-            Some(Reply::NotController) if errand == Errand::AlterPartition => {
+            Some(Response::AlterPartition(response)) => self.isr_answered(id, Ok(response)),
+            Some(Response::NotController) if kind == RequestKind::AlterPartition => {
                 self.isr_answered(id, Err(ErrorCode::NOT_CONTROLLER));
             }
-            _ if errand == Errand::AlterPartition => {
+            _ if kind == RequestKind::AlterPartition => {
                 self.isr_answered(id, Err(ErrorCode::NETWORK_EXCEPTION));
             }
             _ => {}

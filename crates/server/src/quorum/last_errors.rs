@@ -1,3 +1,5 @@
+//! Remembers why each controller could not be used, for start-up diagnostics.
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -5,43 +7,42 @@ use klamm_net::ServerAddress;
 use klamm_protocol::ErrorCode;
 use klamm_raft::Response;
 
-/// How many nodes are remembered: more than a quorum has.
-const MOST: usize = 32;
+/// More addresses than any quorum has.
+const MAX_ADDRESSES: usize = 32;
 
-/// What was wrong the last time with each node that was asked, for people who wait for one that
-/// leads. Clones are the same.
+/// The last error of each controller address. Clones share their state.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Troubles(Arc<Mutex<BTreeMap<ServerAddress, String>>>);
+pub(crate) struct LastErrors(Arc<Mutex<BTreeMap<ServerAddress, String>>>);
 
-impl Troubles {
-    /// What is wrong with the nodes that were asked.
+impl LastErrors {
+    /// The controllers whose last request failed, with the errors.
     pub(crate) fn all(&self) -> Vec<(ServerAddress, String)> {
         let all = self.lock();
         let all = all.iter();
-        all.map(|(server, what)| (server.clone(), what.clone()))
+        all.map(|(server, error)| (server.clone(), error.clone()))
             .collect()
     }
 
-    /// A node is about to be asked.
-    pub(super) fn asking(&self, server: &ServerAddress) {
+    /// Marks a controller as unresponsive until its first result.
+    pub(super) fn connecting(&self, server: &ServerAddress) {
         if !self.lock().contains_key(server) {
-            self.note(server, Some("it has not answered yet".to_owned()));
+            self.record(server, Some("no response yet".to_owned()));
         }
     }
 
-    /// What an asked node did.
-    pub(super) fn note(&self, server: &ServerAddress, trouble: Option<String>) {
+    /// Records the result of a request.
+    pub(super) fn record(&self, server: &ServerAddress, error: Option<String>) {
         let mut all = self.lock();
-        match trouble {
+        match error {
             None => {
                 all.remove(server);
             }
-            Some(trouble) => {
-                if all.len() >= MOST && !all.contains_key(server) {
-                    // Nodes have other addresses now and then.
+            Some(error) => {
+                if all.len() >= MAX_ADDRESSES && !all.contains_key(server) {
+                    // Addresses can change, so the map must be bounded.
                     all.pop_first();
                 }
-                all.insert(server.clone(), trouble);
+                all.insert(server.clone(), error);
             }
         }
     }
@@ -51,8 +52,8 @@ impl Troubles {
     }
 }
 
-/// What is wrong with a node that answers.
-pub(super) fn of_answer(response: &Response) -> Option<String> {
+/// Describes the error in a Fetch response.
+pub(super) fn response_error(response: &Response) -> Option<String> {
     let Response::Fetch(response) = response else {
         return None;
     };
@@ -72,16 +73,16 @@ pub(super) fn of_answer(response: &Response) -> Option<String> {
     let mut leaders = partitions.map(|partition| partition.current_leader.leader_id);
     Some(match code {
         ErrorCode::INCONSISTENT_CLUSTER_ID => {
-            "it is a controller of another cluster than this node's directories".to_owned()
+            "its cluster id differs from the one in this node's meta.properties".to_owned()
         }
         ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::FENCED_LEADER_EPOCH => {
-            // Another is asked next.
+            // The next request goes to the leader.
             if leaders.any(|leader| leader >= 0) {
                 return None;
             }
-            "it answers, and knows of no controller that leads".to_owned()
+            "reachable, but it knows no active controller".to_owned()
         }
-        code => format!("it answers {code}; check that it is a listener for controllers"),
+        code => format!("responded with {code}; check that it is a controller listener"),
     })
 }
 
@@ -93,7 +94,7 @@ mod tests {
 
     use super::*;
 
-    fn answer(code: ErrorCode, leader: i32) -> Response {
+    fn response(code: ErrorCode, leader: i32) -> Response {
         let partition = PartitionData {
             error_code: code.0,
             current_leader: LeaderIdAndEpoch {
@@ -112,30 +113,33 @@ mod tests {
     }
 
     #[test]
-    fn answers_say_what_is_wrong() {
-        assert_eq!(of_answer(&answer(ErrorCode::NONE, 1)), None);
+    fn fetch_errors_are_described() {
+        assert_eq!(response_error(&response(ErrorCode::NONE, 1)), None);
         let not_leader = ErrorCode::NOT_LEADER_OR_FOLLOWER;
-        assert_eq!(of_answer(&answer(not_leader, 2)), None);
-        let said = of_answer(&answer(not_leader, -1)).unwrap();
-        assert_eq!(said, "it answers, and knows of no controller that leads");
-        let said = of_answer(&answer(ErrorCode::UNKNOWN_TOPIC_ID, -1)).unwrap();
-        assert!(said.starts_with("it answers UNKNOWN_TOPIC_ID"), "{said}");
+        assert_eq!(response_error(&response(not_leader, 2)), None);
+        let message = response_error(&response(not_leader, -1)).unwrap();
+        assert_eq!(message, "reachable, but it knows no active controller");
+        let message = response_error(&response(ErrorCode::UNKNOWN_TOPIC_ID, -1)).unwrap();
+        assert!(
+            message.starts_with("responded with UNKNOWN_TOPIC_ID"),
+            "{message}"
+        );
     }
 
     #[test]
-    fn the_last_word_of_each_node_counts() {
-        let troubles = Troubles::default();
+    fn only_the_last_error_of_a_controller_is_kept() {
+        let last_errors = LastErrors::default();
         let server = |port| ServerAddress::new("a", port);
         for port in 1..=100 {
-            troubles.asking(&server(port));
-            troubles.note(&server(port), Some("gone".into()));
+            last_errors.connecting(&server(port));
+            last_errors.record(&server(port), Some("gone".into()));
         }
-        assert_eq!(troubles.all().len(), MOST);
+        assert_eq!(last_errors.all().len(), MAX_ADDRESSES);
         for port in 1..100 {
-            troubles.note(&server(port), None);
+            last_errors.record(&server(port), None);
         }
-        troubles.note(&server(100), Some("refused".into()));
-        troubles.asking(&server(100));
-        assert_eq!(troubles.all(), [(server(100), "refused".to_owned())]);
+        last_errors.record(&server(100), Some("refused".into()));
+        last_errors.connecting(&server(100));
+        assert_eq!(last_errors.all(), [(server(100), "refused".to_owned())]);
     }
 }

@@ -1,4 +1,4 @@
-//! What is asked of a controller, and what it answers.
+//! The controller requests and responses that are simulated.
 
 use klamm_protocol::BrokerId;
 use klamm_protocol::messages::alter_partition::{AlterPartitionRequest, AlterPartitionResponse};
@@ -28,42 +28,42 @@ use klamm_protocol::messages::unregister_broker::{
     UnregisterBrokerRequest, UnregisterBrokerResponse,
 };
 
-/// Who asks.
+/// The sender of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Party {
     Client,
     Broker {
         id: BrokerId,
-        /// The run of it.
-        life: u64,
+        /// The number of times the broker has started.
+        generation: u64,
         connection: u64,
     },
 }
 
-macro_rules! asks {
+macro_rules! requests {
     ($($name:ident($request:ident, $response:ty),)+) => {
         /// A request.
         #[derive(Clone, Debug)]
-        pub(crate) enum Ask {
+        pub(crate) enum Request {
             $($name($request),)+
         }
 
-        /// An answer.
+        /// A response.
         #[derive(Clone, Debug)]
-        #[allow(dead_code, reason = "the client looks at no more than whether it was answered")]
-        pub(crate) enum Reply {
-            /// The node is not the active controller, or does not know whether it has done it.
+        #[allow(dead_code, reason = "the client ignores most response bodies")]
+        pub(crate) enum Response {
+            /// The node is a standby, or stepped down before the commit.
             NotController,
             $($name($response),)+
         }
 
-        $(impl From<$request> for Ask {
+        $(impl From<$request> for Request {
             fn from(request: $request) -> Self {
                 Self::$name(request)
             }
         })+
 
-        $(impl From<$response> for Reply {
+        $(impl From<$response> for Response {
             fn from(response: $response) -> Self {
                 Self::$name(response)
             }
@@ -71,9 +71,9 @@ macro_rules! asks {
     };
 }
 
-asks! {
+requests! {
     Register(BrokerRegistrationRequest, BrokerRegistrationResponse),
-    Beat(BrokerHeartbeatRequest, BrokerHeartbeatResponse),
+    Heartbeat(BrokerHeartbeatRequest, BrokerHeartbeatResponse),
     AlterPartition(AlterPartitionRequest, AlterPartitionResponse),
     AssignDirs(AssignReplicasToDirsRequest, AssignReplicasToDirsResponse),
     CreateTopics(CreateTopicsRequest, CreateTopicsResponse),
