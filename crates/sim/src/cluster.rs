@@ -282,7 +282,7 @@ impl Cluster {
 
     fn tick_controller(&mut self, id: BrokerId) -> Result<(), Halt> {
         let now = self.clock();
-        let queued_since = self.controllers.get(&id).and_then(Controller::queued_since);
+        let queued_since = self.queued_since(id);
         let node = self.node(id);
         if let (Some(runtime), Some(raft)) = (&mut node.runtime, &mut node.raft) {
             runtime.tick(raft, now, queued_since);
@@ -295,8 +295,13 @@ impl Cluster {
     /// Extra ticks are harmless, so a scheduled one is never cancelled.
     fn schedule_tick(&mut self, id: BrokerId) {
         let now = self.now;
+        // A deadline stays overdue until the backlog is served, so time must pass between ticks.
+        let earliest = match self.queued_since(id) {
+            Some(_) => now + Duration::from_millis(10),
+            None => now,
+        };
         let node = self.node(id);
-        if let Some(at) = node.deadline().map(|at| at.max(now))
+        if let Some(at) = node.deadline().map(|at| at.max(earliest))
             && node.next_tick.is_none_or(|next| next > at || next <= now)
         {
             node.next_tick = Some(at);

@@ -152,11 +152,18 @@ impl Node {
         let mut fixture = Fixture::new(2);
         fixture.topic("orders", &[&[1, 2]]);
         let mut node = Self::new(1, &fixture);
-        node.drain();
+        node.bootstrap();
         assert!(node.runtime.is_activating());
         node.flush();
         assert!(node.runtime.is_active() && !node.runtime.is_activating());
         node
+    }
+
+    /// Writes the fixture, then activates again so that its brokers get sessions.
+    fn bootstrap(&mut self) {
+        self.drain();
+        self.runtime.active = None;
+        self.drain();
     }
 
     fn poll(&mut self) -> Result<Option<Output<&'static str>>, Error<&'static str>> {
@@ -294,10 +301,12 @@ fn nothing_is_sent_or_written_after_a_failed_persist() {
             request: Request::Vote(VoteRequest::default()),
         };
         node.raft.handle_request(vote, node.now);
-        assert_eq!(node.poll().is_err(), is_full);
-        node.storage.is_full = false;
-        let responded = std::iter::from_fn(|| node.poll().unwrap())
-            .any(|output| matches!(output, Output::Raft(klamm_raft::Effect::Respond(_))));
+        // This driver ignores errors and keeps polling.
+        let results: Vec<_> = std::iter::from_fn(|| node.poll().transpose()).collect();
+        assert_eq!(results.iter().any(Result::is_err), is_full);
+        let responded = results
+            .iter()
+            .any(|result| matches!(result, Ok(Output::Raft(klamm_raft::Effect::Respond(_)))));
         assert_eq!(responded, !is_full);
         assert_eq!(node.storage.log.is_empty(), is_full);
     }
@@ -339,7 +348,7 @@ fn rebalance_yields_after_each_round() {
     }
     let mut node = Node::new(1, &fixture);
     node.runtime.config.rebalance_interval = Some(Duration::from_millis(10));
-    node.drain();
+    node.bootstrap();
     for remaining in [1_500, 500, 0] {
         assert_eq!(
             node.runtime.deadline(&node.raft),

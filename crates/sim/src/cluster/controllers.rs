@@ -29,12 +29,6 @@ pub(super) struct Controller {
     pub(super) applied: Offset,
 }
 
-impl Controller {
-    pub(super) fn queued_since(&self) -> Option<Duration> {
-        self.inbox.front().map(|inbound| inbound.arrived)
-    }
-}
-
 #[derive(Debug)]
 struct Inbound {
     from: Party,
@@ -60,6 +54,10 @@ impl Cluster {
 
     fn controller(&mut self, id: BrokerId) -> &mut Controller {
         self.controllers.get_mut(&id).expect("the node is a voter")
+    }
+
+    pub(super) fn queued_since(&self, id: BrokerId) -> Option<Duration> {
+        Some(self.controllers.get(&id)?.inbox.front()?.arrived)
     }
 
     pub(super) fn start_controller(&mut self, id: BrokerId) {
