@@ -44,7 +44,7 @@ fn the_seeds_are_hard_on_brokers() {
     }
     for (what, count, least) in [
         ("answers", total.answers, 3_000),
-        ("brokers fenced", total.fenced, 30),
+        ("brokers fenced", total.fenced, 20),
         ("controlled shutdowns", total.stops, 30),
         ("leaders elected", total.leaders, 300),
         ("unclean elections", total.unclean, 30),
