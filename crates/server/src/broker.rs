@@ -6,26 +6,21 @@
 //! the broker does.
 
 mod apis;
-mod call;
+pub(crate) mod call;
 mod channel;
-mod combined;
-mod feed;
+pub(crate) mod combined;
+pub(crate) mod feed;
 mod follower;
-mod following;
 mod forward;
-mod lifecycle;
-mod node;
-mod observer;
+pub(crate) mod lifecycle;
+pub(crate) mod observer;
 mod published;
-mod publisher;
-mod questions;
-mod starting;
+pub(crate) mod publisher;
+pub(crate) mod questions;
+pub(crate) mod replicas;
 mod table;
 
-pub(crate) use channel::{ActiveController, ControllerChannel, Controllers};
+pub(crate) use channel::{ControllerChannel, Controllers};
 pub(crate) use lifecycle::Signals;
 pub use lifecycle::{LifecycleError, UnsupportedFeature};
-pub(crate) use node::Workers;
-pub use node::{BrokerFatal, BrokerNode};
 pub(crate) use published::{Changes, Published, Touched};
-pub(crate) use starting::{Network, Surroundings};

@@ -5,11 +5,11 @@
 //! nothing: it passes inputs to the runtime, and turns its outputs into I/O, log lines and metrics.
 
 mod active;
+mod apis;
 mod fatal;
 mod handle;
 mod node_info;
 mod outputs;
-mod peer;
 mod status;
 
 use std::sync::Arc;
@@ -21,21 +21,20 @@ use klamm_protocol::{BrokerId, ErrorCode, Offset, Uuid};
 use tokio::sync::oneshot;
 use tokio::time::sleep_until;
 
+use crate::metrics::{Meters, Paced};
+use crate::os::Clock;
+use crate::quorum::shared::Sharing;
+use crate::quorum::{DiskEvent, Quorum, QuorumAnswer, snapshot_policy};
+use crate::rpc::{Client, Peer, allows};
+use handle::{Inputs, Work};
+
 pub(crate) use active::{Active, CommitError};
+pub(crate) use apis::{ControllerService, Told, cluster_operations, unsupported};
 pub use fatal::Fatal;
 pub(crate) use handle::{Handle, Stopped, channels};
 pub(crate) use klamm_controller::runtime::Pending;
 pub(crate) use node_info::NodeInfo;
-pub(crate) use peer::{ConnectionId, Peer};
 pub(crate) use status::Readiness;
-
-use crate::client::{Client, allows};
-use crate::clock::Clock;
-use crate::metrics::Meters;
-use crate::paced::Paced;
-use crate::quorum::{DiskEvent, Quorum, QuorumAnswer, snapshot_policy};
-use crate::shared::Sharing;
-use handle::{Inputs, Work};
 
 /// The most requests that are handled between two ticks.
 const MAX_BATCH: usize = 100;

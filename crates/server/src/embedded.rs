@@ -17,14 +17,13 @@ use klamm_protocol::BrokerId;
 use tempfile::TempDir;
 use tokio::sync::watch;
 
-pub use builder::EmbeddedClusterBuilder;
-pub use error::EmbeddedError;
-
-use crate::broker::{Network, Workers};
+use crate::node::{BrokerNode, ControllerNode, Network, Workers};
 use crate::settings::effects::is_for_other_role;
 use crate::settings::{BrokerSettings, ControllerSettings};
-use crate::{BrokerNode, ControllerNode};
 use links::Links;
+
+pub use builder::EmbeddedClusterBuilder;
+pub use error::EmbeddedError;
 
 /// The id of the controller; brokers count from 1.
 const CONTROLLER: BrokerId = BrokerId(100);

@@ -10,6 +10,7 @@ mod error;
 mod features;
 mod problems;
 mod scram;
+mod snapshot;
 #[cfg(test)]
 mod tests;
 mod voters;
@@ -19,7 +20,12 @@ use klamm_metadata::{MetadataVersion, Record};
 use klamm_protocol::{BrokerId, Uuid};
 use klamm_raft::VoterSet;
 
+use crate::os::random_uuid;
+use crate::settings::NodeSettings;
+
 pub use klamm_raft::Voter;
+pub(crate) use snapshot::SnapshotBatches;
+pub(crate) use write::METADATA_DIR;
 
 pub use directories::{DirectoryState, Inspected, inspect};
 pub use error::FormatError;
@@ -27,9 +33,6 @@ pub use features::{FeatureLevel, ParseFeatureLevelError};
 pub use problems::problems;
 pub use scram::{NewScramCredential, ParseScramError};
 pub use voters::{InitialController, ParseInitialControllerError};
-
-use crate::machine::random_uuid;
-use crate::settings::NodeSettings;
 
 /// What directories are to be formatted for.
 #[derive(Clone, Debug)]

@@ -1,6 +1,7 @@
 //! What a controller tells of itself: names are those that Apache Kafka's JMX metrics get from the
 //! usual exporter, and klamm's own where there are none.
 
+mod log_limiter;
 mod meters;
 mod table;
 #[cfg(test)]
@@ -8,6 +9,7 @@ mod tests;
 mod text;
 mod window;
 
+pub(crate) use log_limiter::Paced;
 pub(crate) use meters::Meters;
 pub(crate) use window::Summary;
 
@@ -15,8 +17,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use klamm_protocol::BrokerId;
-
-use crate::listener::Tally;
 
 static DROPPED_LOG_LINES: AtomicU64 = AtomicU64::new(0);
 
@@ -85,6 +85,19 @@ pub(crate) enum BrokerState {
     Fenced = 10,
     ControlledShutdown = 20,
     Active = 30,
+}
+
+/// What became of the connections of a listener.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Tally {
+    /// How many there are.
+    pub(crate) open: usize,
+    /// How many were accepted since the start.
+    pub(crate) accepted: u64,
+    /// How many were closed at once, since there were too many.
+    pub(crate) refused: u64,
+    /// Reserved request memory of the broker or controller that owns the listener.
+    pub(crate) request_bytes: usize,
 }
 
 /// All that a scrape is made of.

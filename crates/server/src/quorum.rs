@@ -8,6 +8,7 @@
 mod disk;
 mod last_errors;
 mod replay;
+pub(crate) mod shared;
 mod snapshots;
 mod storage;
 mod store;
@@ -27,18 +28,18 @@ use klamm_raft::{
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
 
+use crate::metrics::Paced;
+use storage::LogStorage;
+use store::offset_and_epoch;
+
 pub(crate) use disk::{DiskEvent, Durability};
 pub(crate) use last_errors::LastErrors;
 pub use replay::ReplayError;
 pub(crate) use replay::records;
 pub(crate) use snapshots::snapshot_policy;
 pub use store::StoreError;
-pub(crate) use store::{Loaded, METADATA_DIR, Opened, Store};
+pub(crate) use store::{Loaded, Opened, Store};
 pub(crate) use transport::{Outcome, Transport};
-
-use crate::paced::Paced;
-use storage::LogStorage;
-use store::offset_and_epoch;
 
 /// The most distinct incidents that the log rate limiter tracks. Peers influence their text.
 const MAX_INCIDENTS: usize = 100;

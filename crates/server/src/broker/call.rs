@@ -7,49 +7,49 @@ use klamm_protocol::{ApiKey, BrokerId, Request, frame};
 use tokio::sync::watch;
 
 use super::{ControllerChannel, Published, table};
-use crate::apis::{Answering, Unserved, decode, encode, unsupported};
-use crate::listener::{Answer, Order, Origin, Service};
-use crate::replicas::Replicas;
+use crate::broker::replicas::Replicas;
+use crate::controller::unsupported;
+use crate::rpc::{Answer, Answering, Order, Origin, Service, Unserved, decode, encode};
 use crate::settings::BrokerSettings;
 
 /// What the APIs of a broker have.
 #[derive(Debug)]
 pub(crate) struct Serving {
     /// This broker.
-    pub(super) id: BrokerId,
+    pub(crate) id: BrokerId,
     /// The cluster's id.
-    pub(super) cluster_id: String,
+    pub(crate) cluster_id: String,
     /// The configuration.
-    pub(super) settings: BrokerSettings,
+    pub(crate) settings: BrokerSettings,
     /// What the broker knows of the cluster.
-    pub(super) published: watch::Receiver<Published>,
+    pub(crate) published: watch::Receiver<Published>,
     /// Its replicas.
-    pub(super) replicas: Replicas,
+    pub(crate) replicas: Replicas,
     /// The way to the controller for what clients ask of it.
-    pub(super) forwarding: ControllerChannel,
+    pub(crate) forwarding: ControllerChannel,
 }
 
 impl Serving {
     /// The cluster as it is known now.
-    pub(super) fn published(&self) -> Published {
+    pub(crate) fn published(&self) -> Published {
         self.published.borrow().clone()
     }
 }
 
 /// A request's circumstances, as handlers see them.
 #[derive(Clone, Debug)]
-pub(super) struct Call {
+pub(crate) struct Call {
     /// The version of the request, and so of its answer.
-    pub(super) version: i16,
+    pub(crate) version: i16,
     /// Where it came from.
-    pub(super) origin: Origin,
+    pub(crate) origin: Origin,
     /// What serves it.
-    pub(super) broker: Arc<Serving>,
+    pub(crate) broker: Arc<Serving>,
 }
 
 impl Call {
     /// Answers from the metadata alone, as a controller does that is asked.
-    pub(super) fn told<R>(&self, answer: impl FnOnce(&View<'_>) -> R) -> Reply<R> {
+    pub(crate) fn told<R>(&self, answer: impl FnOnce(&View<'_>) -> R) -> Reply<R> {
         let published = self.broker.published();
         match View::new(&published.image, &self.broker.settings.configs) {
             Some(view) => Reply::Answer(answer(&view)),
@@ -61,7 +61,7 @@ impl Call {
 
 /// What becomes of a request.
 #[derive(Debug)]
-pub(super) enum Reply<R> {
+pub(crate) enum Reply<R> {
     /// It is answered.
     Answer(R),
     /// It wants no answer.
@@ -71,14 +71,14 @@ pub(super) enum Reply<R> {
 }
 
 /// An API that a broker serves by itself.
-pub(super) trait Serve: Request {
+pub(crate) trait Serve: Request {
     /// Serves a request.
     fn serve(self, call: Call) -> impl Future<Output = Reply<Self::Response>> + Send;
 }
 
 /// A broker, as its listeners reach it.
 #[derive(Clone, Debug)]
-pub(super) struct BrokerService(pub(super) Arc<Serving>);
+pub(crate) struct BrokerService(pub(crate) Arc<Serving>);
 
 impl Service for BrokerService {
     async fn serve(&self, origin: Origin, frame: Bytes) -> Result<Option<Answer>, Unserved> {
@@ -115,7 +115,7 @@ impl Service for BrokerService {
 }
 
 /// Serves a request of an API that the broker answers by itself.
-pub(super) fn served<R: Serve>(call: Call, frame: Bytes) -> Answering<Option<Answer>> {
+pub(crate) fn served<R: Serve>(call: Call, frame: Bytes) -> Answering<Option<Answer>> {
     Answering::new(async move {
         let (header, request) = decode::<R>(&frame)?;
         // What is still needed of it is in the request.

@@ -13,45 +13,17 @@ use klamm_protocol::messages::assign_replicas_to_dirs::AssignReplicasToDirsReque
 use klamm_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
 use klamm_protocol::messages::broker_registration::BrokerRegistrationRequest;
 use klamm_protocol::messages::envelope::EnvelopeRequest;
-use klamm_protocol::{ApiKey, BrokerId, ErrorCode, LeaderEpoch, Request, VersionRange};
-use klamm_raft::{Node, Raft};
+use klamm_protocol::{ApiKey, ErrorCode, Request, VersionRange};
 use thiserror::Error;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::quorum::LastErrors;
+use crate::quorum::shared::ActiveController;
 
 /// The least and the longest pause before a request is sent again.
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
-
-/// The controller that leads, as the metadata quorum says.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ActiveController {
-    /// Its node.
-    pub(crate) id: BrokerId,
-    /// Its epoch.
-    pub(crate) epoch: LeaderEpoch,
-    /// Where it listens for controllers and brokers.
-    pub(crate) address: ServerAddress,
-}
-
-impl ActiveController {
-    /// The one that a node knows of, by the listener that it reaches controllers by.
-    pub(crate) fn of(raft: &Raft) -> Option<Self> {
-        let Node { id, endpoint } = raft.leader_node()?;
-        Some(Self {
-            id,
-            epoch: raft.epoch(),
-            address: ServerAddress::new(endpoint.host, endpoint.port),
-        })
-    }
-
-    /// Whether it is the same node, perhaps in a later epoch.
-    fn is_where(&self, other: &Self) -> bool {
-        (self.id, &self.address) == (other.id, &other.address)
-    }
-}
 
 /// A request that brokers send to the active controller, again if its answer is lost: what is in an
 /// envelope may then be done already, and answered so, as with Apache Kafka's brokers.

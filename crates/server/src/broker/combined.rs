@@ -6,12 +6,12 @@ use tokio::sync::oneshot;
 
 use super::feed::Feed;
 use super::follower::Follower;
+use crate::quorum::shared::Shared;
 use crate::quorum::{Loaded, StoreError};
-use crate::shared::Shared;
 
 /// Follows the log of its own node's controller.
 #[derive(Debug)]
-pub(super) struct Combined {
+pub(crate) struct Combined {
     shared: Shared,
     /// Nothing until the files were read for the first time.
     follower: Option<Follower>,
@@ -19,7 +19,7 @@ pub(super) struct Combined {
 }
 
 impl Combined {
-    pub(super) fn new(shared: Shared, feed: Feed) -> Self {
+    pub(crate) fn new(shared: Shared, feed: Feed) -> Self {
         Self {
             shared,
             follower: None,
@@ -28,7 +28,7 @@ impl Combined {
     }
 
     /// Runs until it is told to stop, or cannot go on.
-    pub(super) async fn run(mut self, mut stop: oneshot::Receiver<()>) -> Result<(), StoreError> {
+    pub(crate) async fn run(mut self, mut stop: oneshot::Receiver<()>) -> Result<(), StoreError> {
         loop {
             self.follow()?;
             let changed = tokio::select! {

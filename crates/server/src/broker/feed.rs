@@ -7,7 +7,7 @@ use super::{Published, Touched};
 /// What the observer has for the rest of the broker. What is not taken in time is joined with what
 /// comes after it, so that it is never more than one image.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Feed(Arc<Shared>);
+pub(crate) struct Feed(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
@@ -17,7 +17,7 @@ struct Shared {
 
 impl Feed {
     /// Hands over what is known now, and what changed since the last time.
-    pub(super) fn put(&self, published: Published, touched: Touched) {
+    pub(crate) fn put(&self, published: Published, touched: Touched) {
         {
             let mut next = self.0.next.lock().unwrap_or_else(PoisonError::into_inner);
             let mut all = next.take().map(|(_, touched)| touched).unwrap_or_default();
@@ -28,7 +28,7 @@ impl Feed {
     }
 
     /// Waits for news.
-    pub(super) async fn next(&self) -> (Published, Touched) {
+    pub(crate) async fn next(&self) -> (Published, Touched) {
         loop {
             let next = {
                 let mut next = self.0.next.lock().unwrap_or_else(PoisonError::into_inner);

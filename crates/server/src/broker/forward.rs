@@ -21,9 +21,7 @@ use klamm_protocol::{EncodeError, ErrorCode, Segments, Uuid, encode as encode_me
 use tokio::time::{Instant, timeout};
 
 use super::call::Call;
-use crate::apis::{Answering, Api, Unserved, decode, encode};
-use crate::client::Client;
-use crate::listener::Answer;
+use crate::rpc::{Answer, Answering, Api, Client, Unserved, decode, encode};
 
 pub(super) use configs::{ConfigRequest, validated};
 

@@ -12,7 +12,7 @@ use klamm_protocol::messages::broker_registration::BrokerRegistrationResponse;
 use klamm_protocol::{BrokerId, ErrorCode, Offset, Uuid, VersionRange};
 use thiserror::Error;
 
-pub(super) use run::Keeper;
+pub(crate) use run::Keeper;
 pub(crate) use run::Signals;
 
 /// How soon the next heartbeat follows while something is waited for.
@@ -20,7 +20,7 @@ const SOON: Duration = Duration::from_millis(10);
 
 /// Where a broker is in its life.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Stage {
+pub(crate) enum Stage {
     /// The controller does not know it yet.
     Registering,
     /// It has still to see the record of its own registration.
@@ -135,7 +135,7 @@ fn refused_text(code: ErrorCode) -> &'static str {
 }
 
 /// The features of a cluster that brokers with these levels do not support.
-pub(super) fn unsupported(
+pub(crate) fn unsupported(
     finalized: &Features,
     supported: &[(&'static str, VersionRange)],
 ) -> Vec<UnsupportedFeature> {
@@ -153,7 +153,7 @@ pub(super) fn unsupported(
 
 /// What to do about an answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Next {
+pub(crate) enum Next {
     /// Ask again after so long.
     After(Duration),
     /// Ask again after a pause: something is wrong, which is said.
@@ -164,7 +164,7 @@ pub(super) enum Next {
 
 /// A broker's place in its life. It decides what the next request says, and what an answer means.
 #[derive(Debug)]
-pub(super) struct Lifecycle {
+pub(crate) struct Lifecycle {
     id: BrokerId,
     heartbeat_interval: Duration,
     stage: Stage,
@@ -175,7 +175,7 @@ pub(super) struct Lifecycle {
 }
 
 impl Lifecycle {
-    pub(super) fn new(id: BrokerId, heartbeat_interval: Duration) -> Self {
+    pub(crate) fn new(id: BrokerId, heartbeat_interval: Duration) -> Self {
         Self {
             id,
             heartbeat_interval,
@@ -186,21 +186,21 @@ impl Lifecycle {
         }
     }
 
-    pub(super) fn stage(&self) -> Stage {
+    pub(crate) fn stage(&self) -> Stage {
         self.stage
     }
 
-    pub(super) fn epoch(&self) -> Option<BrokerEpoch> {
+    pub(crate) fn epoch(&self) -> Option<BrokerEpoch> {
         self.epoch
     }
 
     /// Everything is there to serve clients: the broker need not be fenced any longer.
-    pub(super) fn ready(&mut self) {
+    pub(crate) fn ready(&mut self) {
         self.is_ready = true;
     }
 
     /// Others are to lead what this broker leads, so that it can stop.
-    pub(super) fn shut_down(&mut self) {
+    pub(crate) fn shut_down(&mut self) {
         self.wants_shutdown = true;
         self.stage = match self.stage {
             // It leads nothing.
@@ -210,7 +210,7 @@ impl Lifecycle {
     }
 
     /// Takes the answer to a registration.
-    pub(super) fn registered(&mut self, response: &BrokerRegistrationResponse) -> Next {
+    pub(crate) fn registered(&mut self, response: &BrokerRegistrationResponse) -> Next {
         match ErrorCode(response.error_code) {
             ErrorCode::NONE => {
                 self.epoch = Some(BrokerEpoch(response.broker_epoch));
@@ -233,7 +233,7 @@ impl Lifecycle {
     }
 
     /// The next heartbeat: the broker has metadata up to `end`, and these directories have failed.
-    pub(super) fn heartbeat(&self, end: Offset, offline_dirs: Vec<Uuid>) -> BrokerHeartbeatRequest {
+    pub(crate) fn heartbeat(&self, end: Offset, offline_dirs: Vec<Uuid>) -> BrokerHeartbeatRequest {
         BrokerHeartbeatRequest {
             broker_id: self.id.0,
             broker_epoch: self.epoch.map_or(-1, |epoch| epoch.0),
@@ -247,7 +247,7 @@ impl Lifecycle {
     }
 
     /// Takes the answer to a heartbeat.
-    pub(super) fn heard(&mut self, response: &BrokerHeartbeatResponse) -> Next {
+    pub(crate) fn heard(&mut self, response: &BrokerHeartbeatResponse) -> Next {
         match ErrorCode(response.error_code) {
             ErrorCode::NONE => {}
             ErrorCode::STALE_BROKER_EPOCH => {

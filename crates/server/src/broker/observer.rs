@@ -8,17 +8,16 @@ use klamm_raft::Effect;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::sleep_until;
 
-use super::ActiveController;
 use super::feed::Feed;
 use super::follower::Follower;
-use crate::clock::Clock;
+use crate::os::Clock;
+use crate::quorum::shared::{ActiveController, set};
 use crate::quorum::{DiskEvent, Loaded, Outcome, Quorum, StoreError, Transport, snapshot_policy};
 use crate::settings::MetadataLogSettings;
-use crate::shared::set;
 
 /// Follows the metadata quorum.
 #[derive(Debug)]
-pub(super) struct Observer {
+pub(crate) struct Observer {
     clock: Clock,
     settings: MetadataLogSettings,
     quorum: Quorum,
@@ -31,21 +30,21 @@ pub(super) struct Observer {
 
 /// What comes in to the observer's task.
 #[derive(Debug)]
-pub(super) struct Inputs {
-    pub(super) disk: mpsc::UnboundedReceiver<DiskEvent>,
-    pub(super) outcomes: mpsc::UnboundedReceiver<Outcome>,
-    pub(super) stop: oneshot::Receiver<()>,
+pub(crate) struct Inputs {
+    pub(crate) disk: mpsc::UnboundedReceiver<DiskEvent>,
+    pub(crate) outcomes: mpsc::UnboundedReceiver<Outcome>,
+    pub(crate) stop: oneshot::Receiver<()>,
 }
 
 /// Where an observer says what it sees.
 #[derive(Debug)]
-pub(super) struct Outputs {
-    pub(super) active: watch::Sender<Option<ActiveController>>,
-    pub(super) feed: Feed,
+pub(crate) struct Outputs {
+    pub(crate) active: watch::Sender<Option<ActiveController>>,
+    pub(crate) feed: Feed,
 }
 
 impl Observer {
-    pub(super) fn new(
+    pub(crate) fn new(
         clock: Clock,
         settings: MetadataLogSettings,
         quorum: Quorum,
@@ -69,7 +68,7 @@ impl Observer {
     }
 
     /// Runs until it is told to stop, or cannot go on.
-    pub(super) async fn run(mut self, mut inputs: Inputs) -> Result<(), StoreError> {
+    pub(crate) async fn run(mut self, mut inputs: Inputs) -> Result<(), StoreError> {
         loop {
             self.settle()?;
             let deadline = self.deadline().map(|at| self.clock.instant(at).into());

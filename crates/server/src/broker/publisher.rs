@@ -6,24 +6,24 @@ use super::call::BrokerService;
 use super::feed::Feed;
 use super::lifecycle::{Signals, Stage};
 use super::{Published, Touched};
-use crate::listener::{Bound, Tallies, listen};
+use crate::rpc::{Bound, Tallies, listen};
 use crate::settings::max_request_memory;
 
 /// Hands on what the observer sees: first to the replicas, then to everything else.
 #[derive(Debug)]
-pub(super) struct Publisher {
-    pub(super) feed: Feed,
-    pub(super) published: watch::Sender<Published>,
-    pub(super) signals: Arc<Signals>,
-    pub(super) service: BrokerService,
-    pub(super) listeners: Vec<Bound>,
-    pub(super) tallies: Tallies,
-    pub(super) closing: watch::Receiver<bool>,
+pub(crate) struct Publisher {
+    pub(crate) feed: Feed,
+    pub(crate) published: watch::Sender<Published>,
+    pub(crate) signals: Arc<Signals>,
+    pub(crate) service: BrokerService,
+    pub(crate) listeners: Vec<Bound>,
+    pub(crate) tallies: Tallies,
+    pub(crate) closing: watch::Receiver<bool>,
 }
 
 impl Publisher {
     /// Runs until the broker stops.
-    pub(super) async fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         self.catch_up().await;
         // Nothing of it may be served before the controller says that it is all that counts.
         let broker = Arc::clone(&self.service.0);

@@ -6,13 +6,13 @@ use tokio::time::Instant;
 
 use super::channel::ToController;
 use super::{ControllerChannel, Controllers};
-use crate::replicas::Question;
+use crate::broker::replicas::Question;
 
 /// How long a question of the replicas is asked. They ask again by themselves.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Asks the active controller what replicas want to know. Each kind of question has a connection.
-pub(super) async fn ask(mut questions: mpsc::Receiver<Question>, controllers: Controllers) {
+pub(crate) async fn ask(mut questions: mpsc::Receiver<Question>, controllers: Controllers) {
     let [alter_partition, producer_ids, directories] = [(); 3].map(|()| controllers.channel());
     while let Some(question) = questions.recv().await {
         match question {

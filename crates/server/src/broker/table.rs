@@ -44,8 +44,7 @@ use klamm_protocol::{ApiKey, Request, VersionRange};
 use super::apis::fetched;
 use super::call::{Call, Serve, served};
 use super::forward::{Change, ConfigRequest, changed, forwarded, validated};
-use crate::apis::{Answering, Api};
-use crate::listener::Answer;
+use crate::rpc::{Answer, Answering, Api};
 
 /// An API that is served.
 pub(super) struct Row {

@@ -7,9 +7,9 @@ use klamm_protocol::{BrokerId, ErrorCode, Uuid};
 use thiserror::Error;
 
 use super::{NodeInfo, Responder};
-use crate::client::{Client, allows};
-use crate::clock::Now;
-use crate::paced::Paced;
+use crate::metrics::Paced;
+use crate::os::Now;
+use crate::rpc::{Client, allows};
 
 /// The active runtime, with the node's settings and authorizer.
 #[derive(Debug)]

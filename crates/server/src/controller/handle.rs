@@ -7,9 +7,9 @@ use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
 
 use super::Controller;
-use super::peer::{ConnectionId, Peer};
-use crate::clock::{Clock, Now};
+use crate::os::{Clock, Now};
 use crate::quorum::DiskEvent;
+use crate::rpc::{ConnectionId, Peer};
 
 /// The capacity of the work queue. A full queue applies backpressure to connections.
 const MAX_QUEUED: usize = 1_000;

@@ -5,7 +5,7 @@ use klamm_controller::runtime::Output;
 use klamm_raft::{Effect, SendError};
 
 use super::{Controller, Fatal, Responder};
-use crate::clock::Now;
+use crate::os::Now;
 
 impl Controller {
     pub(super) fn drain_outputs(&mut self) -> Result<(), Fatal> {

@@ -7,9 +7,8 @@ use klamm_protocol::BrokerId;
 
 use super::links::Links;
 use super::{Broker, CONTROLLER, EmbeddedCluster, EmbeddedError, Home};
-use crate::clock::Clock;
 use crate::format::{FormatError, InitialQuorum, Plan, Request};
-use crate::machine::random_uuid;
+use crate::os::{Clock, random_uuid};
 use crate::settings::NodeSettings;
 
 /// The most brokers; the controller's id comes after theirs.

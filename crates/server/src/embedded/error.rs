@@ -1,6 +1,5 @@
-use std::fmt;
-use std::io;
 use std::path::PathBuf;
+use std::{fmt, io};
 
 use klamm_config::{ConfigError, PropertiesError};
 use klamm_log::{LockError, LogError};
@@ -10,8 +9,9 @@ use thiserror::Error;
 
 use super::CONTROLLER;
 use super::builder::OWN;
+use crate::controller::Fatal;
 use crate::format::FormatError;
-use crate::{BrokerFatal, Fatal, StartError};
+use crate::node::{BrokerFatal, StartError};
 
 /// What is wrong with a cluster in this process. Keys of the nodes' configurations are named where
 /// somebody gave them, and not where they are the cluster's own.

@@ -2,8 +2,7 @@ use bytes::Bytes;
 use klamm_protocol::LeaderEpoch;
 use klamm_raft::{ControlRecord, KRaftVersion};
 
-use super::Beginning;
-use crate::snapshot::SnapshotBatches;
+use super::{Beginning, SnapshotBatches};
 
 /// The snapshot that a cluster begins with: what KRaft has to know, then the first records.
 pub(super) fn bootstrap(beginning: &Beginning, timestamp_ms: i64) -> [Bytes; 3] {

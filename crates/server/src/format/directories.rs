@@ -5,9 +5,8 @@ use std::path::{Path, PathBuf};
 use klamm_log::{LogError, MetaProperties, OsDir};
 use klamm_protocol::Uuid;
 
-use super::{DirectoryKind, FormatError, PlannedDirectory, Request};
-use crate::machine::random_uuid;
-use crate::quorum::METADATA_DIR;
+use super::{DirectoryKind, FormatError, METADATA_DIR, PlannedDirectory, Request};
+use crate::os::random_uuid;
 use crate::settings::NodeSettings;
 
 /// A directory of a node, and what is in it.

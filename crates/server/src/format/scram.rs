@@ -11,7 +11,7 @@ use sha2::{Sha256, Sha512};
 use thiserror::Error;
 
 use super::FormatError;
-use crate::machine::random_bytes;
+use crate::os::random_bytes;
 
 /// The fewest rounds of hashing, which is also the default.
 const MIN_ITERATIONS: i32 = ScramMechanism::MIN_ITERATIONS;

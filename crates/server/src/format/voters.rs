@@ -8,9 +8,8 @@ use klamm_raft::{Endpoint, Endpoints, ReplicaKey, Voter, VoterSet};
 use thiserror::Error;
 
 use super::{FormatError, InitialQuorum};
-use crate::features::KRAFT_VERSIONS;
-use crate::machine::host_name;
-use crate::settings::NodeSettings;
+use crate::os::host_name;
+use crate::settings::{KRAFT_VERSIONS, NodeSettings};
 
 /// One of the first voters, written `id@host:port:directory`.
 #[derive(Clone, Debug, PartialEq, Eq)]

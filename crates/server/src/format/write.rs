@@ -5,7 +5,9 @@ use std::sync::Arc;
 use klamm_log::{DirLock, MetaProperties, OsDir, SnapshotId, Snapshots};
 
 use super::{Beginning, DirectoryKind, FormatError, Plan, PlannedDirectory, checkpoint};
-use crate::quorum::METADATA_DIR;
+
+/// The directory of the metadata partition, inside `metadata.log.dir`.
+pub(crate) const METADATA_DIR: &str = "__cluster_metadata-0";
 
 impl Plan {
     /// Writes what is planned. `timestamp_ms` is what the records carry, in milliseconds since 1970.

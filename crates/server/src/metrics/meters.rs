@@ -69,7 +69,7 @@ impl Meters {
     }
 
     /// Records were appended up to an offset.
-    pub(crate) fn appended(&mut self, end: Offset, now: crate::clock::Now) {
+    pub(crate) fn appended(&mut self, end: Offset, now: crate::os::Now) {
         self.uncommitted.get_or_insert((end, now.elapsed));
         self.last_append_ms = now.timestamp_ms;
     }

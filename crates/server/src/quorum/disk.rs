@@ -12,7 +12,8 @@ use klamm_raft::{Append, AppendId};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::snapshots::SnapshotError;
-use super::store::{METADATA_DIR, Store, StoreError};
+use super::store::{Store, StoreError};
+use crate::format::METADATA_DIR;
 
 /// The completion of background disk work.
 #[derive(Debug)]

@@ -15,8 +15,8 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use super::disk::DiskEvent;
 use super::store::{Store, StoreError};
+use crate::format::SnapshotBatches;
 use crate::settings::MetadataLogSettings;
-use crate::snapshot::SnapshotBatches;
 
 /// The approximate size of a snapshot batch.
 const BATCH_BYTES: usize = 1 << 20;

@@ -20,9 +20,8 @@ use klamm_raft::{
 use thiserror::Error;
 
 use super::replay::{self, ReplayError};
+use crate::format::METADATA_DIR;
 
-/// The directory of the metadata partition, inside `metadata.log.dir`.
-pub(crate) const METADATA_DIR: &str = "__cluster_metadata-0";
 /// Bootstrap records as Apache Kafka up to 4.0 wrote them.
 const OLD_BOOTSTRAP: &str = "bootstrap.checkpoint";
 /// Segment files of the metadata log that are open at a time.

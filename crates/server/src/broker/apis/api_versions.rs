@@ -1,10 +1,10 @@
 use klamm_protocol::Offset;
 use klamm_protocol::messages::api_versions::ApiVersionsRequest;
 
-use crate::apis::Told;
 use crate::broker::call::{Call, Reply, Serve};
 use crate::broker::table::{Row, TABLE};
-use crate::features::broker_features;
+use crate::controller::Told;
+use crate::settings::broker_features;
 
 impl Serve for ApiVersionsRequest {
     async fn serve(self, call: Call) -> Reply<Self::Response> {

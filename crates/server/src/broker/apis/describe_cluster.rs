@@ -4,8 +4,9 @@ use klamm_protocol::messages::describe_cluster::{
 };
 
 use super::cluster_view::ClusterView;
-use crate::apis::{Api, cluster_operations};
 use crate::broker::call::{Call, Reply, Serve};
+use crate::controller::cluster_operations;
+use crate::rpc::Api;
 
 /// The kinds of endpoints that a client can ask for (KIP-919).
 const BROKERS: i8 = 1;

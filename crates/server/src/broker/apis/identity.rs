@@ -23,8 +23,8 @@ use klamm_protocol::messages::sasl_authenticate::{
 };
 use klamm_protocol::messages::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
 
-use crate::apis::without_sasl;
 use crate::broker::call::{Call, Reply, Serve};
+use crate::rpc::without_sasl;
 
 impl Serve for SaslHandshakeRequest {
     async fn serve(self, call: Call) -> Reply<SaslHandshakeResponse> {

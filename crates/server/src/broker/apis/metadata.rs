@@ -7,8 +7,8 @@ use klamm_protocol::messages::metadata::{
 use klamm_protocol::{BrokerId, ErrorCode, PartitionIndex};
 
 use super::cluster_view::{ClusterView, topic_operations};
-use crate::apis::cluster_operations;
 use crate::broker::call::{Call, Reply, Serve};
+use crate::controller::cluster_operations;
 
 /// From this version on, a null topic list requests all topics; before, an empty list does.
 const NULLABLE_TOPICS: i16 = 1;

@@ -13,10 +13,9 @@ use klamm_protocol::messages::offset_for_leader_epoch::{
 };
 use klamm_protocol::messages::produce::{ProduceRequest, ProduceResponse};
 
-use crate::apis::{Answering, decode};
 use crate::broker::call::{Call, Reply, Serve};
-use crate::listener::Answer;
-use crate::replicas::Produced;
+use crate::broker::replicas::Produced;
+use crate::rpc::{Answer, Answering, decode};
 
 impl Serve for ProduceRequest {
     async fn serve(self, call: Call) -> Reply<ProduceResponse> {

@@ -1,6 +1,8 @@
-use super::*;
 use klamm_net::testing::{FakeNetwork, FakeServer, Reply};
 use klamm_protocol::messages::broker_heartbeat::BrokerHeartbeatResponse;
+use klamm_protocol::{BrokerId, LeaderEpoch};
+
+use super::*;
 
 const LONG: Duration = Duration::from_secs(30);
 

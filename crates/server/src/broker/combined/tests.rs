@@ -9,9 +9,9 @@ use tokio::sync::watch;
 
 use super::*;
 use crate::broker::{Published, Touched};
+use crate::format::SnapshotBatches;
 use crate::quorum::Store;
-use crate::shared::Progress;
-use crate::snapshot::SnapshotBatches;
+use crate::quorum::shared::Progress;
 
 const EPOCH: LeaderEpoch = LeaderEpoch(1);
 const VERSION: MetadataVersion = MetadataVersion::LATEST_PRODUCTION;
@@ -20,7 +20,7 @@ const VERSION: MetadataVersion = MetadataVersion::LATEST_PRODUCTION;
 struct Controller {
     store: std::sync::Arc<Store>,
     progress: watch::Sender<Progress>,
-    _active: watch::Sender<Option<crate::broker::ActiveController>>,
+    _active: watch::Sender<Option<crate::quorum::shared::ActiveController>>,
     _dir: TempDir,
 }
 

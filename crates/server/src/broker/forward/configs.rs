@@ -9,9 +9,8 @@ use klamm_protocol::frame::{decode_response, encode_request};
 use klamm_protocol::messages::{alter_configs, incremental_alter_configs};
 
 use super::{Outcome, send};
-use crate::apis::{Answering, Api, Unserved, decode, encode};
 use crate::broker::call::Call;
-use crate::listener::Answer;
+use crate::rpc::{Answer, Answering, Api, Unserved, decode, encode};
 
 /// A request that changes the configs of several resources, each with its own result.
 pub(in crate::broker) trait ConfigRequest: Api {

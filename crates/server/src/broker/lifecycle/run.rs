@@ -10,8 +10,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{Lifecycle, LifecycleError, Next, SOON, Stage, unsupported};
+use crate::broker::replicas::FailedDir;
 use crate::broker::{ControllerChannel, Published};
-use crate::replicas::FailedDir;
 
 /// The pause after a registration that was refused for now.
 const REGISTRATION_PAUSE: Duration = Duration::from_millis(100);
@@ -30,13 +30,13 @@ fn refusal(code: ErrorCode) -> String {
 #[derive(Clone, Debug)]
 pub(crate) struct Signals {
     /// The stage that the broker is in.
-    pub(in crate::broker) stage: watch::Sender<Stage>,
+    pub(crate) stage: watch::Sender<Stage>,
     /// Its epoch, once it has one.
-    pub(in crate::broker) epoch: watch::Sender<Option<BrokerEpoch>>,
+    pub(crate) epoch: watch::Sender<Option<BrokerEpoch>>,
     /// Whether everything is there to serve clients.
-    pub(in crate::broker) ready: watch::Sender<bool>,
+    pub(crate) ready: watch::Sender<bool>,
     /// Whether it is to hand over what it leads, and stop.
-    pub(in crate::broker) shutdown: watch::Sender<bool>,
+    pub(crate) shutdown: watch::Sender<bool>,
 }
 
 impl Signals {
@@ -57,23 +57,23 @@ impl Signals {
 
 /// Keeps the controller informed, and the broker unfenced.
 #[derive(Debug)]
-pub(in crate::broker) struct Keeper {
-    pub(in crate::broker) channel: ControllerChannel,
-    pub(in crate::broker) signals: Arc<Signals>,
+pub(crate) struct Keeper {
+    pub(crate) channel: ControllerChannel,
+    pub(crate) signals: Arc<Signals>,
     /// What the broker acts on.
-    pub(in crate::broker) published: watch::Receiver<Published>,
+    pub(crate) published: watch::Receiver<Published>,
     /// Directories that have failed.
-    pub(in crate::broker) offline_dirs: watch::Receiver<Vec<FailedDir>>,
-    pub(in crate::broker) registration: BrokerRegistrationRequest,
-    pub(in crate::broker) supported: Vec<(&'static str, VersionRange)>,
-    pub(in crate::broker) heartbeat_interval: Duration,
-    pub(in crate::broker) session_timeout: Duration,
-    pub(in crate::broker) registration_timeout: Duration,
+    pub(crate) offline_dirs: watch::Receiver<Vec<FailedDir>>,
+    pub(crate) registration: BrokerRegistrationRequest,
+    pub(crate) supported: Vec<(&'static str, VersionRange)>,
+    pub(crate) heartbeat_interval: Duration,
+    pub(crate) session_timeout: Duration,
+    pub(crate) registration_timeout: Duration,
 }
 
 impl Keeper {
     /// Runs until the broker has handed over what it led, or cannot go on.
-    pub(in crate::broker) async fn run(mut self) -> Result<(), LifecycleError> {
+    pub(crate) async fn run(mut self) -> Result<(), LifecycleError> {
         let id = BrokerId(self.registration.broker_id);
         let mut life = Lifecycle::new(id, self.heartbeat_interval);
         let mut shutdown = self.signals.shutdown.subscribe();

@@ -1,0 +1,315 @@
+//! Records that go from their files to sockets, and those that do not.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use klamm_log::testing::MemDir;
+use klamm_log::{Log, LogOptions, OpenFiles, Recover};
+use klamm_net::write_segments;
+use klamm_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchResponse};
+use klamm_protocol::{BrokerId, LeaderEpoch, Offset, frame};
+use tokio::io::AsyncReadExt;
+use tokio::net::{TcpSocket, TcpStream};
+
+use super::clients::{FETCH, batch, fetch_request, produce};
+use super::cluster::{Cluster, eventually, place};
+use crate::broker::replicas::fetch::{FileRun, MIN_RUN_BYTES};
+
+/// The least that a batch with one record has besides its value, roughly.
+const HEADERS: usize = 100;
+/// The longest value that is put into a batch.
+const MAX_VALUE: usize = 900_000;
+
+/// A leader whose partitions have about so many bytes.
+async fn leader(lens: &[usize]) -> Cluster {
+    let cluster = Cluster::start(1, "log.segment.delete.delay.ms=0\n").await;
+    fill_all(&cluster, lens).await;
+    cluster
+}
+
+async fn fill_all(cluster: &Cluster, lens: &[usize]) {
+    cluster.create(&vec![&[1][..]; lens.len()]);
+    for (index, len) in (0..).zip(lens) {
+        cluster.hosts(1, index).await;
+        fill(cluster, index, *len).await;
+    }
+}
+
+async fn fill(cluster: &Cluster, index: i32, len: usize) {
+    let mut left = len;
+    while left > 0 {
+        let part = left.min(MAX_VALUE);
+        // Bytes that tell partitions and batches apart.
+        let value: String = (0..part.saturating_sub(HEADERS))
+            .map(|at| char::from(b'!' + ((at / 7 + left + index as usize) % 90) as u8))
+            .collect();
+        let written = produce(cluster.replicas(1), index, 1, batch(&[&value])).await;
+        assert_eq!(written.error_code, 0);
+        left -= part;
+    }
+}
+
+/// Everything of these partitions.
+fn request(partitions: i32) -> FetchRequest {
+    let mut request = fetch_request(0, 0);
+    request.topics[0].partitions = (0..partitions)
+        .map(|partition| FetchPartition {
+            partition,
+            partition_max_bytes: i32::MAX,
+            ..FetchPartition::default()
+        })
+        .collect();
+    request
+}
+
+/// A consumer that has asked, and takes little at a time.
+async fn asked(cluster: &Cluster, request: &FetchRequest) -> TcpStream {
+    let image = cluster.controller.image();
+    let broker = image.cluster().broker(BrokerId(1)).unwrap();
+    let listener = broker.listeners.get("PLAINTEXT").unwrap();
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_recv_buffer_size(64 * 1024).unwrap();
+    let address = format!("{}:{}", listener.host, listener.port);
+    let mut stream = socket.connect(address.parse().unwrap()).await.unwrap();
+    let frame = frame::encode_request(7, None, FETCH, request).unwrap();
+    write_segments(&mut stream, &frame).await.unwrap();
+    stream
+}
+
+/// What comes until the answer is whole or the connection ends.
+async fn frame_of(mut stream: TcpStream) -> Vec<u8> {
+    let mut got = Vec::new();
+    let mut part = [0; 10_000];
+    loop {
+        let read = stream.read(&mut part).await.unwrap_or(0);
+        got.extend_from_slice(&part[..read]);
+        if read == 0 || is_whole(&got) {
+            return got;
+        }
+    }
+}
+
+fn is_whole(frame: &[u8]) -> bool {
+    let len = frame.first_chunk().map(|len| i32::from_be_bytes(*len));
+    len.is_some_and(|len| frame.len() == 4 + len as usize)
+}
+
+fn decoded(frame: Vec<u8>) -> FetchResponse {
+    assert!(is_whole(&frame));
+    let frame = Bytes::from(frame).slice(4..);
+    let (header, response) = frame::decode_response::<FetchRequest>(&frame, FETCH).unwrap();
+    assert_eq!((header.correlation_id, response.left), (7, 0));
+    response.value
+}
+
+/// Whether a response has exactly what is in the files.
+fn assert_is_all(response: &FetchResponse, files: &[Vec<u8>]) {
+    let partitions = &response.responses[0].partitions;
+    assert_eq!(partitions.len(), files.len());
+    for partition in partitions {
+        let index = partition.partition_index;
+        assert_eq!(partition.error_code, 0);
+        let records = partition.records.as_ref().unwrap();
+        assert!(*records == files[index as usize], "partition {index}");
+    }
+}
+
+fn files(cluster: &Cluster, partitions: i32) -> Vec<Vec<u8>> {
+    (0..partitions)
+        .map(|index| cluster.log_bytes(1, index))
+        .collect()
+}
+
+/// How many bytes of the broker's files the system has sent.
+fn sent(cluster: &Cluster, id: i32) -> u64 {
+    cluster.replicas(id).0.runs.sent()
+}
+
+async fn begins(cluster: &Cluster) {
+    let begun = || (sent(cluster, 1) > 0).then_some(());
+    eventually("the answer begins", begun).await;
+}
+
+const LENS: [usize; 12] = [
+    200,
+    3 << 20,
+    0,
+    MIN_RUN_BYTES - 500,
+    MIN_RUN_BYTES + 500,
+    5_000,
+    2 << 20,
+    MAX_VALUE + 1,
+    100_000,
+    100_000,
+    4 << 20,
+    300,
+];
+
+#[tokio::test]
+async fn a_slow_reader_gets_the_bytes_of_the_files() {
+    let cluster = leader(&LENS).await;
+    let partitions = LENS.len() as i32;
+    let files = files(&cluster, partitions);
+    let stream = asked(&cluster, &request(partitions)).await;
+    begins(&cluster).await;
+    // What comes behind the records makes no difference, nor that all of it is removed.
+    fill(&cluster, 10, 1 << 20).await;
+    cluster.remove_topic();
+    let removed = || cluster.log_dirs(1).is_empty().then_some(());
+    eventually("the files are removed", removed).await;
+    assert_is_all(&decoded(frame_of(stream).await), &files);
+    let lens = files.iter().map(Vec::len);
+    let long = lens.filter(|len| *len >= MIN_RUN_BYTES).sum::<usize>();
+    assert_eq!(sent(&cluster, 1), long as u64);
+    let released = || (cluster.replicas(1).0.runs.places_taken() == 0).then_some(());
+    eventually("no file is kept open", released).await;
+}
+
+#[tokio::test]
+async fn a_run_is_news_to_a_session() {
+    let cluster = leader(&[0, 0]).await;
+    let mut first = request(2);
+    first.session_epoch = 0;
+    let answer = decoded(frame_of(asked(&cluster, &first).await).await);
+    fill(&cluster, 1, 2 * MIN_RUN_BYTES).await;
+    let mut next = request(0);
+    next.session_id = answer.session_id;
+    for epoch in 1..3 {
+        next.session_epoch = epoch;
+        let answer = decoded(frame_of(asked(&cluster, &next).await).await);
+        let partitions = &answer.responses[0].partitions;
+        assert_eq!((partitions.len(), partitions[0].partition_index), (1, 1));
+        let records = partitions[0].records.clone().unwrap();
+        assert!(records == cluster.log_bytes(1, 1));
+        assert_eq!(sent(&cluster, 1), records.len() as u64 * epoch as u64);
+    }
+}
+
+#[tokio::test]
+async fn there_are_so_many_runs_at_a_time() {
+    let lens = [100_000, 200_000, 300_000];
+    let cluster = leader(&lens).await;
+    let files = files(&cluster, 3);
+    for places in [0, 2] {
+        let before = sent(&cluster, 1);
+        let _taken = cluster.replicas(1).0.runs.leave_places(places);
+        let stream = asked(&cluster, &request(3)).await;
+        assert_is_all(&decoded(frame_of(stream).await), &files);
+        let long = files[..places].iter().map(Vec::len).sum::<usize>();
+        assert_eq!(sent(&cluster, 1) - before, long as u64);
+    }
+}
+
+/// Its first run is out, and the second waits for it.
+#[tokio::test]
+async fn a_reader_that_takes_nothing_holds_few_files_and_not_for_long() {
+    let cluster = Cluster::start(1, "connections.max.idle.ms=6000\n").await;
+    let most = cluster.replicas(1).0.runs.max_of_answer();
+    let mut lens = vec![2 * MIN_RUN_BYTES; most + 5];
+    lens[1] = 16 << 20;
+    fill_all(&cluster, &lens).await;
+    let mut stream = asked(&cluster, &request(lens.len() as i32)).await;
+    let taken = |places| (cluster.replicas(1).0.runs.places_taken() == places).then_some(());
+    eventually("what is sent is let go", || taken(most - 1)).await;
+    eventually("the connection ends", || taken(0)).await;
+    let mut got = Vec::new();
+    let _ = stream.read_to_end(&mut got).await;
+    assert!(!is_whole(&got));
+}
+
+#[tokio::test]
+async fn a_file_that_is_cut_off_ends_the_connection() {
+    const LEN: usize = 16 << 20;
+    /// Far behind what the sockets hold.
+    const CUT: usize = LEN - 100_000;
+    let cluster = leader(&[LEN, 200_000]).await;
+    let whole = frame_of(asked(&cluster, &request(2)).await).await;
+    assert!(is_whole(&whole));
+    let before = sent(&cluster, 1);
+    let stream = asked(&cluster, &request(2)).await;
+    let begun = || (sent(&cluster, 1) > before).then_some(());
+    eventually("the answer begins", begun).await;
+    assert!(
+        sent(&cluster, 1) - before < CUT as u64,
+        "it waits for its reader"
+    );
+    let segment = cluster.dir(1).join("orders-0/00000000000000000000.log");
+    let file = std::fs::File::options().write(true).open(segment).unwrap();
+    file.set_len(CUT as u64).unwrap();
+    let got = frame_of(stream).await;
+    // No byte is made up, and what there is of the file is all there is.
+    assert!(whole.starts_with(&got));
+    assert_eq!(got.len(), start_of_records(&whole, &cluster) + CUT);
+    // It is no error of the disk.
+    let partition = super::clients::fetch(cluster.replicas(1), 1, 0).await;
+    assert_eq!(partition.error_code, 0);
+}
+
+/// Where the records of the first partition begin in a frame.
+fn start_of_records(frame: &[u8], cluster: &Cluster) -> usize {
+    let records = cluster.log_bytes(1, 0);
+    let begin = &records[..100];
+    frame.windows(100).position(|at| at == begin).unwrap()
+}
+
+/// What another leader has written meanwhile goes with another answer.
+#[tokio::test]
+async fn a_log_that_is_written_anew_ends_the_connection() {
+    let cluster = leader(&[16 << 20]).await;
+    let whole = frame_of(asked(&cluster, &request(1)).await).await;
+    let before = sent(&cluster, 1);
+    let stream = asked(&cluster, &request(1)).await;
+    let begun = || (sent(&cluster, 1) > before).then_some(());
+    eventually("the answer begins", begun).await;
+    let shared = &cluster.replicas(1).0;
+    let hosted = shared.hosted(place(0)).unwrap();
+    let cut = shared.with(&hosted, &shared.moment(), |state| {
+        let end = state.log.end();
+        state.log.truncate_to(Offset(end.0 - 1))?;
+        let again = batch(&["y".repeat(MAX_VALUE).as_str()]);
+        state.log.append_assigning(again, LeaderEpoch(0), None, 0)?;
+        assert_eq!(state.log.end(), end);
+        Ok(())
+    });
+    cut.unwrap();
+    let got = frame_of(stream).await;
+    assert!(whole.starts_with(&got) && got.len() < whole.len());
+    let anew = decoded(frame_of(asked(&cluster, &request(1)).await).await);
+    assert_is_all(&anew, &files(&cluster, 1));
+}
+
+#[tokio::test]
+async fn followers_get_what_the_system_sends() {
+    let cluster = Cluster::start(2, "").await;
+    cluster.create(&[&[1, 2]]);
+    cluster.hosts(1, 0).await;
+    cluster.hosts(2, 0).await;
+    fill(&cluster, 0, 4 << 20).await;
+    let wanted = cluster.log_bytes(1, 0);
+    let same = || (cluster.log_bytes(2, 0) == wanted).then_some(());
+    eventually("the follower has it", same).await;
+    assert!(sent(&cluster, 1) >= 1 << 20, "{}", sent(&cluster, 1));
+    assert_eq!(sent(&cluster, 2), 0);
+}
+
+#[tokio::test]
+async fn what_the_system_cannot_send_is_read() {
+    let cluster = leader(&[0]).await;
+    let shared = &cluster.replicas(1).0;
+    let hosted = shared.hosted(place(0)).unwrap();
+    let dir = Arc::new(MemDir::default());
+    let opened = Log::open(
+        dir,
+        OpenFiles::new(1),
+        LogOptions::TOPIC,
+        Recover::All,
+        Offset(0),
+    );
+    let (mut log, _) = opened.unwrap();
+    let long = batch(&["x".repeat(MIN_RUN_BYTES).as_str()]);
+    log.append(long, 0).unwrap();
+    let slice = log.read(Offset(0), log.end(), usize::MAX).unwrap();
+    assert!(slice.len() >= MIN_RUN_BYTES);
+    let refused = FileRun::new(slice, shared, &hosted).unwrap_err();
+    assert_eq!(refused.len() as u64, log.len());
+}

@@ -1,0 +1,190 @@
+//! Serves one connection over any transport: reads requests and writes their responses in order.
+
+use std::future::pending;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use klamm_net::{FrameError, FrameReader};
+use klamm_protocol::ApiKey;
+use tokio::io::AsyncRead;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use super::in_flight::Due;
+use super::memory::{READ_TIMEOUT, RequestMemory, Reservation, SMALL_REQUEST_BYTES};
+use super::response::{ResponseSink, Unwritten};
+use super::write_timeout::Patient;
+use super::{Origin, Service, Unserved};
+use crate::settings::ConnectionSettings;
+
+/// An accepted connection.
+#[derive(Debug)]
+pub(super) struct Connection<S> {
+    pub(super) origin: Origin,
+    pub(super) address: SocketAddr,
+    pub(super) service: S,
+    pub(super) settings: Arc<ConnectionSettings>,
+    pub(super) memory: RequestMemory,
+    pub(super) is_paused: Option<watch::Receiver<bool>>,
+}
+
+/// A request that has been read in full.
+struct Received {
+    frame: Bytes,
+    reservation: Option<Reservation>,
+}
+
+enum CloseReason {
+    /// The peer closed the connection, or it broke.
+    Disconnected,
+    /// The peer neither sent a request nor read a response for `connections.max.idle.ms`.
+    Idle,
+    /// The peer sent something that cannot be served.
+    BadRequest(String),
+    /// The records of a partly sent response were truncated or are unreadable.
+    FileError(io::Error),
+}
+
+impl<S: Service> Connection<S> {
+    /// Serves requests until the connection closes, and logs why it did.
+    pub(super) async fn run(&self, read: impl AsyncRead + Unpin, write: impl ResponseSink) {
+        let (address, listener) = (self.address, &self.origin.listener);
+        tracing::debug!(%address, %listener, "connected");
+        match self.serve(read, write).await {
+            CloseReason::Disconnected => tracing::debug!(%address, "disconnected"),
+            CloseReason::Idle => tracing::debug!(%address, "closed idle connection"),
+            CloseReason::BadRequest(reason) => {
+                tracing::warn!(%address, %listener, reason, "connection closed");
+            }
+            CloseReason::FileError(error) => {
+                tracing::warn!(%address, %listener, %error, "connection closed in the middle of a response");
+            }
+        }
+    }
+
+    async fn serve(&self, read: impl AsyncRead + Unpin, write: impl ResponseSink) -> CloseReason {
+        let mut write = Patient::new(write, self.settings.max_idle);
+        // A read outlives the turns of the loop, so that it keeps its place in the memory queue.
+        let receive = |mut frames| async move { (self.receive(&mut frames).await, frames) };
+        let mut receiving = pin!(receive(FrameReader::new(
+            read,
+            self.settings.max_request_bytes
+        )));
+        let mut in_flight = Due::new();
+        let mut next: Option<Received> = None;
+        loop {
+            let admitted = next.take_if(|next| in_flight.admits(self.service.order(&next.frame)));
+            if let Some(request) = admitted {
+                self.wait_while_paused().await;
+                let order = self.service.order(&request.frame);
+                let response = async move {
+                    let _reservation = request.reservation;
+                    self.service.serve(self.origin.clone(), request.frame).await
+                };
+                in_flight.begin(order, response).await;
+            }
+            let is_idle = in_flight.is_empty();
+            tokio::select! {
+                biased;
+                result = in_flight.oldest(), if !is_idle => match result {
+                    Ok(None) => {}
+                    Ok(Some(response)) => {
+                        self.wait_while_paused().await;
+                        if let Err(error) = response.write(&mut write).await {
+                            return error.into();
+                        }
+                    }
+                    Err(Unserved::Stopped) => return CloseReason::Disconnected,
+                    Err(error) => return CloseReason::BadRequest(error.to_string()),
+                },
+                // Reading one request ahead detects a disconnect while a response is pending.
+                (result, frames) = &mut receiving, if next.is_none() => match result {
+                    Ok(request) => {
+                        next = Some(request);
+                        receiving.set(receive(frames));
+                    }
+                    Err(reason) => return reason,
+                },
+                () = self.idle_timeout(), if is_idle => return CloseReason::Idle,
+            }
+        }
+    }
+
+    /// Reads the next request, first waiting for memory if it is large.
+    async fn receive(
+        &self,
+        frames: &mut FrameReader<impl AsyncRead + Unpin>,
+    ) -> Result<Received, CloseReason> {
+        // Waiting for the first part means that a stray length prefix reserves nothing.
+        let (frame, reservation) = match frames.peek(SMALL_REQUEST_BYTES).await? {
+            Some((len, &[high, low, ..])) if len > SMALL_REQUEST_BYTES => {
+                let api = ApiKey(i16::from_be_bytes([high, low]));
+                let reservation = self.memory.reserve(api, len).await;
+                let frame = tokio::select! {
+                    biased;
+                    frame = frames.next_preallocated() => frame?,
+                    () = reservation.expired() => return Err(CloseReason::BadRequest(format!(
+                        "a request of {len} bytes is incomplete after {READ_TIMEOUT:?} and request \
+                         memory is exhausted (queued.max.request.bytes)"
+                    ))),
+                };
+                (frame, Some(reservation))
+            }
+            Some(_) => (frames.next().await?, None),
+            None => (None, None),
+        };
+        let frame = frame.ok_or(CloseReason::Disconnected)?;
+        Ok(Received { frame, reservation })
+    }
+
+    async fn idle_timeout(&self) {
+        match self.settings.max_idle {
+            Some(max_idle) => sleep(max_idle).await,
+            None => pending().await,
+        }
+    }
+
+    async fn wait_while_paused(&self) {
+        if let Some(is_paused) = &self.is_paused
+            && *is_paused.borrow()
+        {
+            // Dropping the sender resumes the node too.
+            let _ = is_paused.clone().wait_for(|is_paused| !is_paused).await;
+        }
+    }
+}
+
+impl From<Unwritten> for CloseReason {
+    fn from(error: Unwritten) -> Self {
+        match error {
+            Unwritten::Gone => Self::Disconnected,
+            Unwritten::Idle => Self::Idle,
+            Unwritten::Unreadable(error) => Self::FileError(error),
+        }
+    }
+}
+
+impl From<FrameError> for CloseReason {
+    fn from(error: FrameError) -> Self {
+        let FrameError::Length {
+            length,
+            limit,
+            looks_like,
+        } = error
+        else {
+            return Self::Disconnected;
+        };
+        Self::BadRequest(match looks_like {
+            Some(_) => "the peer uses another protocol, such as TLS or HTTP".into(),
+            None => format!(
+                "invalid request size {length}: must be 1 to {limit} bytes (socket.request.max.bytes)"
+            ),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests;

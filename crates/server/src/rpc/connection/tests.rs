@@ -1,0 +1,129 @@
+//! Request memory, over in-memory streams and on a paused clock.
+
+use std::time::Duration;
+
+use klamm_protocol::Segments;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex, split};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::*;
+use crate::rpc::{Answer, Client, ConnectionId, Peer};
+
+const LIMIT: usize = 1 << 20;
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Responds with the length of the request, after a second.
+#[derive(Clone)]
+struct EchoLength;
+
+impl Service for EchoLength {
+    async fn serve(&self, _: Origin, frame: Bytes) -> Result<Option<Answer>, Unserved> {
+        sleep(SECOND).await;
+        let response = Segments::write(|mut writer| {
+            writer.i32(frame.len() as i32);
+            writer
+        });
+        Ok(Some(response.unwrap().into()))
+    }
+
+    fn closed(&self, _: &Origin) {}
+}
+
+fn connect(memory: &RequestMemory) -> DuplexStream {
+    let address = SocketAddr::from(([127, 0, 0, 1], 1));
+    let connection = Connection {
+        origin: Origin {
+            listener: "TEST".into(),
+            client: Client::anonymous(address.ip()),
+            peer: Peer::new(ConnectionId(0)),
+        },
+        address,
+        service: EchoLength,
+        settings: Arc::new(ConnectionSettings {
+            max_idle: None,
+            max: 1,
+            max_per_ip: 1,
+            max_per_ip_overrides: [].into(),
+            max_request_bytes: 2 * LIMIT,
+            listen_backlog: 1,
+        }),
+        memory: memory.clone(),
+        is_paused: None,
+    };
+    let (client, server) = duplex(4096);
+    let (read, write) = split(server);
+    tokio::spawn(async move { connection.run(read, write).await });
+    client
+}
+
+fn request(api: ApiKey, len: usize) -> Vec<u8> {
+    let mut bytes = [&(len as i32).to_be_bytes()[..], &api.0.to_be_bytes()].concat();
+    bytes.resize(4 + len, 0);
+    bytes
+}
+
+async fn round_trip(mut stream: DuplexStream, api: ApiKey, len: usize) {
+    stream.write_all(&request(api, len)).await.unwrap();
+    assert_eq!(stream.read_i32().await.unwrap(), len as i32);
+}
+
+/// Sends the first `sent` bytes of a Produce request.
+async fn stall(memory: &RequestMemory, len: usize, sent: usize) -> DuplexStream {
+    let mut stream = connect(memory);
+    let request = request(ApiKey::PRODUCE, len);
+    stream.write_all(&request[..sent]).await.unwrap();
+    sleep(SECOND).await;
+    stream
+}
+
+#[tokio::test(start_paused = true)]
+async fn reading_pauses_at_the_limit_except_for_cluster_traffic() {
+    let memory = RequestMemory::new(LIMIT);
+    let stalled = stall(&memory, LIMIT, LIMIT).await;
+    let mut producer = connect(&memory);
+    let produce = request(ApiKey::PRODUCE, LIMIT / 2);
+    let mut sending = pin!(producer.write_all(&produce));
+    assert!(timeout(SECOND, &mut sending).await.is_err());
+    for (api, len) in [
+        (ApiKey::BROKER_HEARTBEAT, 100),
+        (ApiKey::VOTE, 100),
+        (ApiKey::ELECT_LEADERS, SMALL_REQUEST_BYTES),
+        (ApiKey::FETCH, LIMIT),
+        (ApiKey::ALTER_PARTITION, LIMIT),
+    ] {
+        let served = timeout(2 * SECOND, round_trip(connect(&memory), api, len));
+        assert!(served.await.is_ok(), "{api}");
+    }
+    drop(stalled);
+    timeout(SECOND, sending).await.unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn interleaved_and_oversized_requests_are_served_one_at_a_time() {
+    let memory = RequestMemory::new(LIMIT);
+    let start = tokio::time::Instant::now();
+    let clients: JoinSet<()> = (6..=15)
+        .map(|tenths| round_trip(connect(&memory), ApiKey::PRODUCE, LIMIT * tenths / 10))
+        .collect();
+    timeout(11 * SECOND, clients.join_all()).await.unwrap();
+    assert!(start.elapsed() >= 10 * SECOND);
+    assert_eq!(memory.reserved_bytes(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn stalled_sender_is_disconnected_only_when_its_memory_is_needed() {
+    let memory = RequestMemory::new(LIMIT);
+    let mut stalled = stall(&memory, LIMIT / 2, LIMIT / 4).await;
+    assert!(timeout(2 * READ_TIMEOUT, stalled.read_u8()).await.is_err());
+    let produce = round_trip(connect(&memory), ApiKey::PRODUCE, LIMIT);
+    timeout(3 * SECOND, produce).await.unwrap();
+    assert_eq!(stalled.read(&mut [0]).await.unwrap(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn header_alone_reserves_nothing() {
+    let memory = RequestMemory::new(LIMIT);
+    let _stalled = stall(&memory, LIMIT, 100).await;
+    assert_eq!(memory.reserved_bytes(), 0);
+}
