@@ -6,20 +6,18 @@
 //! the broker does.
 
 mod apis;
-pub(crate) mod call;
 mod channel;
 pub(crate) mod combined;
 pub(crate) mod feed;
 mod follower;
-mod forward;
 pub(crate) mod lifecycle;
 pub(crate) mod observer;
 mod published;
 pub(crate) mod publisher;
 pub(crate) mod questions;
 pub(crate) mod replicas;
-mod table;
 
+pub(crate) use apis::{BrokerService, Serving};
 pub(crate) use channel::{ControllerChannel, Controllers};
 pub(crate) use lifecycle::Signals;
 pub use lifecycle::{LifecycleError, UnsupportedFeature};

@@ -29,9 +29,9 @@ use crate::rpc::{Client, Peer, allows};
 use handle::{Inputs, Work};
 
 pub(crate) use active::{Active, CommitError};
-pub(crate) use apis::{ControllerService, Told, cluster_operations, unsupported};
+pub(crate) use apis::ControllerService;
 pub use fatal::Fatal;
-pub(crate) use handle::{Handle, Stopped, channels};
+pub(crate) use handle::{Handle, channels};
 pub(crate) use klamm_controller::runtime::Pending;
 pub(crate) use node_info::NodeInfo;
 pub(crate) use status::Readiness;

@@ -7,6 +7,8 @@
 mod client;
 mod connection;
 mod dispatch;
+mod error_response;
+mod handshake;
 mod in_flight;
 mod limits;
 mod listener;
@@ -15,8 +17,13 @@ mod peer;
 mod response;
 mod write_timeout;
 
-pub(crate) use client::{Client, allows};
-pub(crate) use dispatch::{Answering, Api, Unserved, decode, encode, encode_around, without_sasl};
+pub(crate) use client::{Client, allows, cluster_operations};
+pub(crate) use dispatch::{
+    Authorization, RequestError, RequestResult, ResponseFuture, Route, decode, dispatch, encode,
+    encode_around, is_forwardable, respond,
+};
+pub(crate) use error_response::ErrorResponse;
+pub(crate) use handshake::{Told, reject_sasl};
 pub(crate) use limits::{Limits, Tallies};
 pub(crate) use listener::{Bound, Order, Origin, Service, listen};
 pub(crate) use memory::RequestMemory;

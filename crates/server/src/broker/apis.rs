@@ -1,14 +1,212 @@
-//! The APIs that a broker serves by itself, one file a subject. What it hands over to the controller
-//! is in [`super::forward`].
+//! The broker's APIs: the route table, and the handlers grouped by subject.
+//!
+//! Each route declares the authorization that its API requires. Brokers have no authorizer yet, so the
+//! APIs that they serve themselves allow every client; the controller authorizes the forwarded ones.
 
-mod api_versions;
+mod alter_configs;
+mod call;
 mod cluster_view;
 mod describe_cluster;
+mod describe_configs;
 mod describe_topic_partitions;
-mod identity;
+mod forward;
 mod list_config_resources;
 mod metadata;
 mod records;
-mod settings;
+mod tokens;
+mod versions;
 
-pub(super) use records::fetched;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use klamm_metadata::Operation::{Describe, DescribeConfigs};
+use klamm_protocol::{ApiKey, BrokerId, frame, messages as api};
+use tokio::sync::watch;
+
+use super::replicas::Replicas;
+use super::{ControllerChannel, Published};
+use crate::rpc::Authorization::{InHandler, Open};
+use crate::rpc::{Order, Origin, RequestResult, Route, Service, dispatch, reject_sasl};
+use crate::settings::BrokerSettings;
+use alter_configs::validated;
+use call::{Call, local, on_cluster};
+use forward::{forwarded, forwarded_and_awaited};
+
+/// Every API of a broker listener, sorted by key.
+const ROUTES: &[Route<Call>] = &[
+    records::produce(InHandler),
+    records::fetch(InHandler),
+    local::<api::list_offsets::ListOffsetsRequest>(InHandler),
+    local::<api::metadata::MetadataRequest>(InHandler),
+    reject_sasl::<api::sasl_handshake::SaslHandshakeRequest, _>(),
+    local::<api::api_versions::ApiVersionsRequest>(Open),
+    forwarded_and_awaited::<api::create_topics::CreateTopicsRequest>(),
+    forwarded_and_awaited::<api::delete_topics::DeleteTopicsRequest>(),
+    local::<api::delete_records::DeleteRecordsRequest>(InHandler),
+    local::<api::init_producer_id::InitProducerIdRequest>(InHandler),
+    local::<api::offset_for_leader_epoch::OffsetForLeaderEpochRequest>(InHandler),
+    on_cluster::<api::describe_acls::DescribeAclsRequest>(Describe),
+    forwarded::<api::create_acls::CreateAclsRequest>(),
+    forwarded::<api::delete_acls::DeleteAclsRequest>(),
+    local::<api::describe_configs::DescribeConfigsRequest>(InHandler),
+    validated::<api::alter_configs::AlterConfigsRequest>(),
+    on_cluster::<api::describe_log_dirs::DescribeLogDirsRequest>(Describe),
+    reject_sasl::<api::sasl_authenticate::SaslAuthenticateRequest, _>(),
+    forwarded_and_awaited::<api::create_partitions::CreatePartitionsRequest>(),
+    local::<api::create_delegation_token::CreateDelegationTokenRequest>(InHandler),
+    local::<api::renew_delegation_token::RenewDelegationTokenRequest>(InHandler),
+    local::<api::expire_delegation_token::ExpireDelegationTokenRequest>(InHandler),
+    local::<api::describe_delegation_token::DescribeDelegationTokenRequest>(InHandler),
+    forwarded::<api::elect_leaders::ElectLeadersRequest>(),
+    validated::<api::incremental_alter_configs::IncrementalAlterConfigsRequest>(),
+    forwarded::<api::alter_partition_reassignments::AlterPartitionReassignmentsRequest>(),
+    forwarded::<api::list_partition_reassignments::ListPartitionReassignmentsRequest>(),
+    on_cluster::<api::describe_client_quotas::DescribeClientQuotasRequest>(DescribeConfigs),
+    forwarded::<api::alter_client_quotas::AlterClientQuotasRequest>(),
+    on_cluster::<api::describe_user_scram_credentials::DescribeUserScramCredentialsRequest>(
+        Describe,
+    ),
+    forwarded::<api::alter_user_scram_credentials::AlterUserScramCredentialsRequest>(),
+    forwarded::<api::describe_quorum::DescribeQuorumRequest>(),
+    forwarded::<api::update_features::UpdateFeaturesRequest>(),
+    local::<api::describe_cluster::DescribeClusterRequest>(Open),
+    forwarded::<api::unregister_broker::UnregisterBrokerRequest>(),
+    on_cluster::<api::list_config_resources::ListConfigResourcesRequest>(DescribeConfigs),
+    local::<api::describe_topic_partitions::DescribeTopicPartitionsRequest>(InHandler),
+    forwarded::<api::add_raft_voter::AddRaftVoterRequest>(),
+    forwarded::<api::remove_raft_voter::RemoveRaftVoterRequest>(),
+    forwarded::<api::unregister_controller::UnregisterControllerRequest>(),
+];
+
+/// What the APIs of a broker have.
+#[derive(Debug)]
+pub(crate) struct Serving {
+    /// This broker.
+    pub(crate) id: BrokerId,
+    /// The cluster's id.
+    pub(crate) cluster_id: String,
+    /// The configuration.
+    pub(crate) settings: BrokerSettings,
+    /// What the broker knows of the cluster.
+    pub(crate) published: watch::Receiver<Published>,
+    /// Its replicas.
+    pub(crate) replicas: Replicas,
+    /// The way to the controller for what clients ask of it.
+    pub(crate) forwarding: ControllerChannel,
+}
+
+impl Serving {
+    /// The cluster as it is known now.
+    pub(crate) fn published(&self) -> Published {
+        self.published.borrow().clone()
+    }
+}
+
+/// Serves a broker's listeners.
+#[derive(Clone, Debug)]
+pub(crate) struct BrokerService(pub(crate) Arc<Serving>);
+
+impl Service for BrokerService {
+    async fn serve(&self, origin: Origin, frame: Bytes) -> RequestResult {
+        let call = |version, authorization| Call {
+            version,
+            authorization,
+            origin,
+            broker: Arc::clone(&self.0),
+        };
+        dispatch(ROUTES, frame, call).await
+    }
+
+    /// Consecutive Produce requests are appended in order and then wait together, so that followers
+    /// replicate them with one Fetch.
+    fn order(&self, frame: &Bytes) -> Order {
+        match frame::peek_request(frame) {
+            Ok(api) if api.key == ApiKey::PRODUCE => Order::Begun,
+            _ => Order::Whole,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::versions::announced;
+    use super::*;
+    use crate::rpc::Authorization;
+    use klamm_protocol::{Listener, VersionRange};
+
+    #[test]
+    fn routes_are_sorted_and_belong_to_this_listener_type() {
+        assert!(ROUTES.is_sorted_by(|a, b| a.key < b.key));
+        for route in ROUTES {
+            assert!(
+                route.key.listeners().contains(&Listener::Broker),
+                "{}",
+                route.key
+            );
+            assert!(!route.versions.is_empty(), "{}", route.key);
+        }
+    }
+
+    /// Clients may ask any broker what they may ask a controller.
+    #[test]
+    fn every_api_that_controllers_have_too_is_served() {
+        let both = [Listener::Broker, Listener::Controller];
+        let is_of_both = |key: &ApiKey| both.iter().all(|of| key.listeners().contains(of));
+        let missing =
+            ApiKey::all().filter(|key| is_of_both(key) && Route::find(ROUTES, *key).is_none());
+        let missing: Vec<_> = missing.filter_map(ApiKey::name).collect();
+        assert_eq!(missing, [""; 0]);
+    }
+
+    #[test]
+    fn what_the_controller_answers_is_cut_to_what_it_offers() {
+        for route in ROUTES.iter().filter(|route| route.key != ApiKey::PRODUCE) {
+            assert_eq!(announced(route, None), route.versions, "{}", route.key);
+            let first = VersionRange::new(route.versions.min, route.versions.min);
+            for offered in [VersionRange::NONE, first] {
+                let announced = announced(route, Some(offered));
+                let expected = if route.authorization == Authorization::ByController {
+                    offered
+                } else {
+                    route.versions
+                };
+                assert_eq!(announced.is_empty(), expected.is_empty(), "{}", route.key);
+                assert!(
+                    announced.is_empty() || announced == expected,
+                    "{}",
+                    route.key
+                );
+            }
+        }
+        assert!(
+            Route::find(ROUTES, ApiKey::ELECT_LEADERS)
+                .is_some_and(|route| route.authorization == Authorization::ByController)
+        );
+    }
+
+    #[test]
+    fn produce_is_announced_from_v0_and_served_from_v3() {
+        let produce = Route::find(ROUTES, ApiKey::PRODUCE).unwrap();
+        assert_eq!(produce.versions.min, 3);
+        for by_controller in [None, Some(VersionRange::NONE)] {
+            assert_eq!(
+                announced(produce, by_controller),
+                VersionRange::new(0, produce.versions.max)
+            );
+        }
+    }
+
+    #[test]
+    fn docs_list_exactly_the_served_apis() {
+        let page = include_str!("../../../../docs/broker.md");
+        let (_, table) = page.split_once("## Supported APIs").expect("a section");
+        let (table, _) = table.split_once("\n## ").expect("another section");
+        let rows = table.lines().filter(|line| line.starts_with("| "));
+        let words = rows.flat_map(|row| row.split(|c: char| !c.is_ascii_alphanumeric()));
+        let named = words.filter_map(ApiKey::from_name);
+        let named: std::collections::BTreeSet<ApiKey> = named.collect();
+        let served: std::collections::BTreeSet<ApiKey> =
+            ROUTES.iter().map(|route| route.key).collect();
+        assert_eq!(named, served);
+    }
+}

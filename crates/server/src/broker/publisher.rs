@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use super::call::BrokerService;
+use super::BrokerService;
 use super::feed::Feed;
 use super::lifecycle::{Signals, Stage};
 use super::{Published, Touched};

@@ -1,49 +1,132 @@
-//! The APIs of the controller's listener: one file an API, and one table of all. Brokers' APIs are in
-//! [`crate::broker`], and share what an exchange is made of.
+//! The controller's APIs: the route table, and the handlers grouped by subject.
+//!
+//! To add an API, implement one of the handler traits for its request type, give it an
+//! [`ErrorResponse`](crate::rpc::ErrorResponse), and add it to [`ROUTES`] with its authorization.
 
-mod add_raft_voter;
-mod allocate_producer_ids;
-mod alter_client_quotas;
-mod alter_configs;
-mod alter_partition;
-mod alter_partition_reassignments;
-mod alter_user_scram_credentials;
-mod api_versions;
-mod assign_replicas_to_dirs;
-mod begin_quorum_epoch;
-mod broker_heartbeat;
-mod broker_registration;
-mod controller_registration;
-mod create_acls;
-mod create_delegation_token;
-mod create_partitions;
-mod create_topics;
-mod delete_acls;
-mod delete_topics;
-mod describe_acls;
-mod describe_cluster;
-mod describe_configs;
-mod describe_quorum;
-mod elect_leaders;
-mod end_quorum_epoch;
-mod envelope;
-mod expire_delegation_token;
-mod fetch;
-mod fetch_snapshot;
-mod incremental_alter_configs;
-mod list_partition_reassignments;
-mod remove_raft_voter;
-mod renew_delegation_token;
-mod sasl_authenticate;
-mod sasl_handshake;
-mod serve;
-mod table;
-mod unregister_broker;
-mod unregister_controller;
-mod update_features;
-mod update_raft_voter;
-mod vote;
+mod brokers;
+mod call;
+mod cluster;
+mod configs;
+mod forwarded;
+mod partitions;
+mod raft;
+mod security;
+mod topics;
 
-pub(crate) use api_versions::{Told, unsupported};
-pub(crate) use describe_cluster::cluster_operations;
-pub(crate) use serve::ControllerService;
+use bytes::Bytes;
+use klamm_metadata::Operation::{Alter, AlterConfigs, ClusterAction, Describe};
+use klamm_protocol::messages::*;
+
+use super::Handle;
+use crate::rpc::Authorization::{Cluster, InHandler, Open};
+use crate::rpc::{Origin, RequestResult, Route, Service, dispatch, reject_sasl};
+use call::{Call, active, read};
+use raft::raft;
+
+/// Every API of a controller listener, sorted by key.
+const ROUTES: &[Route<Call>] = &[
+    raft::<fetch::FetchRequest>(Cluster(ClusterAction)),
+    reject_sasl::<sasl_handshake::SaslHandshakeRequest, _>(),
+    read::<api_versions::ApiVersionsRequest>(Open),
+    active::<create_topics::CreateTopicsRequest>(InHandler),
+    active::<delete_topics::DeleteTopicsRequest>(InHandler),
+    active::<describe_acls::DescribeAclsRequest>(Cluster(Describe)),
+    active::<create_acls::CreateAclsRequest>(Cluster(Alter)),
+    active::<delete_acls::DeleteAclsRequest>(Cluster(Alter)),
+    active::<describe_configs::DescribeConfigsRequest>(InHandler),
+    active::<alter_configs::AlterConfigsRequest>(InHandler),
+    reject_sasl::<sasl_authenticate::SaslAuthenticateRequest, _>(),
+    active::<create_partitions::CreatePartitionsRequest>(InHandler),
+    active::<create_delegation_token::CreateDelegationTokenRequest>(InHandler),
+    active::<renew_delegation_token::RenewDelegationTokenRequest>(InHandler),
+    active::<expire_delegation_token::ExpireDelegationTokenRequest>(InHandler),
+    active::<elect_leaders::ElectLeadersRequest>(InHandler),
+    active::<incremental_alter_configs::IncrementalAlterConfigsRequest>(InHandler),
+    active::<alter_partition_reassignments::AlterPartitionReassignmentsRequest>(Cluster(Alter)),
+    active::<list_partition_reassignments::ListPartitionReassignmentsRequest>(Cluster(Describe)),
+    active::<alter_client_quotas::AlterClientQuotasRequest>(Cluster(AlterConfigs)),
+    active::<alter_user_scram_credentials::AlterUserScramCredentialsRequest>(Cluster(Alter)),
+    raft::<vote::VoteRequest>(Cluster(ClusterAction)),
+    raft::<begin_quorum_epoch::BeginQuorumEpochRequest>(Cluster(ClusterAction)),
+    raft::<end_quorum_epoch::EndQuorumEpochRequest>(Cluster(ClusterAction)),
+    raft::<describe_quorum::DescribeQuorumRequest>(Cluster(Describe)),
+    active::<alter_partition::AlterPartitionRequest>(Cluster(ClusterAction)),
+    active::<update_features::UpdateFeaturesRequest>(Cluster(Alter)),
+    Route::new::<envelope::EnvelopeRequest>(Cluster(ClusterAction), forwarded::serve),
+    raft::<fetch_snapshot::FetchSnapshotRequest>(Cluster(ClusterAction)),
+    read::<describe_cluster::DescribeClusterRequest>(Open),
+    active::<broker_registration::BrokerRegistrationRequest>(Cluster(ClusterAction)),
+    active::<broker_heartbeat::BrokerHeartbeatRequest>(Cluster(ClusterAction)),
+    active::<unregister_broker::UnregisterBrokerRequest>(Cluster(Alter)),
+    active::<allocate_producer_ids::AllocateProducerIdsRequest>(Cluster(ClusterAction)),
+    active::<controller_registration::ControllerRegistrationRequest>(Cluster(ClusterAction)),
+    active::<assign_replicas_to_dirs::AssignReplicasToDirsRequest>(Cluster(ClusterAction)),
+    raft::<add_raft_voter::AddRaftVoterRequest>(Cluster(Alter)),
+    raft::<remove_raft_voter::RemoveRaftVoterRequest>(Cluster(Alter)),
+    raft::<update_raft_voter::UpdateRaftVoterRequest>(Cluster(ClusterAction)),
+    active::<unregister_controller::UnregisterControllerRequest>(Cluster(Alter)),
+];
+
+/// Serves a controller's listeners.
+#[derive(Clone, Debug)]
+pub(crate) struct ControllerService(pub(crate) Handle);
+
+impl Service for ControllerService {
+    async fn serve(&self, origin: Origin, frame: Bytes) -> RequestResult {
+        let call = |version, authorization| Call {
+            version,
+            authorization,
+            origin,
+            envelope: None,
+            arrived: self.0.now().into(),
+            controller: self.0.clone(),
+        };
+        dispatch(ROUTES, frame, call).await
+    }
+
+    fn closed(&self, origin: &Origin) {
+        self.0.closed(&origin.peer);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use klamm_protocol::{ApiKey, Listener};
+
+    #[test]
+    fn routes_are_sorted_and_belong_to_this_listener_type() {
+        assert!(ROUTES.is_sorted_by(|a, b| a.key < b.key));
+        for route in ROUTES {
+            assert!(
+                route.key.listeners().contains(&Listener::Controller),
+                "{}",
+                route.key
+            );
+            assert!(!route.versions.is_empty(), "{}", route.key);
+        }
+    }
+
+    /// Apache Kafka's controllers announce two APIs that they do not serve, and neither does klamm.
+    #[test]
+    fn every_controller_api_is_served() {
+        let expected = ApiKey::all().filter(|key| key.listeners().contains(&Listener::Controller));
+        let missing = expected.filter(|key| Route::find(ROUTES, *key).is_none());
+        let missing: Vec<_> = missing.filter_map(ApiKey::name).collect();
+        let broker_only = ["DescribeDelegationToken", "DescribeUserScramCredentials"];
+        assert_eq!(missing, broker_only);
+    }
+
+    #[test]
+    fn docs_list_exactly_the_served_apis() {
+        let page = include_str!("../../../../docs/controller.md");
+        let (_, table) = page.split_once("## APIs").expect("a section");
+        let rows = table.lines().filter(|line| line.starts_with("| "));
+        let words = rows.flat_map(|row| row.split(|c: char| !c.is_ascii_alphanumeric()));
+        let named = words.filter_map(ApiKey::from_name);
+        let named: std::collections::BTreeSet<ApiKey> = named.collect();
+        let served: std::collections::BTreeSet<ApiKey> =
+            ROUTES.iter().map(|route| route.key).collect();
+        assert_eq!(named, served);
+    }
+}

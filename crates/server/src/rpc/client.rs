@@ -47,3 +47,25 @@ pub(crate) fn allows(
     };
     Authorizer::new(image.acls(), authorizer).allows(&action)
 }
+
+/// What may be done to a cluster, by the operations' numbers.
+const CLUSTER_OPERATIONS: [Operation; 7] = [
+    Operation::Create,
+    Operation::ClusterAction,
+    Operation::DescribeConfigs,
+    Operation::AlterConfigs,
+    Operation::IdempotentWrite,
+    Operation::Alter,
+    Operation::Describe,
+];
+
+/// What a client may do to the cluster, as bits; the least number where it did not ask.
+pub(crate) fn cluster_operations(wanted: bool, is_allowed: impl Fn(Operation) -> bool) -> i32 {
+    if !wanted {
+        return i32::MIN;
+    }
+    let allowed = CLUSTER_OPERATIONS
+        .into_iter()
+        .filter(|operation| is_allowed(*operation));
+    allowed.fold(0, |bits, operation| bits | 1 << operation.to_wire())
+}

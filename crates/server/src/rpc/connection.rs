@@ -17,7 +17,7 @@ use super::in_flight::Due;
 use super::memory::{READ_TIMEOUT, RequestMemory, Reservation, SMALL_REQUEST_BYTES};
 use super::response::{ResponseSink, Unwritten};
 use super::write_timeout::Patient;
-use super::{Origin, Service, Unserved};
+use super::{Origin, RequestError, Service};
 use crate::settings::ConnectionSettings;
 
 /// An accepted connection.
@@ -97,7 +97,7 @@ impl<S: Service> Connection<S> {
                             return error.into();
                         }
                     }
-                    Err(Unserved::Stopped) => return CloseReason::Disconnected,
+                    Err(RequestError::Close) => return CloseReason::Disconnected,
                     Err(error) => return CloseReason::BadRequest(error.to_string()),
                 },
                 // Reading one request ahead detects a disconnect while a response is pending.

@@ -1,108 +1,183 @@
-//! What an exchange of a request and its answer is made of, whoever serves it.
+//! Routes a request to its handler.
+//!
+//! A controller and a broker each have one table of [`Route`]s, sorted by API key. ApiVersions is
+//! generated from the same table, so a node announces only the APIs that it serves.
 
-use std::future::Future;
 use std::pin::Pin;
 
 use bytes::Bytes;
 use klamm_metadata::Operation;
 use klamm_protocol::messages::request_header::RequestHeader;
 use klamm_protocol::wire::Gapped;
-use klamm_protocol::{ApiVersion, DecodeError, EncodeError, ErrorCode, Request, Segments, frame};
+use klamm_protocol::{
+    ApiKey, ApiVersion, DecodeError, EncodeError, ErrorCode, Request, Segments, VersionRange, frame,
+};
 use thiserror::Error;
 
-/// Why a frame gets no answer: the connection is closed.
+use super::{Answer, ErrorResponse, handshake};
+
+/// A response, or `None` for a request that expects none.
+pub(crate) type RequestResult = Result<Option<Answer>, RequestError>;
+
+/// A request in progress.
+pub(crate) type ResponseFuture = Pin<Box<dyn Future<Output = RequestResult> + Send>>;
+
+/// Why a request gets no response. This closes the connection, unless the request is in an Envelope.
 #[derive(Debug, Error)]
-pub(crate) enum Unserved {
-    /// The body is none of the request that the header names.
-    #[error("{api} that cannot be read: it {error}")]
-    Decode {
-        /// What was asked.
-        api: ApiVersion,
-        /// What is wrong.
-        error: DecodeError,
-    },
-    /// Nothing says what was asked.
-    #[error("a request without a header: it {0}")]
+pub(crate) enum RequestError {
+    #[error("failed to decode the request header: it {0}")]
     NoHeader(DecodeError),
-    /// The API, or this version of it, is not served here.
-    #[error("{0}, which this listener does not serve")]
-    Unknown(ApiVersion),
-    /// An answer does not fit its version: the handler is to blame.
-    #[error("the answer to {api} cannot be written: {error}")]
-    Encode {
-        /// What was asked.
-        api: ApiVersion,
-        /// What is wrong.
-        error: EncodeError,
-    },
-    /// The node stops.
-    #[error("the node stops")]
-    Stopped,
+    #[error("failed to decode a request for {api}: it {error}")]
+    Decode { api: ApiVersion, error: DecodeError },
+    #[error("{0} is not supported on this listener")]
+    Unsupported(ApiVersion),
+    /// The handler's response is invalid in the request's version, which is a bug.
+    #[error("failed to encode the response to {api}: {error}")]
+    Encode { api: ApiVersion, error: EncodeError },
+    /// An error that concerns the forwarding broker, not its client.
+    #[error("forwarded request rejected with {0}")]
+    Envelope(ErrorCode),
+    /// The node is shutting down, or closing the connection is the only way to report a failure.
+    #[error("the server closed the connection")]
+    Close,
 }
 
-/// What every API has.
-pub(crate) trait Api: Request {
-    /// What the client must be allowed to do to the cluster; `None` where the handler sees to it.
-    const NEEDS: Option<Operation> = None;
-    /// Whether brokers may forward it for their clients.
-    const FORWARDABLE: bool = false;
-
-    /// The answer that is nothing but an error.
-    fn refused(&self, version: i16, error: ErrorCode, text: Option<&str>) -> Self::Response;
+/// How an API is authorized. A [`Route`] cannot be built without one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Authorization {
+    /// Any client may send the request.
+    Open,
+    /// The client needs this operation on the cluster. It is checked before the handler runs.
+    Cluster(Operation),
+    /// The handler authorizes each resource that the request names.
+    InHandler,
+    /// The broker forwards the request with the client's principal, and the controller authorizes it.
+    ByController,
 }
 
-/// The answer to whoever wants to authenticate: nobody does on a PLAINTEXT listener, and there are no
-/// others yet.
-pub(crate) fn without_sasl<R: Api>(request: &R, version: i16) -> R::Response {
-    let text = "this listener is PLAINTEXT: clients do not authenticate here";
-    request.refused(version, ErrorCode::ILLEGAL_SASL_STATE, Some(text))
+impl Authorization {
+    /// Returns the response for a client that lacks the required cluster operation.
+    pub(crate) fn denial<R: ErrorResponse>(
+        self,
+        request: &R,
+        version: i16,
+        is_allowed: impl FnOnce(Operation) -> bool,
+    ) -> Option<R::Response> {
+        let Self::Cluster(operation) = self else {
+            return None;
+        };
+        let error = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
+        (!is_allowed(operation)).then(|| request.error_response(version, error, None))
+    }
 }
 
-/// What will be answered.
-pub(crate) struct Answering<T>(
-    Pin<Box<dyn Future<Output = Result<T, Unserved>> + std::marker::Send>>,
-);
+/// An API that a node serves. `C` is the context that the node's handlers take.
+pub(crate) struct Route<C> {
+    pub(crate) key: ApiKey,
+    pub(crate) versions: VersionRange,
+    pub(crate) authorization: Authorization,
+    handler: fn(C, Bytes) -> ResponseFuture,
+}
 
-impl<T> Answering<T> {
-    pub(crate) fn new(
-        future: impl Future<Output = Result<T, Unserved>> + std::marker::Send + 'static,
+impl<C> Route<C> {
+    /// Routes all stable versions of `R` to `handler`.
+    pub(crate) const fn new<R: Request>(
+        authorization: Authorization,
+        handler: fn(C, Bytes) -> ResponseFuture,
     ) -> Self {
-        Self(Box::pin(future))
+        Self {
+            key: R::KEY,
+            versions: R::STABLE,
+            authorization,
+            handler,
+        }
     }
 
-    pub(crate) async fn answered(self) -> Result<T, Unserved> {
-        self.0.await
+    pub(crate) fn find(routes: &[Self], key: ApiKey) -> Option<&Self> {
+        routes.get(routes.binary_search_by_key(&key, |route| route.key).ok()?)
     }
 }
 
-/// Decodes a request; bytes after it are ignored, as Apache Kafka does.
-pub(crate) fn decode<R: Request>(frame: &Bytes) -> Result<(RequestHeader, R), Unserved> {
-    let api = frame::peek_request(frame).map_err(Unserved::NoHeader)?;
+/// Runs the handler for a frame. `context` receives the request's version and the route's authorization.
+pub(crate) async fn dispatch<C>(
+    routes: &[Route<C>],
+    frame: Bytes,
+    context: impl FnOnce(i16, Authorization) -> C,
+) -> RequestResult {
+    let api = frame::peek_request(&frame).map_err(RequestError::NoHeader)?;
+    match Route::find(routes, api.key) {
+        Some(route) if route.versions.contains(api.version) => {
+            (route.handler)(context(api.version, route.authorization), frame).await
+        }
+        Some(route) if api.key == ApiKey::API_VERSIONS => {
+            handshake::unsupported_version(&frame, route.versions)
+        }
+        _ => Err(RequestError::Unsupported(api)),
+    }
+}
+
+/// Whether a broker may send the API to the controller in an Envelope (KIP-590).
+pub(crate) const fn is_forwardable(key: ApiKey) -> bool {
+    matches!(
+        key,
+        ApiKey::ADD_RAFT_VOTER
+            | ApiKey::ALLOCATE_PRODUCER_IDS
+            | ApiKey::ALTER_CLIENT_QUOTAS
+            | ApiKey::ALTER_CONFIGS
+            | ApiKey::ALTER_PARTITION_REASSIGNMENTS
+            | ApiKey::ALTER_USER_SCRAM_CREDENTIALS
+            | ApiKey::CREATE_ACLS
+            | ApiKey::CREATE_DELEGATION_TOKEN
+            | ApiKey::CREATE_PARTITIONS
+            | ApiKey::CREATE_TOPICS
+            | ApiKey::DELETE_ACLS
+            | ApiKey::DELETE_TOPICS
+            | ApiKey::DESCRIBE_QUORUM
+            | ApiKey::ELECT_LEADERS
+            | ApiKey::EXPIRE_DELEGATION_TOKEN
+            | ApiKey::INCREMENTAL_ALTER_CONFIGS
+            | ApiKey::LIST_PARTITION_REASSIGNMENTS
+            | ApiKey::REMOVE_RAFT_VOTER
+            | ApiKey::RENEW_DELEGATION_TOKEN
+            | ApiKey::UNREGISTER_BROKER
+            | ApiKey::UNREGISTER_CONTROLLER
+            | ApiKey::UPDATE_FEATURES
+    )
+}
+
+/// Decodes a request. Trailing bytes are ignored, as in Apache Kafka.
+pub(crate) fn decode<R: Request>(frame: &Bytes) -> Result<(RequestHeader, R), RequestError> {
+    let api = frame::peek_request(frame).map_err(RequestError::NoHeader)?;
     match frame::decode_request::<R>(frame) {
         Ok((header, decoded)) => Ok((header, decoded.value)),
-        Err(error) => Err(Unserved::Decode { api, error }),
+        Err(error) => Err(RequestError::Decode { api, error }),
     }
 }
 
-/// Encodes the answer to a request.
+/// Encodes the response to a request.
 pub(crate) fn encode<R: Request>(
     header: &RequestHeader,
     response: &R::Response,
-) -> Result<Segments, Unserved> {
-    let version = header.request_api_version;
-    let frame = frame::encode_response::<R>(header.correlation_id, version, response);
-    let api = R::api_version(version);
-    frame.map_err(|error| Unserved::Encode { api, error })
+) -> Result<Segments, RequestError> {
+    let api = R::api_version(header.request_api_version);
+    frame::encode_response::<R>(header.correlation_id, api.version, response)
+        .map_err(|error| RequestError::Encode { api, error })
 }
 
-/// Encodes the answer to a request, some of whose records are elsewhere: how many bytes of each field.
+/// Encodes a response as the result of a handler.
+pub(crate) fn respond<R: Request>(header: &RequestHeader, response: &R::Response) -> RequestResult {
+    Ok(Some(encode::<R>(header, response)?.into()))
+}
+
+/// Encodes a response with gaps for records that are sent from files. `gaps` has an entry for each
+/// records field.
 pub(crate) fn encode_around<R: Request>(
     header: &RequestHeader,
     response: &R::Response,
-    elsewhere: &[Option<usize>],
-) -> Result<Gapped, Unserved> {
+    gaps: &[Option<usize>],
+) -> Result<Gapped, RequestError> {
     let (id, version) = (header.correlation_id, header.request_api_version);
-    let frame = frame::encode_response_around::<R>(id, version, response, elsewhere);
+    let frame = frame::encode_response_around::<R>(id, version, response, gaps);
     let api = R::api_version(version);
-    frame.map_err(|error| Unserved::Encode { api, error })
+    frame.map_err(|error| RequestError::Encode { api, error })
 }

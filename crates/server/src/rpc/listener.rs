@@ -12,7 +12,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 use tokio::sync::watch;
 
 use super::connection::Connection;
-use super::{Answer, Client, ConnectionId, Limits, Peer, RequestMemory, Tallies, Unserved};
+use super::{Client, ConnectionId, Limits, Peer, RequestMemory, RequestResult, Tallies};
 use crate::settings::ConnectionSettings;
 
 /// How long a listener waits after the system refused to accept, for want of descriptors.
@@ -43,11 +43,7 @@ pub(crate) enum Order {
 /// What answers the requests of a listener's connections.
 pub(crate) trait Service: Clone + Send + Sync + 'static {
     /// Answers a request; `None` where it wants no answer.
-    fn serve(
-        &self,
-        origin: Origin,
-        frame: Bytes,
-    ) -> impl Future<Output = Result<Option<Answer>, Unserved>> + Send;
+    fn serve(&self, origin: Origin, frame: Bytes) -> impl Future<Output = RequestResult> + Send;
 
     /// What has to be over before the request after this one begins.
     fn order(&self, _frame: &Bytes) -> Order {
@@ -55,7 +51,7 @@ pub(crate) trait Service: Clone + Send + Sync + 'static {
     }
 
     /// Takes note that a connection is gone.
-    fn closed(&self, origin: &Origin);
+    fn closed(&self, _origin: &Origin) {}
 }
 
 /// A listener that has its port.

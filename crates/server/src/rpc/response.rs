@@ -92,6 +92,12 @@ impl Answer {
         Self { parts, last }
     }
 
+    /// The header and body of a response that is entirely in memory, for an Envelope.
+    pub(crate) fn into_payload(self) -> Bytes {
+        assert!(self.parts.is_empty(), "no forwardable API sends from files");
+        self.last.into_bytes().slice(size_of::<i32>()..)
+    }
+
     /// Writes it. After an error nothing more can be: the other side waits for the rest of a frame.
     ///
     /// A run goes as soon as it is sent: it keeps a file open.

@@ -9,6 +9,7 @@ use klamm_protocol::messages::alter_partition_reassignments::{
 use klamm_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
 use klamm_protocol::messages::create_acls::{AclCreation, CreateAclsRequest};
 use klamm_protocol::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
+use klamm_protocol::messages::describe_quorum::DescribeQuorumRequest;
 use klamm_protocol::messages::envelope::{EnvelopeRequest, EnvelopeResponse};
 use klamm_protocol::messages::list_partition_reassignments::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsTopics,
@@ -156,7 +157,14 @@ async fn brokers_need_to_be_allowed_too() {
     assert_eq!(ErrorCode(broker.try_register().await.error_code), denied);
     let client = controller.connect().await;
     let forwarded = envelope("admin", &preferred("orders", 0));
-    assert_eq!(ErrorCode(client.ask(&forwarded).await.error_code), denied);
+    let malformed = EnvelopeRequest {
+        request_principal: None,
+        ..forwarded.clone()
+    };
+    let for_raft = envelope("admin", &DescribeQuorumRequest::default());
+    for request in [forwarded, malformed, for_raft] {
+        assert_eq!(ErrorCode(client.ask(&request).await.error_code), denied);
+    }
     let response = client.ask(&preferred("orders", 0)).await;
     assert_eq!(ErrorCode(response.error_code), denied);
 }

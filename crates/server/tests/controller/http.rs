@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use klamm_protocol::BrokerId;
 use klamm_protocol::messages::api_versions::ApiVersionsRequest;
 use klamm_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
+use klamm_protocol::messages::sasl_handshake::SaslHandshakeRequest;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use crate::forwarding::envelope;
 use crate::support::admin::{preferred, topic};
 use crate::support::{Broker, Controller, Follower, Home, until};
 
@@ -319,4 +321,27 @@ async fn brokers_are_served_while_request_memory_is_exhausted() {
         drop(senders);
         until("memory is released", async || is(0).await).await;
     }
+}
+
+#[tokio::test]
+async fn elect_leaders_is_queued_once_and_sasl_never() {
+    let home = home();
+    let controller = home.start().await;
+    let client = controller.connect().await;
+    let mut total = 0.0;
+    let mut new_events = async || {
+        let previous = total;
+        total = kafka(&controller, "eventqueueoperationsstartedcount").await;
+        // The previous scrape is an event too.
+        total - previous - 1.0
+    };
+    new_events().await;
+    let request = preferred("orders", 0);
+    assert_eq!(client.ask(&request).await.error_code, 0);
+    assert_eq!(new_events().await, 1.0);
+    let response = client.ask(&envelope("alice", &request)).await;
+    assert!(response.response_data.is_some());
+    assert_eq!(new_events().await, 1.0);
+    client.ask(&SaslHandshakeRequest::default()).await;
+    assert_eq!(new_events().await, 0.0);
 }

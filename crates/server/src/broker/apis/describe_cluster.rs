@@ -3,24 +3,23 @@ use klamm_protocol::messages::describe_cluster::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
 };
 
+use super::call::{Call, Handler, Outcome};
 use super::cluster_view::ClusterView;
-use crate::broker::call::{Call, Reply, Serve};
-use crate::controller::cluster_operations;
-use crate::rpc::Api;
+use crate::rpc::{ErrorResponse, cluster_operations};
 
 /// The kinds of endpoints that a client can ask for (KIP-919).
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-impl Serve for DescribeClusterRequest {
-    async fn serve(self, call: Call) -> Reply<Self::Response> {
+impl Handler for DescribeClusterRequest {
+    async fn handle(self, call: Call) -> Outcome<Self> {
         if self.endpoint_type != BROKERS {
             let error = match self.endpoint_type {
                 CONTROLLERS => ErrorCode::MISMATCHED_ENDPOINT_TYPE,
                 _ => ErrorCode::UNSUPPORTED_ENDPOINT_TYPE,
             };
             let text = "the request was sent to a broker, and asks for controllers";
-            return Reply::Answer(self.refused(call.version, error, Some(text)));
+            return Ok(self.error_response(call.version, error, Some(text)));
         }
         let published = call.broker.published();
         let view = ClusterView {
@@ -39,7 +38,7 @@ impl Serve for DescribeClusterRequest {
             ..DescribeClusterBroker::default()
         });
         let wanted = self.include_cluster_authorized_operations;
-        Reply::Answer(DescribeClusterResponse {
+        Ok(DescribeClusterResponse {
             endpoint_type: BROKERS,
             cluster_id: call.broker.cluster_id.as_str().into(),
             controller_id: view.controller(call.broker.id).0,

@@ -8,14 +8,14 @@ use klamm_protocol::messages::describe_topic_partitions::{
 };
 use klamm_protocol::{BrokerId, ErrorCode, PartitionIndex, SmallString};
 
+use super::call::{Call, Handler, Outcome};
 use super::cluster_view::{ClusterView, topic_operations};
-use crate::broker::call::{Call, Reply, Serve};
 
 /// The most partitions in an answer, Kafka's `max.request.partition.size.limit`.
 const MAX_PARTITIONS: usize = 2_000;
 
-impl Serve for DescribeTopicPartitionsRequest {
-    async fn serve(self, call: Call) -> Reply<DescribeTopicPartitionsResponse> {
+impl Handler for DescribeTopicPartitionsRequest {
+    async fn handle(self, call: Call) -> Outcome<Self> {
         let published = call.broker.published();
         let view = ClusterView {
             image: &published.image,
@@ -25,7 +25,7 @@ impl Serve for DescribeTopicPartitionsRequest {
             Some(cursor) if cursor.partition_index < 0 => {
                 let refused = |name: &SmallString| unknown(name, ErrorCode::INVALID_REQUEST);
                 let topics = self.topics.iter().map(|topic| refused(&topic.name));
-                return Reply::Answer(DescribeTopicPartitionsResponse {
+                return Ok(DescribeTopicPartitionsResponse {
                     topics: topics.collect(),
                     ..DescribeTopicPartitionsResponse::default()
                 });
@@ -49,7 +49,7 @@ impl Serve for DescribeTopicPartitionsRequest {
                 break;
             }
         }
-        Reply::Answer(page.response)
+        Ok(page.response)
     }
 }
 

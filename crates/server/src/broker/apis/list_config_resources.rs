@@ -4,8 +4,8 @@ use klamm_protocol::messages::list_config_resources::{
     ConfigResource, ListConfigResourcesRequest, ListConfigResourcesResponse,
 };
 
+use super::call::{Call, Handler, Outcome};
 use super::cluster_view::ClusterView;
-use crate::broker::call::{Call, Reply, Serve};
 
 /// In this version clients know of client metrics alone (KIP-714), later of every kind (KIP-1142).
 const CLIENT_METRICS_ALONE: i16 = 0;
@@ -18,8 +18,8 @@ const KINDS: [ConfigResourceKind; 5] = [
     ConfigResourceKind::TOPIC,
 ];
 
-impl Serve for ListConfigResourcesRequest {
-    async fn serve(self, call: Call) -> Reply<ListConfigResourcesResponse> {
+impl Handler for ListConfigResourcesRequest {
+    async fn handle(self, call: Call) -> Outcome<Self> {
         let known = match call.version {
             CLIENT_METRICS_ALONE => &[ConfigResourceKind::CLIENT_METRICS][..],
             _ => &KINDS,
@@ -30,7 +30,7 @@ impl Serve for ListConfigResourcesRequest {
             .map(|kind| ConfigResourceKind(*kind));
         let asked: Vec<_> = asked.collect();
         if asked.iter().any(|kind| !known.contains(kind)) {
-            return Reply::Answer(ListConfigResourcesResponse {
+            return Ok(ListConfigResourcesResponse {
                 error_code: ErrorCode::UNSUPPORTED_VERSION.0,
                 ..ListConfigResourcesResponse::default()
             });
@@ -44,7 +44,7 @@ impl Serve for ListConfigResourcesRequest {
             .iter()
             .filter(|kind| asked.is_empty() || asked.contains(kind));
         let resources = wanted.flat_map(|kind| resources(view, *kind));
-        Reply::Answer(ListConfigResourcesResponse {
+        Ok(ListConfigResourcesResponse {
             config_resources: resources.collect(),
             ..ListConfigResourcesResponse::default()
         })

@@ -6,9 +6,9 @@ use klamm_protocol::messages::metadata::{
 };
 use klamm_protocol::{BrokerId, ErrorCode, PartitionIndex};
 
+use super::call::{Call, Handler, Outcome};
 use super::cluster_view::{ClusterView, topic_operations};
-use crate::broker::call::{Call, Reply, Serve};
-use crate::controller::cluster_operations;
+use crate::rpc::cluster_operations;
 
 /// From this version on, a null topic list requests all topics; before, an empty list does.
 const NULLABLE_TOPICS: i16 = 1;
@@ -19,8 +19,8 @@ const KNOWS_LISTENERS: i16 = 6;
 /// From this version on, a topic in the response may have a null name.
 const NULLABLE_NAMES: i16 = 12;
 
-impl Serve for MetadataRequest {
-    async fn serve(self, call: Call) -> Reply<MetadataResponse> {
+impl Handler for MetadataRequest {
+    async fn handle(self, call: Call) -> Outcome<Self> {
         let published = call.broker.published();
         let view = ClusterView {
             image: &published.image,
@@ -49,7 +49,7 @@ impl Serve for MetadataRequest {
                 ..MetadataResponseBroker::default()
             });
         let wanted = self.include_cluster_authorized_operations;
-        Reply::Answer(MetadataResponse {
+        Ok(MetadataResponse {
             brokers: brokers.collect(),
             cluster_id: Some(call.broker.cluster_id.as_str().into()),
             controller_id: view.controller(call.broker.id).0,

@@ -1,74 +1,76 @@
 //! Records, which the replicas have: here they are only asked.
 
-use bytes::Bytes;
-use klamm_protocol::messages::delete_records::{DeleteRecordsRequest, DeleteRecordsResponse};
-use klamm_protocol::messages::describe_log_dirs::{
-    DescribeLogDirsRequest, DescribeLogDirsResponse,
-};
+use klamm_protocol::messages::delete_records::DeleteRecordsRequest;
+use klamm_protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
 use klamm_protocol::messages::fetch::FetchRequest;
-use klamm_protocol::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
-use klamm_protocol::messages::list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
-use klamm_protocol::messages::offset_for_leader_epoch::{
-    OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
-};
-use klamm_protocol::messages::produce::{ProduceRequest, ProduceResponse};
+use klamm_protocol::messages::init_producer_id::InitProducerIdRequest;
+use klamm_protocol::messages::list_offsets::ListOffsetsRequest;
+use klamm_protocol::messages::offset_for_leader_epoch::OffsetForLeaderEpochRequest;
+use klamm_protocol::messages::produce::ProduceRequest;
 
-use crate::broker::call::{Call, Reply, Serve};
+use super::call::{Call, Handler, Outcome};
 use crate::broker::replicas::Produced;
-use crate::rpc::{Answer, Answering, decode};
+use crate::rpc::{Authorization, RequestError, Route, decode, respond};
 
-impl Serve for ProduceRequest {
-    async fn serve(self, call: Call) -> Reply<ProduceResponse> {
-        let listener = &call.origin.listener;
-        let replicas = &call.broker.replicas;
-        match replicas.produce(self, call.version, listener).await {
-            Produced::Answer(response) => Reply::Answer(response),
-            Produced::Silence => Reply::Silence,
-            Produced::Close => Reply::Close,
-        }
-    }
-}
-
-/// Serves a Fetch, whose records may be in files still when its answer goes out.
-pub(in crate::broker) fn fetched(call: Call, frame: Bytes) -> Answering<Option<Answer>> {
-    Answering::new(async move {
-        let (header, request) = decode::<FetchRequest>(&frame)?;
-        drop(frame);
-        let listener = &call.origin.listener;
-        let replicas = &call.broker.replicas;
-        let fetched = replicas.fetch(request, call.version, listener).await;
-        fetched.encode(&header).map(Some)
+/// The route of Produce, which has no response with `acks=0`.
+pub(super) const fn produce(authorization: Authorization) -> Route<Call> {
+    Route::new::<ProduceRequest>(authorization, |call: Call, frame| {
+        Box::pin(async move {
+            let (header, request) = decode::<ProduceRequest>(&frame)?;
+            // The records can be freed as soon as they are appended.
+            drop(frame);
+            let (listener, replicas) = (&call.origin.listener, &call.broker.replicas);
+            match replicas.produce(request, call.version, listener).await {
+                Produced::Answer(response) => respond::<ProduceRequest>(&header, &response),
+                Produced::Silence => Ok(None),
+                Produced::Close => Err(RequestError::Close),
+            }
+        })
     })
 }
 
-impl Serve for ListOffsetsRequest {
-    async fn serve(self, call: Call) -> Reply<ListOffsetsResponse> {
+/// Serves a Fetch, whose records may be in files still when its answer goes out.
+pub(super) const fn fetch(authorization: Authorization) -> Route<Call> {
+    Route::new::<FetchRequest>(authorization, |call: Call, frame| {
+        Box::pin(async move {
+            let (header, request) = decode::<FetchRequest>(&frame)?;
+            drop(frame);
+            let listener = &call.origin.listener;
+            let replicas = &call.broker.replicas;
+            let fetched = replicas.fetch(request, call.version, listener).await;
+            fetched.encode(&header).map(Some)
+        })
+    })
+}
+
+impl Handler for ListOffsetsRequest {
+    async fn handle(self, call: Call) -> Outcome<Self> {
         let replicas = &call.broker.replicas;
-        Reply::Answer(replicas.list_offsets(self, call.version).await)
+        Ok(replicas.list_offsets(self, call.version).await)
     }
 }
 
-impl Serve for OffsetForLeaderEpochRequest {
-    async fn serve(self, call: Call) -> Reply<OffsetForLeaderEpochResponse> {
+impl Handler for OffsetForLeaderEpochRequest {
+    async fn handle(self, call: Call) -> Outcome<Self> {
         let replicas = &call.broker.replicas;
-        Reply::Answer(replicas.offset_for_leader_epoch(self).await)
+        Ok(replicas.offset_for_leader_epoch(self).await)
     }
 }
 
-impl Serve for DeleteRecordsRequest {
-    async fn serve(self, call: Call) -> Reply<DeleteRecordsResponse> {
-        Reply::Answer(call.broker.replicas.delete_records(self).await)
+impl Handler for DeleteRecordsRequest {
+    async fn handle(self, call: Call) -> Outcome<Self> {
+        Ok(call.broker.replicas.delete_records(self).await)
     }
 }
 
-impl Serve for DescribeLogDirsRequest {
-    async fn serve(self, call: Call) -> Reply<DescribeLogDirsResponse> {
-        Reply::Answer(call.broker.replicas.describe_log_dirs(self).await)
+impl Handler for DescribeLogDirsRequest {
+    async fn handle(self, call: Call) -> Outcome<Self> {
+        Ok(call.broker.replicas.describe_log_dirs(self).await)
     }
 }
 
-impl Serve for InitProducerIdRequest {
-    async fn serve(self, call: Call) -> Reply<InitProducerIdResponse> {
-        Reply::Answer(call.broker.replicas.init_producer_id(self).await)
+impl Handler for InitProducerIdRequest {
+    async fn handle(self, call: Call) -> Outcome<Self> {
+        Ok(call.broker.replicas.init_producer_id(self).await)
     }
 }

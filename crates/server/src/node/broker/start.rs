@@ -14,14 +14,13 @@ use klamm_raft::Endpoint;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::observer_thread::{Following, ObserverThread};
-use crate::broker::call::{BrokerService, Serving};
 use crate::broker::combined::Combined;
 use crate::broker::feed::Feed;
 use crate::broker::lifecycle::{Keeper, LifecycleError, Signals};
 use crate::broker::observer::{Inputs, Observer, Outputs};
 use crate::broker::publisher::Publisher;
 use crate::broker::replicas::{LogDir, Opening, Question, Replicas};
-use crate::broker::{Controllers, Published, questions};
+use crate::broker::{BrokerService, Controllers, Published, Serving, questions};
 use crate::node::setup::{
     Home, Homes, PLAINTEXT, bind, endpoints, open_store, raft_settings, static_voters,
 };

@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::*;
-use crate::rpc::{Answer, Client, ConnectionId, Peer};
+use crate::rpc::{Client, ConnectionId, Peer, RequestResult};
 
 const LIMIT: usize = 1 << 20;
 const SECOND: Duration = Duration::from_secs(1);
@@ -18,7 +18,7 @@ const SECOND: Duration = Duration::from_secs(1);
 struct EchoLength;
 
 impl Service for EchoLength {
-    async fn serve(&self, _: Origin, frame: Bytes) -> Result<Option<Answer>, Unserved> {
+    async fn serve(&self, _: Origin, frame: Bytes) -> RequestResult {
         sleep(SECOND).await;
         let response = Segments::write(|mut writer| {
             writer.i32(frame.len() as i32);
@@ -26,8 +26,6 @@ impl Service for EchoLength {
         });
         Ok(Some(response.unwrap().into()))
     }
-
-    fn closed(&self, _: &Origin) {}
 }
 
 fn connect(memory: &RequestMemory) -> DuplexStream {

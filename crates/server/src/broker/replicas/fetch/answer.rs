@@ -17,7 +17,7 @@ use super::is_error;
 use super::look::{Found, Looked};
 use super::run::FileRun;
 use super::session::{Session, TopicKey};
-use crate::rpc::{Answer, Run, Unserved, encode, encode_around};
+use crate::rpc::{Answer, RequestError, Run, encode, encode_around};
 
 /// The first version that tells where logs part, and who leads where another is asked.
 const WITH_DIVERGING: i16 = 12;
@@ -56,7 +56,7 @@ impl Fetched {
     }
 
     /// Encodes it as the answer to the request with this header.
-    pub(crate) fn encode(self, header: &RequestHeader) -> Result<Answer, Unserved> {
+    pub(crate) fn encode(self, header: &RequestHeader) -> Result<Answer, RequestError> {
         if self.runs.iter().all(Option::is_none) {
             return Ok(encode::<FetchRequest>(header, &self.response)?.into());
         }

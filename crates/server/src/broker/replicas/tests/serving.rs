@@ -12,7 +12,7 @@ use klamm_protocol::{ApiKey, Request, frame};
 use super::cluster::{LISTENER, eventually, place};
 use crate::broker::replicas::Replicas;
 use crate::broker::replicas::fetch::Fetched;
-use crate::rpc::{Answer, Origin, Service, Unserved, decode, encode};
+use crate::rpc::{Origin, RequestError, RequestResult, Service, decode, respond};
 
 /// What followers ask of leaders, and no more.
 #[derive(Clone)]
@@ -126,31 +126,29 @@ impl Serving {
 }
 
 impl Service for Serving {
-    async fn serve(&self, _: Origin, frame: Bytes) -> Result<Option<Answer>, Unserved> {
-        let api = frame::peek_request(&frame).map_err(Unserved::NoHeader)?;
+    async fn serve(&self, _: Origin, frame: Bytes) -> RequestResult {
+        let api = frame::peek_request(&frame).map_err(RequestError::NoHeader)?;
         let version = api.version;
-        Ok(Some(match api.key {
+        match api.key {
             ApiKey::API_VERSIONS => {
                 let (header, _) = decode::<ApiVersionsRequest>(&frame)?;
-                encode::<ApiVersionsRequest>(&header, &versions())?.into()
+                respond::<ApiVersionsRequest>(&header, &versions())
             }
             ApiKey::FETCH => {
                 let (header, request) = decode::<FetchRequest>(&frame)?;
-                self.fetch(request, version).await.encode(&header)?
+                self.fetch(request, version).await.encode(&header).map(Some)
             }
             ApiKey::LIST_OFFSETS => {
                 if self.leaders.break_one() {
-                    return Err(Unserved::Stopped);
+                    return Err(RequestError::Close);
                 }
                 let (header, request) = decode::<ListOffsetsRequest>(&frame)?;
                 let response = self.replicas.list_offsets(request, version).await;
-                encode::<ListOffsetsRequest>(&header, &response)?.into()
+                respond::<ListOffsetsRequest>(&header, &response)
             }
-            _ => return Err(Unserved::Unknown(api)),
-        }))
+            _ => Err(RequestError::Unsupported(api)),
+        }
     }
-
-    fn closed(&self, _: &Origin) {}
 }
 
 fn versions() -> ApiVersionsResponse {

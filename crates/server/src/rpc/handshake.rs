@@ -1,45 +1,17 @@
+//! ApiVersions and SASL, which set up a connection and are the same on every node.
+
 use bytes::Bytes;
 use klamm_metadata::{Feature, Features, MetadataVersion};
 use klamm_protocol::messages::api_versions::{
     ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
 use klamm_protocol::messages::request_header::RequestHeader;
-use klamm_protocol::{
-    ApiKey, DecodeError, ErrorCode, Offset, Request, Segments, VersionRange, frame,
-};
+use klamm_protocol::{ApiKey, DecodeError, ErrorCode, Offset, Request, VersionRange, frame};
 
-use super::serve::{Ask, Call};
-use super::table::TABLE;
-use crate::controller::Controller;
-use crate::rpc::{Api, Unserved, encode};
-use crate::settings::supported_features;
+use super::{Authorization, ErrorResponse, RequestError, RequestResult, Route, decode, respond};
 
-/// From this version on, features whose least level is 0 can be told.
-const KNOWS_LEVEL_ZERO: i16 = 4;
-
-impl Api for ApiVersionsRequest {
-    fn refused(&self, _: i16, error: ErrorCode, _: Option<&str>) -> ApiVersionsResponse {
-        ApiVersionsResponse {
-            error_code: error.0,
-            ..ApiVersionsResponse::default()
-        }
-    }
-}
-
-impl Ask for ApiVersionsRequest {
-    const IS_HANDSHAKE: bool = true;
-
-    fn answer(&self, call: &Call, controller: &mut Controller) -> ApiVersionsResponse {
-        let (features, last) = controller.committed_features();
-        let told = Told {
-            apis: TABLE.iter().map(|row| (row.key, row.versions)).collect(),
-            supported: supported_features().collect(),
-            kraft_version: controller.quorum().raft().kraft_version().0,
-            last,
-        };
-        told.response(call.version, features)
-    }
-}
+/// Before this version of ApiVersions, clients reject a feature whose minimum level is 0.
+const ALLOWS_LEVEL_ZERO: i16 = 4;
 
 /// What a node tells of itself.
 pub(crate) struct Told {
@@ -56,10 +28,10 @@ pub(crate) struct Told {
 impl Told {
     /// The answer, with the features that are finalized in an image.
     pub(crate) fn response(self, version: i16, features: &Features) -> ApiVersionsResponse {
-        let supported = self.supported.into_iter().filter(|(_, range)| {
-            // Older clients take a least level of 0 for an error.
-            range.min > 0 || version >= KNOWS_LEVEL_ZERO
-        });
+        let supported = self
+            .supported
+            .into_iter()
+            .filter(|(_, range)| range.min > 0 || version >= ALLOWS_LEVEL_ZERO);
         let supported = supported.map(|(name, range)| SupportedFeatureKey {
             name: name.into(),
             min_version: range.min,
@@ -100,12 +72,12 @@ fn served((key, versions): (ApiKey, VersionRange)) -> ApiVersion {
 
 /// The answer to a version that is not known here: in version 0, which every client can read, with
 /// the versions that are (KIP-511).
-pub(crate) fn unsupported(frame: &Bytes, known: VersionRange) -> Result<Segments, Unserved> {
+pub(super) fn unsupported_version(frame: &Bytes, known: VersionRange) -> RequestResult {
     // The header of a later version begins as all do.
     let header = RequestHeader {
         request_api_key: ApiVersionsRequest::KEY.0,
         request_api_version: 0,
-        correlation_id: correlation_id(frame).map_err(Unserved::NoHeader)?,
+        correlation_id: correlation_id(frame).map_err(RequestError::NoHeader)?,
         ..RequestHeader::default()
     };
     let response = ApiVersionsResponse {
@@ -113,10 +85,22 @@ pub(crate) fn unsupported(frame: &Bytes, known: VersionRange) -> Result<Segments
         api_keys: vec![served((ApiKey::API_VERSIONS, known))],
         ..ApiVersionsResponse::default()
     };
-    encode::<ApiVersionsRequest>(&header, &response)
+    respond::<ApiVersionsRequest>(&header, &response)
 }
 
 fn correlation_id(frame: &Bytes) -> Result<i32, DecodeError> {
     // After the API's key and its version.
     frame::peek_correlation_id(&frame.slice(4.min(frame.len())..))
+}
+
+/// The route of a SASL API. Every listener is PLAINTEXT, so the request fails at once.
+pub(crate) const fn reject_sasl<R: ErrorResponse, C>() -> Route<C> {
+    Route::new::<R>(Authorization::Open, |_, frame| {
+        Box::pin(async move {
+            let (header, request) = decode::<R>(&frame)?;
+            let (version, error) = (header.request_api_version, ErrorCode::ILLEGAL_SASL_STATE);
+            let text = "SASL authentication is not enabled on this PLAINTEXT listener";
+            respond::<R>(&header, &request.error_response(version, error, Some(text)))
+        })
+    })
 }

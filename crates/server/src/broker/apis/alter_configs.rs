@@ -2,18 +2,17 @@
 
 use std::collections::HashMap;
 
-use bytes::Bytes;
 use klamm_controller::{View, validate_alter_configs, validate_incremental_alter_configs};
 use klamm_protocol::ErrorCode;
 use klamm_protocol::frame::{decode_response, encode_request};
 use klamm_protocol::messages::{alter_configs, incremental_alter_configs};
 
-use super::{Outcome, send};
-use crate::broker::call::Call;
-use crate::rpc::{Answer, Answering, Api, Unserved, decode, encode};
+use super::call::Call;
+use super::forward::{Forwarded, send};
+use crate::rpc::{Authorization, ErrorResponse, RequestError, Route, decode, respond};
 
 /// A request that changes the configs of several resources, each with its own result.
-pub(in crate::broker) trait ConfigRequest: Api {
+pub(super) trait ConfigRequest: ErrorResponse {
     /// Returns a request with the valid resources, if any, and a response with the others' errors.
     fn split(&self, view: &View<'_>) -> (Option<Self>, Self::Response);
 
@@ -22,38 +21,41 @@ pub(in crate::broker) trait ConfigRequest: Api {
 }
 
 /// Forwards the valid resources of a request and refuses the others.
-pub(in crate::broker) fn validated<R: ConfigRequest>(
-    call: Call,
-    frame: Bytes,
-) -> Answering<Option<Answer>> {
-    Answering::new(async move {
-        let (header, request) = decode::<R>(&frame)?;
-        let (valid, errors) = {
-            let image = call.broker.published().image;
-            let view = View::new(&image, &call.broker.settings.configs);
-            request.split(&view.ok_or(Unserved::Stopped)?)
-        };
-        let Some(valid) = valid else {
-            return Ok(Some(encode::<R>(&header, &errors)?.into()));
-        };
-        let api = R::api_version(call.version);
-        let client_id = header.client_id.as_ref();
-        let frame = encode_request(header.correlation_id, client_id, call.version, &valid)
-            .map_err(|error| Unserved::Encode { api, error })?;
-        // An envelope carries the request without its size prefix.
-        let frame = frame.into_bytes().slice(size_of::<i32>()..);
-        let response = match send(&call, &valid, frame).await? {
-            Outcome::Failed(response) => response,
-            Outcome::Response(bytes) => match decode_response::<R>(&bytes, call.version) {
-                Ok((_, response)) => response.value,
-                Err(error) => {
-                    let text = format!("failed to decode the controller's response: {error}");
-                    valid.refused(call.version, ErrorCode::UNKNOWN_SERVER_ERROR, Some(&text))
-                }
-            },
-        };
-        let response = request.merge(errors, response);
-        Ok(Some(encode::<R>(&header, &response)?.into()))
+pub(super) const fn validated<R: ConfigRequest>() -> Route<Call> {
+    Route::new::<R>(Authorization::ByController, |call: Call, frame| {
+        Box::pin(async move {
+            let (header, request) = decode::<R>(&frame)?;
+            let (valid, errors) = {
+                let image = call.broker.published().image;
+                let view = View::new(&image, &call.broker.settings.configs);
+                request.split(&view.ok_or(RequestError::Close)?)
+            };
+            let Some(valid) = valid else {
+                return respond::<R>(&header, &errors);
+            };
+            let api = R::api_version(call.version);
+            let client_id = header.client_id.as_ref();
+            let frame = encode_request(header.correlation_id, client_id, call.version, &valid)
+                .map_err(|error| RequestError::Encode { api, error })?;
+            // An envelope carries the request without its size prefix.
+            let frame = frame.into_bytes().slice(size_of::<i32>()..);
+            let response = match send(&call, &valid, frame).await? {
+                Forwarded::Failed(response) => response,
+                Forwarded::Response(bytes) => match decode_response::<R>(&bytes, call.version) {
+                    Ok((_, response)) => response.value,
+                    Err(error) => {
+                        let text = format!("failed to decode the controller's response: {error}");
+                        valid.error_response(
+                            call.version,
+                            ErrorCode::UNKNOWN_SERVER_ERROR,
+                            Some(&text),
+                        )
+                    }
+                },
+            };
+            let response = request.merge(errors, response);
+            respond::<R>(&header, &response)
+        })
     })
 }
 

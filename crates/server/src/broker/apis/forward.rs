@@ -1,7 +1,5 @@
 //! Forwards admin requests to the active controller in an Envelope (KIP-590).
 
-mod configs;
-
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -21,9 +19,10 @@ use klamm_protocol::{EncodeError, ErrorCode, Segments, Uuid, encode as encode_me
 use tokio::time::{Instant, timeout};
 
 use super::call::Call;
-use crate::rpc::{Answer, Answering, Api, Client, Unserved, decode, encode};
-
-pub(super) use configs::{ConfigRequest, validated};
+use crate::rpc::{
+    Authorization, Client, ErrorResponse, RequestError, RequestResult, Route, decode,
+    is_forwardable, respond,
+};
 
 /// The longest wait for a committed change to reach this broker, which normally takes milliseconds.
 const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,58 +30,71 @@ const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(10);
 const PRINCIPAL_VERSION: i16 = 0;
 
 /// Forwards a request and relays the controller's response.
-pub(super) fn forwarded<R: Api>(call: Call, frame: Bytes) -> Answering<Option<Answer>> {
-    Answering::new(async move {
-        // A malformed request closes the client's connection, not the one to the controller.
-        let (header, request) = decode::<R>(&frame)?;
-        match send(&call, &request, frame).await? {
-            Outcome::Response(bytes) => relay::<R>(&call, &bytes),
-            Outcome::Failed(response) => Ok(Some(encode::<R>(&header, &response)?.into())),
-        }
+pub(super) const fn forwarded<R: ErrorResponse>() -> Route<Call> {
+    Route::new::<R>(Authorization::ByController, |call: Call, frame| {
+        Box::pin(async move {
+            // A malformed request closes the client's connection, not the one to the controller.
+            let (header, request) = decode::<R>(&frame)?;
+            match send(&call, &request, frame).await? {
+                Forwarded::Response(bytes) => relay::<R>(&call, &bytes),
+                Forwarded::Failed(response) => respond::<R>(&header, &response),
+            }
+        })
     })
 }
 
 /// Like [`forwarded`], but delays the response until this broker's metadata has the change. Some
 /// clients look up a topic right after creating it, and treat a miss as a deletion.
-pub(super) fn changed<R: Change>(call: Call, frame: Bytes) -> Answering<Option<Answer>> {
-    Answering::new(async move {
-        let (header, request) = decode::<R>(&frame)?;
-        let before = call.broker.published().image;
-        let bytes = match send(&call, &request, frame).await? {
-            Outcome::Response(bytes) => bytes,
-            Outcome::Failed(response) => return Ok(Some(encode::<R>(&header, &response)?.into())),
-        };
-        if let Ok((_, response)) = decode_response::<R>(&bytes, call.version) {
-            let mut published = call.broker.published.clone();
-            let visible =
-                published.wait_for(|now| request.is_visible(&response.value, &before, &now.image));
-            // The change is committed even if this times out.
-            let _ = timeout(VISIBILITY_TIMEOUT, visible).await;
-        }
-        relay::<R>(&call, &bytes)
+pub(super) const fn forwarded_and_awaited<R: Change>() -> Route<Call> {
+    Route::new::<R>(Authorization::ByController, |call: Call, frame| {
+        Box::pin(async move {
+            let (header, request) = decode::<R>(&frame)?;
+            let before = call.broker.published().image;
+            let bytes = match send(&call, &request, frame).await? {
+                Forwarded::Response(bytes) => bytes,
+                Forwarded::Failed(response) => return respond::<R>(&header, &response),
+            };
+            if let Ok((_, response)) = decode_response::<R>(&bytes, call.version) {
+                let mut published = call.broker.published.clone();
+                let visible = published
+                    .wait_for(|now| request.is_visible(&response.value, &before, &now.image));
+                // The change is committed even if this times out.
+                let _ = timeout(VISIBILITY_TIMEOUT, visible).await;
+            }
+            relay::<R>(&call, &bytes)
+        })
     })
 }
 
 /// The result of forwarding a request.
-enum Outcome<R: Api> {
+pub(super) enum Forwarded<R: ErrorResponse> {
     /// The controller's encoded response, with its header.
     Response(Bytes),
     /// An error response from this broker.
     Failed(R::Response),
 }
 
-async fn send<R: Api>(call: &Call, request: &R, frame: Bytes) -> Result<Outcome<R>, Unserved> {
-    const { assert!(R::FORWARDABLE, "the API must be forwardable") };
+pub(super) async fn send<R: ErrorResponse>(
+    call: &Call,
+    request: &R,
+    frame: Bytes,
+) -> Result<Forwarded<R>, RequestError> {
+    const { assert!(is_forwardable(R::KEY), "the API must be forwardable") };
     let envelope = envelope(&call.origin.client, frame);
     let deadline = Instant::now() + call.broker.settings.request_timeout;
-    let fail =
-        |code, text: Option<&str>| Ok(Outcome::Failed(request.refused(call.version, code, text)));
+    let fail = |code, text: Option<&str>| {
+        Ok(Forwarded::Failed(request.error_response(
+            call.version,
+            code,
+            text,
+        )))
+    };
     match call.broker.forwarding.ask(&envelope, deadline).await {
         Ok(response) => match (ErrorCode(response.error_code), response.response_data) {
-            (ErrorCode::NONE, Some(bytes)) => Ok(Outcome::Response(bytes)),
+            (ErrorCode::NONE, Some(bytes)) => Ok(Forwarded::Response(bytes)),
             // Like Apache Kafka, close the connection so that the client renegotiates versions.
             (ErrorCode::UNSUPPORTED_VERSION, _) => {
-                Err(Unserved::Unknown(R::api_version(call.version)))
+                Err(RequestError::Unsupported(R::api_version(call.version)))
             }
             (code, _) => {
                 tracing::warn!(api = %R::KEY, %code, "the controller rejected a forwarded request");
@@ -96,15 +108,15 @@ async fn send<R: Api>(call: &Call, request: &R, frame: Bytes) -> Result<Outcome<
     }
 }
 
-fn relay<R: Api>(call: &Call, response: &Bytes) -> Result<Option<Answer>, Unserved> {
+fn relay<R: ErrorResponse>(call: &Call, response: &Bytes) -> RequestResult {
     let api = R::api_version(call.version);
     framed(response)
         .map(|frame| Some(frame.into()))
-        .map_err(|error| Unserved::Encode { api, error })
+        .map_err(|error| RequestError::Encode { api, error })
 }
 
 /// A request whose effect clients expect to see as soon as they have its response.
-pub(super) trait Change: Api {
+pub(super) trait Change: ErrorResponse {
     /// Whether `image` has every change that `response` reports. `before` predates the request.
     fn is_visible(&self, response: &Self::Response, before: &Image, image: &Image) -> bool;
 }

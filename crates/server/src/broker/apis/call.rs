@@ -1,0 +1,87 @@
+//! Runs the handlers of the APIs that a broker serves itself.
+
+use std::sync::Arc;
+
+use klamm_controller::View;
+use klamm_metadata::{CLUSTER_NAME, Operation, ResourceType};
+use klamm_protocol::Request;
+
+use super::Serving;
+use crate::rpc::{
+    Authorization, ErrorResponse, Origin, RequestError, Route, allows, decode, respond,
+};
+
+/// The context of a request.
+#[derive(Clone, Debug)]
+pub(super) struct Call {
+    pub(super) version: i16,
+    pub(super) authorization: Authorization,
+    pub(super) origin: Origin,
+    pub(super) broker: Arc<Serving>,
+}
+
+/// A response, or the reason to close the connection.
+pub(super) type Outcome<R> = Result<<R as Request>::Response, RequestError>;
+
+/// An API that the broker serves itself.
+pub(super) trait Handler: Request {
+    fn handle(self, call: Call) -> impl Future<Output = Outcome<Self>> + Send;
+}
+
+impl Call {
+    /// Reads the metadata through the same view as the controller's handlers.
+    pub(super) fn with_view<T>(
+        &self,
+        read: impl FnOnce(&View<'_>) -> T,
+    ) -> Result<T, RequestError> {
+        let published = self.broker.published();
+        // There is always a view: the listeners start after `metadata.version` is known.
+        let view = View::new(&published.image, &self.broker.settings.configs);
+        Ok(read(&view.ok_or(RequestError::Close)?))
+    }
+
+    fn allows_on_cluster(&self, operation: Operation) -> bool {
+        // A broker refuses to start with `authorizer.class.name`.
+        let authorizer = None;
+        let (image, client) = (&self.broker.published().image, &self.origin.client);
+        allows(
+            image,
+            authorizer,
+            client,
+            operation,
+            ResourceType::Cluster,
+            CLUSTER_NAME,
+        )
+    }
+}
+
+/// The route of an API that is open, or authorized by its handler.
+pub(super) const fn local<R: Handler>(authorization: Authorization) -> Route<Call> {
+    assert!(matches!(
+        authorization,
+        Authorization::Open | Authorization::InHandler
+    ));
+    Route::new::<R>(authorization, |call, frame| {
+        Box::pin(async move {
+            let (header, request) = decode::<R>(&frame)?;
+            respond::<R>(&header, &request.handle(call).await?)
+        })
+    })
+}
+
+/// The route of an API that requires an operation on the cluster.
+pub(super) const fn on_cluster<R: Handler + ErrorResponse>(operation: Operation) -> Route<Call> {
+    Route::new::<R>(Authorization::Cluster(operation), |call: Call, frame| {
+        Box::pin(async move {
+            let (header, request) = decode::<R>(&frame)?;
+            let is_allowed = |operation| call.allows_on_cluster(operation);
+            match call
+                .authorization
+                .denial(&request, call.version, is_allowed)
+            {
+                Some(response) => respond::<R>(&header, &response),
+                None => respond::<R>(&header, &request.handle(call).await?),
+            }
+        })
+    })
+}

@@ -1,0 +1,44 @@
+//! What is set for the cluster's resources and clients. All of it is in the metadata.
+
+use klamm_controller::{
+    DescribeAcls, DescribeConfigs, describe_client_quotas, describe_user_scram_credentials,
+};
+use klamm_protocol::messages::describe_acls::DescribeAclsRequest;
+use klamm_protocol::messages::describe_client_quotas::DescribeClientQuotasRequest;
+use klamm_protocol::messages::describe_configs::DescribeConfigsRequest;
+use klamm_protocol::messages::describe_user_scram_credentials::DescribeUserScramCredentialsRequest;
+
+use super::call::{Call, Handler, Outcome};
+
+impl Handler for DescribeConfigsRequest {
+    async fn handle(self, call: Call) -> Outcome<Self> {
+        let describe = DescribeConfigs {
+            request: &self,
+            may_describe: &|_, _| true,
+        };
+        call.with_view(|view| describe.answer(view))
+    }
+}
+
+impl Handler for DescribeAclsRequest {
+    /// Brokers ask no authorizer, and say so as Apache Kafka's do that have none.
+    async fn handle(self, call: Call) -> Outcome<Self> {
+        let describe = DescribeAcls {
+            request: &self,
+            is_enabled: false,
+        };
+        call.with_view(|view| describe.answer(view))
+    }
+}
+
+impl Handler for DescribeClientQuotasRequest {
+    async fn handle(self, call: Call) -> Outcome<Self> {
+        call.with_view(|view| describe_client_quotas(view, &self))
+    }
+}
+
+impl Handler for DescribeUserScramCredentialsRequest {
+    async fn handle(self, call: Call) -> Outcome<Self> {
+        call.with_view(|view| describe_user_scram_credentials(view, &self))
+    }
+}

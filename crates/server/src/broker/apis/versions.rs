@@ -1,0 +1,40 @@
+//! ApiVersions.
+
+use klamm_protocol::messages::api_versions::ApiVersionsRequest;
+use klamm_protocol::{ApiKey, Offset, VersionRange};
+
+use super::ROUTES;
+use super::call::{Call, Handler, Outcome};
+use crate::rpc::{Authorization, Route, Told};
+use crate::settings::broker_features;
+
+impl Handler for ApiVersionsRequest {
+    async fn handle(self, call: Call) -> Outcome<Self> {
+        let published = call.broker.published();
+        let offered = |route: &Route<Call>| {
+            let versions = announced(route, call.broker.forwarding.offered(route.key));
+            (!versions.is_empty()).then_some((route.key, versions))
+        };
+        let told = Told {
+            apis: ROUTES.iter().filter_map(offered).collect(),
+            supported: broker_features(),
+            kraft_version: published.kraft_version,
+            last: Offset(published.end.0 - 1),
+        };
+        Ok(told.response(call.version, published.image.features()))
+    }
+}
+
+/// The versions that ApiVersions announces. A forwarded API is limited to the versions that the
+/// controller offers, once those are known.
+pub(super) fn announced(route: &Route<Call>, by_controller: Option<VersionRange>) -> VersionRange {
+    match by_controller {
+        Some(offered) if route.authorization == Authorization::ByController => {
+            route.versions.intersect(offered)
+        }
+        // Older librdkafka releases disable compression unless Produce v0 is announced. Like
+        // Apache Kafka, the broker announces v0 to v2 but rejects such requests.
+        _ if route.key == ApiKey::PRODUCE => VersionRange::new(0, route.versions.max),
+        _ => route.versions,
+    }
+}

@@ -1,0 +1,167 @@
+//! The path of a request through the controller.
+//!
+//! The connection's task decodes the request and queues one closure. The controller's task authorizes it
+//! and runs its handler, whose records are appended and applied at once, so that the next request sees
+//! them. The response waits until the high watermark covers what the handler saw, even for a read. The
+//! connection's task then encodes it.
+
+use std::convert::identity;
+
+use bytes::Bytes;
+use klamm_protocol::{ErrorCode, Request};
+use tokio::sync::oneshot;
+
+use crate::controller::{Active, CommitError, Controller, Handle, Pending};
+use crate::rpc::{
+    Authorization, Client, ErrorResponse, Origin, RequestError, RequestResult, Route, decode,
+    respond,
+};
+
+/// The context of a request.
+#[derive(Clone, Debug)]
+pub(super) struct Call {
+    pub(super) version: i16,
+    pub(super) authorization: Authorization,
+    /// For a forwarded request, the client is the one that the Envelope names.
+    pub(super) origin: Origin,
+    /// For a forwarded request, the sender of the Envelope and the authorization that it needs.
+    pub(super) envelope: Option<(Client, Authorization)>,
+    pub(super) arrived: klamm_controller::Now,
+    pub(super) controller: Handle,
+}
+
+/// A response with the offset that must be committed before it is sent.
+pub(super) type Outcome<R> = Result<Pending<<R as Request>::Response>, CommitError>;
+
+/// An API that only the active controller serves.
+pub(super) trait ActiveHandler: ErrorResponse {
+    fn handle(&self, call: &Call, active: &mut Active<'_>) -> Outcome<Self>;
+}
+
+/// A read-only API that standby controllers serve too.
+pub(super) trait ReadHandler: ErrorResponse {
+    /// Whether the response must wait for a commit. An API that sets up connections must read committed
+    /// state only, because voters have to connect before they can commit anything.
+    const READS_UNCOMMITTED: bool = true;
+
+    fn handle(&self, call: &Call, controller: &Controller) -> Self::Response;
+}
+
+/// Returns a result from the controller's task to the connection's.
+pub(super) struct Reply<T>(oneshot::Sender<Result<T, RequestError>>);
+
+impl<T> Reply<T> {
+    pub(super) fn send(self, result: Result<T, RequestError>) {
+        // The client may have disconnected.
+        let _ = self.0.send(result);
+    }
+}
+
+impl Call {
+    pub(super) fn is_forwarded(&self) -> bool {
+        self.envelope.is_some()
+    }
+
+    /// Queues a request, and runs `work` on the controller's task if both the request and its Envelope
+    /// are authorized. `denied` wraps the response to an unauthorized client.
+    pub(super) async fn submit<R: ErrorResponse, T: Send + 'static>(
+        self,
+        request: R,
+        denied: fn(R::Response) -> T,
+        work: impl FnOnce(&mut Controller, R, Self, Reply<T>) + Send + 'static,
+    ) -> Result<T, RequestError> {
+        let (reply, result) = oneshot::channel();
+        let (reply, queue) = (Reply(reply), self.controller.clone());
+        let queued = queue.run(move |controller| {
+            if let Some((broker, Authorization::Cluster(operation))) = &self.envelope
+                && !controller.allows_on_cluster(broker, *operation)
+            {
+                let error = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
+                return reply.send(Err(RequestError::Envelope(error)));
+            }
+            let is_allowed =
+                |operation| controller.allows_on_cluster(&self.origin.client, operation);
+            match self
+                .authorization
+                .denial(&request, self.version, is_allowed)
+            {
+                Some(response) => reply.send(Ok(denied(response))),
+                None => work(controller, request, self, reply),
+            }
+        });
+        queued.await.map_err(|_| RequestError::Close)?;
+        result.await.unwrap_or(Err(RequestError::Close))
+    }
+
+    async fn serve<R: ErrorResponse>(
+        self,
+        frame: Bytes,
+        work: fn(&mut Controller, R, Self, Reply<R::Response>),
+    ) -> RequestResult {
+        let (header, request) = decode::<R>(&frame)?;
+        respond::<R>(&header, &self.submit(request, identity, work).await?)
+    }
+
+    fn fail<R: ErrorResponse>(
+        &self,
+        request: &R,
+        error: ErrorCode,
+        text: Option<&str>,
+    ) -> Result<R::Response, RequestError> {
+        match error {
+            // The broker retries at the active controller, and its client never sees this error.
+            ErrorCode::NOT_CONTROLLER if self.is_forwarded() => Err(RequestError::Envelope(error)),
+            _ => Ok(request.error_response(self.version, error, text)),
+        }
+    }
+}
+
+pub(super) const fn active<R: ActiveHandler>(authorization: Authorization) -> Route<Call> {
+    Route::new::<R>(authorization, |call: Call, frame| {
+        Box::pin(call.serve(frame, run_active::<R>))
+    })
+}
+
+pub(super) const fn read<R: ReadHandler>(authorization: Authorization) -> Route<Call> {
+    Route::new::<R>(authorization, |call: Call, frame| {
+        Box::pin(call.serve(frame, run_read::<R>))
+    })
+}
+
+fn run_active<R: ActiveHandler>(
+    controller: &mut Controller,
+    request: R,
+    call: Call,
+    reply: Reply<R::Response>,
+) {
+    let Some(mut active) = controller.active() else {
+        return reply.send(call.fail(&request, ErrorCode::NOT_CONTROLLER, None));
+    };
+    active.by = Some(&call.origin.client);
+    match request.handle(&call, &mut active) {
+        Ok(Pending { response, at, .. }) => controller.park(at, move |is_committed| {
+            reply.send(match is_committed {
+                true => Ok(response),
+                false => call.fail(&request, ErrorCode::NOT_CONTROLLER, None),
+            });
+        }),
+        Err(error) => {
+            tracing::error!(api = %R::api_version(call.version), %error, "request failed");
+            reply.send(call.fail(&request, (&error).into(), Some(&error.to_string())));
+        }
+    }
+}
+
+fn run_read<R: ReadHandler>(
+    controller: &mut Controller,
+    request: R,
+    call: Call,
+    reply: Reply<R::Response>,
+) {
+    let response = request.handle(&call, controller);
+    match R::READS_UNCOMMITTED {
+        // After a step-down the response is sent anyway; like any standby's, it may be out of date.
+        true => controller.park(controller.end(), move |_| reply.send(Ok(response))),
+        false => reply.send(Ok(response)),
+    }
+}

@@ -1,0 +1,111 @@
+//! Versions, features and controller registration.
+
+use klamm_controller::{UpdateFeatures, register_controller, unregister_controller};
+use klamm_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
+use klamm_protocol::messages::controller_registration::ControllerRegistrationRequest;
+use klamm_protocol::messages::describe_cluster::{
+    DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
+};
+use klamm_protocol::messages::unregister_controller::UnregisterControllerRequest;
+use klamm_protocol::messages::update_features::UpdateFeaturesRequest;
+use klamm_protocol::{BrokerId, ErrorCode};
+
+use super::ROUTES;
+use super::call::{ActiveHandler, Call, Outcome, ReadHandler};
+use crate::controller::{Active, Controller};
+use crate::rpc::{ErrorResponse, Told, cluster_operations};
+use crate::settings::supported_features;
+
+/// The kind of endpoints that a controller's listener tells of (KIP-919).
+const CONTROLLERS: i8 = 2;
+
+impl ReadHandler for DescribeClusterRequest {
+    fn handle(&self, call: &Call, controller: &Controller) -> DescribeClusterResponse {
+        if self.endpoint_type != CONTROLLERS {
+            let error = match self.endpoint_type {
+                // A client of version 0 knows of no kinds of endpoints, nor of this error.
+                1 if call.version == 0 => ErrorCode::INVALID_REQUEST,
+                1 => ErrorCode::MISMATCHED_ENDPOINT_TYPE,
+                _ => ErrorCode::UNSUPPORTED_ENDPOINT_TYPE,
+            };
+            let text = "the request was sent to a controller, and asks for brokers";
+            return self.error_response(call.version, error, Some(text));
+        }
+        let controllers = controller.image().cluster().controllers();
+        let known = controllers.filter_map(|known| {
+            let endpoint = known.listeners.get(&*call.origin.listener)?;
+            Some(DescribeClusterBroker {
+                broker_id: known.id.0,
+                host: (&*endpoint.host).into(),
+                port: i32::from(endpoint.port),
+                ..DescribeClusterBroker::default()
+            })
+        });
+        let leader = controller.quorum().raft().leader();
+        let allowed = |operation| controller.allows_on_cluster(&call.origin.client, operation);
+        let wanted = self.include_cluster_authorized_operations;
+        let operations = cluster_operations(wanted, allowed);
+        DescribeClusterResponse {
+            endpoint_type: CONTROLLERS,
+            cluster_id: controller.node().cluster_id.as_str().into(),
+            controller_id: leader.unwrap_or(BrokerId::NONE).0,
+            brokers: known.collect(),
+            cluster_authorized_operations: operations,
+            ..DescribeClusterResponse::default()
+        }
+    }
+}
+
+impl ReadHandler for ApiVersionsRequest {
+    const READS_UNCOMMITTED: bool = false;
+
+    fn handle(&self, call: &Call, controller: &Controller) -> ApiVersionsResponse {
+        let (features, last) = controller.committed_features();
+        let told = Told {
+            apis: ROUTES
+                .iter()
+                .map(|route| (route.key, route.versions))
+                .collect(),
+            supported: supported_features().collect(),
+            kraft_version: controller.quorum().raft().kraft_version().0,
+            last,
+        };
+        told.response(call.version, features)
+    }
+}
+
+impl ActiveHandler for UpdateFeaturesRequest {
+    fn handle(&self, call: &Call, active: &mut Active<'_>) -> Outcome<Self> {
+        let update = UpdateFeatures {
+            request: self,
+            version: call.version,
+            kraft_version: active.runtime.raft().kraft_version().0,
+        };
+        let decision = update.decide(&active.view()?);
+        if decision.response.error_code == 0
+            && let Some(level) = update.kraft_upgrade()
+            && let Err(error) = active
+                .runtime
+                .upgrade_kraft_version(level, self.validate_only)
+        {
+            let text = format!("Invalid update version {level} for feature kraft.version: {error}");
+            let code = ErrorCode::INVALID_UPDATE_VERSION;
+            return Ok(active.read(self.error_response(call.version, code, Some(&text))));
+        }
+        active.commit(decision)
+    }
+}
+
+impl ActiveHandler for ControllerRegistrationRequest {
+    fn handle(&self, _: &Call, active: &mut Active<'_>) -> Outcome<Self> {
+        let decision = register_controller(&active.view()?, self);
+        active.commit(decision)
+    }
+}
+
+impl ActiveHandler for UnregisterControllerRequest {
+    fn handle(&self, _: &Call, active: &mut Active<'_>) -> Outcome<Self> {
+        let decision = unregister_controller(&active.view()?, self);
+        active.commit(decision)
+    }
+}

@@ -1,0 +1,65 @@
+//! Dynamic configuration and quotas.
+
+use klamm_controller::{
+    AlterConfigs, DescribeConfigs, IncrementalAlterConfigs, alter_client_quotas,
+};
+use klamm_metadata::Operation;
+use klamm_protocol::messages::alter_client_quotas::AlterClientQuotasRequest;
+use klamm_protocol::messages::alter_configs::AlterConfigsRequest;
+use klamm_protocol::messages::describe_configs::DescribeConfigsRequest;
+use klamm_protocol::messages::incremental_alter_configs::IncrementalAlterConfigsRequest;
+
+use super::call::{ActiveHandler, Call, Outcome};
+use crate::controller::Active;
+use crate::settings::effects::report_on_controller;
+
+impl ActiveHandler for DescribeConfigsRequest {
+    fn handle(&self, call: &Call, active: &mut Active<'_>) -> Outcome<Self> {
+        let describe = DescribeConfigs {
+            request: self,
+            may_describe: &|kind, name| {
+                active.allows(&call.origin.client, Operation::DescribeConfigs, kind, name)
+            },
+        };
+        let response = describe.answer(&active.view()?);
+        Ok(active.read(response))
+    }
+}
+
+impl ActiveHandler for AlterConfigsRequest {
+    fn handle(&self, call: &Call, active: &mut Active<'_>) -> Outcome<Self> {
+        let alter = AlterConfigs {
+            request: self,
+            forwarded: call.is_forwarded(),
+            may_alter: &|kind, name| {
+                active.allows(&call.origin.client, Operation::AlterConfigs, kind, name)
+            },
+        };
+        let decision = alter.decide(&active.view()?);
+        report_on_controller(active.node.settings.node.id, &decision.records);
+        active.commit(decision)
+    }
+}
+
+impl ActiveHandler for IncrementalAlterConfigsRequest {
+    fn handle(&self, call: &Call, active: &mut Active<'_>) -> Outcome<Self> {
+        let alter = IncrementalAlterConfigs {
+            request: self,
+            forwarded: call.is_forwarded(),
+            may_alter: &|kind, name| {
+                active.allows(&call.origin.client, Operation::AlterConfigs, kind, name)
+            },
+            may_act: active.allows_on_cluster(&call.origin.client, Operation::ClusterAction),
+        };
+        let decision = alter.decide(&active.view()?);
+        report_on_controller(active.node.settings.node.id, &decision.records);
+        active.commit(decision)
+    }
+}
+
+impl ActiveHandler for AlterClientQuotasRequest {
+    fn handle(&self, _: &Call, active: &mut Active<'_>) -> Outcome<Self> {
+        let decision = alter_client_quotas(&active.view()?, self);
+        active.commit(decision)
+    }
+}

@@ -1,0 +1,131 @@
+//! The KRaft APIs, which the controller passes to its Raft state machine.
+
+use bytes::Bytes;
+use klamm_protocol::BrokerId;
+use klamm_protocol::messages::*;
+use tokio::sync::oneshot;
+
+use super::call::Call;
+use crate::quorum::{QuorumAnswer, Records};
+use crate::rpc::{
+    Authorization, ErrorResponse, RequestError, RequestResult, Route, decode, respond,
+};
+
+/// An API that Raft serves.
+pub(super) trait RaftHandler: ErrorResponse {
+    fn into_raft(self) -> klamm_raft::Request;
+
+    /// Returns `None` for the response of another API.
+    fn from_raft(response: klamm_raft::Response) -> Option<Self::Response>;
+
+    /// Adds the fetched records to the response.
+    fn put_records(_response: &mut Self::Response, _records: Bytes) {}
+
+    /// The broker that sent the request, if the request names one.
+    fn broker(&self) -> Option<BrokerId> {
+        None
+    }
+}
+
+/// Maps each request type to its variant of Raft's enums, with optional further methods.
+macro_rules! raft_handlers {
+    ($($request:ty => $variant:ident $({ $($methods:tt)* })?,)*) => {$(
+        impl RaftHandler for $request {
+            fn into_raft(self) -> klamm_raft::Request {
+                klamm_raft::Request::$variant(self)
+            }
+
+            fn from_raft(response: klamm_raft::Response) -> Option<Self::Response> {
+                match response {
+                    klamm_raft::Response::$variant(response) => Some(response),
+                    _ => None,
+                }
+            }
+
+            $($($methods)*)?
+        }
+    )*};
+}
+
+raft_handlers! {
+    add_raft_voter::AddRaftVoterRequest => AddRaftVoter,
+    begin_quorum_epoch::BeginQuorumEpochRequest => BeginQuorumEpoch,
+    describe_quorum::DescribeQuorumRequest => DescribeQuorum,
+    end_quorum_epoch::EndQuorumEpochRequest => EndQuorumEpoch,
+    remove_raft_voter::RemoveRaftVoterRequest => RemoveRaftVoter,
+    update_raft_voter::UpdateRaftVoterRequest => UpdateRaftVoter,
+    vote::VoteRequest => Vote,
+    fetch::FetchRequest => Fetch {
+        fn put_records(response: &mut Self::Response, records: Bytes) {
+            let topic = response.responses.first_mut();
+            if let Some(partition) = topic.and_then(|topic| topic.partitions.first_mut()) {
+                partition.records = Some(records);
+            }
+        }
+
+        fn broker(&self) -> Option<BrokerId> {
+            let since_v15 = BrokerId(self.replica_state.replica_id).known();
+            since_v15.or(BrokerId(self.replica_id).known())
+        }
+    },
+    fetch_snapshot::FetchSnapshotRequest => FetchSnapshot {
+        fn put_records(response: &mut Self::Response, records: Bytes) {
+            let topic = response.topics.first_mut();
+            if let Some(partition) = topic.and_then(|topic| topic.partitions.first_mut()) {
+                partition.unaligned_records = records;
+            }
+        }
+
+        fn broker(&self) -> Option<BrokerId> {
+            BrokerId(self.replica_id).known()
+        }
+    },
+}
+
+pub(super) const fn raft<R: RaftHandler>(authorization: Authorization) -> Route<Call> {
+    Route::new::<R>(authorization, |call, frame| {
+        Box::pin(serve::<R>(call, frame))
+    })
+}
+
+async fn serve<R: RaftHandler>(call: Call, frame: Bytes) -> RequestResult {
+    let (header, request) = decode::<R>(&frame)?;
+    let (sender, receiver) = oneshot::channel();
+    let denial = call.submit(request, Some, |controller, request, call, reply| {
+        if let Some(broker) = request.broker() {
+            controller.broker_fetched(&call.origin.peer, broker);
+        }
+        controller.ask_quorum(
+            &call.origin.listener,
+            call.version,
+            request.into_raft(),
+            sender,
+        );
+        reply.send(Ok(None));
+    });
+    if let Some(response) = denial.await? {
+        return respond::<R>(&header, &response);
+    }
+    let QuorumAnswer { response, records } = receiver.await.map_err(|_| RequestError::Close)?;
+    let mut response = R::from_raft(response).expect("Raft responds with the request's API");
+    R::put_records(&mut response, read(records).await);
+    respond::<R>(&header, &response)
+}
+
+/// Reads the records of a response. If they have been deleted, it stays empty and the follower retries.
+async fn read(records: Records) -> Bytes {
+    match records {
+        Records::Memory(records) => records,
+        Records::Files(store, read) => {
+            let read = tokio::task::spawn_blocking(move || store.read(read));
+            match read.await {
+                Ok(Ok(records)) => records,
+                Ok(Err(error)) => {
+                    tracing::warn!(%error, "failed to read records for a follower");
+                    Bytes::new()
+                }
+                Err(_) => Bytes::new(),
+            }
+        }
+    }
+}
