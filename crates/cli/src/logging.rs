@@ -13,7 +13,7 @@ use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 
 use crate::errors::Problem;
-use crate::table::printable;
+use crate::escape::printable;
 
 /// Large enough for the burst of leader changes when a large broker fails.
 const QUEUE_BYTES: usize = 16 << 20;
@@ -228,7 +228,7 @@ mod tests {
     fn messages_and_fields_cannot_forge_lines() {
         let queue = Arc::new(LogQueue::new(1000));
         let subscriber = tracing_subscriber::fmt().with_writer(Arc::clone(&queue));
-        let text = "\x1b[31m\x07\u{9b}\r\nFORGED\n";
+        let text = "\x1b[31m\x07\u{9b}\u{202e}\u{2066}\u{2028}\r\nFORGED\n";
         tracing::subscriber::with_default(subscriber.finish(), || {
             tracing::warn!(debug = text, display = %text, "{text}");
         });

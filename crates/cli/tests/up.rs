@@ -163,7 +163,7 @@ async fn invalid_options_are_usage_errors() {
         ("--brokers 0", "0 is not in 1..=99"),
         (
             "--property listeners=PLAINTEXT://:9092",
-            "the cluster's own",
+            "the embedded cluster manages it",
         ),
         ("--property number", "KEY=VALUE"),
         (
@@ -204,8 +204,8 @@ async fn startup_errors_name_the_flags() {
     let finished = klamm(&format!("up --port 0 {flags}")).await;
     assert_eq!(finished.code, Some(1), "{finished}");
     let said = format!(
-        "error: the cluster could not start\n  cause: {}/controller is in use: a cluster that runs \
-         has it; stop that one first, or give this one a directory of its own\n  next step: fix \
+        "error: the cluster could not start\n  cause: {}/controller is in use by a running \
+         cluster; stop that cluster or use another directory\n  next step: fix \
          the directory, or choose another with --dir\n",
         dir.path().display()
     );
@@ -218,7 +218,7 @@ async fn startup_errors_name_the_flags() {
     let finished = klamm(&format!("up --port 0 {flags}")).await;
     assert_eq!(finished.code, Some(1), "{finished}");
     let begins = format!(
-        "error: the cluster could not start\n  cause: {}/broker-1 is of another cluster, ",
+        "error: the cluster could not start\n  cause: {}/broker-1 belongs to another cluster, ",
         dir.path().display()
     );
     assert!(finished.stderr.starts_with(&begins), "{finished}");

@@ -17,7 +17,7 @@ pub(crate) mod publisher;
 pub(crate) mod questions;
 pub(crate) mod replicas;
 
-pub(crate) use apis::{BrokerService, Serving};
+pub(crate) use apis::{ApiContext, BrokerService};
 pub(crate) use channel::{ControllerChannel, Controllers};
 pub(crate) use lifecycle::Signals;
 pub use lifecycle::{LifecycleError, UnsupportedFeature};

@@ -21,10 +21,10 @@ use klamm_protocol::{BrokerId, ErrorCode, Offset, Uuid};
 use tokio::sync::oneshot;
 use tokio::time::sleep_until;
 
-use crate::metrics::{Meters, Paced};
+use crate::metrics::{LogLimiter, MetricsRecorder};
 use crate::os::Clock;
-use crate::quorum::shared::Sharing;
-use crate::quorum::{DiskEvent, Quorum, QuorumAnswer, snapshot_policy};
+use crate::quorum::shared::LocalLogPublisher;
+use crate::quorum::{DiskEvent, Quorum, RaftResponse, snapshot_policy};
 use crate::rpc::{Client, Peer, allows};
 use handle::{Inputs, Work};
 
@@ -58,10 +58,10 @@ pub(crate) struct Controller {
     runtime: Runtime<Responder>,
     quorum: Quorum,
     /// Publishes the log's progress to the broker of a combined node.
-    sharing: Option<Sharing>,
-    meters: Meters,
+    local_log: Option<LocalLogPublisher>,
+    metrics: MetricsRecorder,
     /// Rate-limits the log, because a rejected broker retries several times a second.
-    rejected_registrations: Paced<BrokerId, (Uuid, ErrorCode)>,
+    rejected_registrations: LogLimiter<BrokerId, (Uuid, ErrorCode)>,
 }
 
 impl Controller {
@@ -69,7 +69,7 @@ impl Controller {
         clock: Clock,
         node: Arc<NodeInfo>,
         quorum: Quorum,
-        sharing: Option<Sharing>,
+        local_log: Option<LocalLogPublisher>,
     ) -> Self {
         let snapshots = snapshot_policy(&node.settings.metadata_log);
         Self {
@@ -77,9 +77,9 @@ impl Controller {
             runtime: Runtime::new(node.runtime_config(), snapshots),
             node,
             quorum,
-            sharing,
-            meters: Meters::new(clock.elapsed()),
-            rejected_registrations: Paced::new(MAX_REJECTED_BROKERS),
+            local_log,
+            metrics: MetricsRecorder::new(clock.elapsed()),
+            rejected_registrations: LogLimiter::new(MAX_REJECTED_BROKERS),
         }
     }
 
@@ -132,7 +132,7 @@ impl Controller {
                         // The disk writes these records while the next request is decided.
                         self.drain_outputs()?;
                         let now = self.clock.elapsed();
-                        self.meters.worked(queued, started, now);
+                        self.metrics.record_event(queued, started, now);
                         (handled_until, started) = (queued, now);
                     }
                 }
@@ -153,14 +153,14 @@ impl Controller {
     /// Returns the current time.
     fn record_idle_time(&mut self, since: Duration) -> Duration {
         let now = self.clock.elapsed();
-        self.meters.waited(since, now);
+        self.metrics.record_idle(since, now);
         now
     }
 
     fn handle_disk_event(&mut self, event: DiskEvent) -> Result<(), Fatal> {
         let now = self.clock.now();
         if let DiskEvent::SnapshotWritten { len, .. } = &event {
-            self.meters.made_snapshot(*len, now.elapsed);
+            self.metrics.record_snapshot(*len, now.elapsed);
         }
         if event.finishes_snapshot() {
             self.runtime.snapshot_finished();
@@ -228,17 +228,21 @@ impl Controller {
     }
 
     /// Calls `respond` with true when the high watermark reaches `at`, or with false on a step-down.
-    pub(crate) fn park(&mut self, at: Offset, respond: impl FnOnce(bool) + Send + 'static) {
+    pub(crate) fn respond_after(
+        &mut self,
+        at: Offset,
+        respond: impl FnOnce(bool) + Send + 'static,
+    ) {
         self.runtime.respond_after(at, Responder(Box::new(respond)));
     }
 
     /// Passes a request to Raft.
-    pub(crate) fn ask_quorum(
+    pub(crate) fn submit_to_raft(
         &mut self,
         listener: &str,
         version: i16,
         request: klamm_raft::Request,
-        respond: oneshot::Sender<QuorumAnswer>,
+        respond: oneshot::Sender<RaftResponse>,
     ) {
         let now = self.clock.now().into();
         self.quorum

@@ -1,6 +1,5 @@
 //! A cluster in one process, for development and tests.
 
-mod apart;
 mod builder;
 mod error;
 mod links;
@@ -25,7 +24,7 @@ use links::Links;
 pub use builder::EmbeddedClusterBuilder;
 pub use error::EmbeddedError;
 
-/// The id of the controller; brokers count from 1.
+/// The node ID of the controller. Broker IDs start at 1.
 const CONTROLLER: BrokerId = BrokerId(100);
 
 /// A controller and brokers that listen on 127.0.0.1, in this process.
@@ -45,7 +44,7 @@ const CONTROLLER: BrokerId = BrokerId(100);
 ///     created.unwrap_or_else(|error| panic!("{name}: {error}"));
 /// }
 /// cluster.kill_broker(BrokerId(1)).await?;
-/// // Others lead now what broker 1 led.
+/// // Broker 1's partitions fail over to the other brokers.
 /// cluster.start_broker(BrokerId(1)).await?;
 /// cluster.stop().await?;
 /// # Ok(())
@@ -53,7 +52,7 @@ const CONTROLLER: BrokerId = BrokerId(100);
 /// # }
 /// ```
 ///
-/// Brokers can be paused, and nodes parted from each other:
+/// Brokers can be paused, and the network between nodes can be partitioned:
 ///
 /// ```
 /// use klamm_protocol::BrokerId;
@@ -69,10 +68,10 @@ const CONTROLLER: BrokerId = BrokerId(100);
 /// let (one, two) = (BrokerId(1), BrokerId(2));
 /// // Neither replicates from the other now, and clients reach both.
 /// cluster.part(one, two)?;
-/// // Broker 2 does not learn who leads any more, and its session ends after a while.
+/// // Broker 2 stops receiving metadata, and the controller eventually fences it.
 /// cluster.part(two, EmbeddedCluster::CONTROLLER)?;
 /// cluster.heal_all();
-/// // Whoever asks broker 3 waits.
+/// // Requests to broker 3 hang.
 /// cluster.pause_broker(BrokerId(3))?;
 /// cluster.resume_broker(BrokerId(3))?;
 /// cluster.stop().await?;
@@ -81,52 +80,50 @@ const CONTROLLER: BrokerId = BrokerId(100);
 /// # }
 /// ```
 ///
-/// It is the connections that stand still. A stream from node to node is opened by the one who asks,
-/// and gives and takes no bytes while the two are parted; new ones are not made, as where nobody
-/// answers. A paused broker is parted from all nodes, and reads no request and writes no answer of
-/// anybody. Threads and clocks go on, unlike those of a process that is stopped: what a broker decides
-/// by itself it decides, and nobody hears of it. What was on its way arrives.
+/// These faults act on connections. During a network partition, connections between the two nodes
+/// transfer nothing and new ones time out; buffered bytes arrive when it heals. A paused broker is
+/// partitioned from all nodes and does not respond to clients. Unlike in a process stopped with
+/// SIGSTOP, its threads and timers keep running.
 ///
-/// Nodes are whole ones: they speak Kafka's protocol over TCP with each other and with whoever asks,
-/// and keep Kafka's files, in a temporary directory unless another is given. One that is dropped ends
-/// as a crash would end it.
+/// The nodes are complete: they use the Kafka protocol over TCP and Kafka's file formats, in a
+/// temporary directory by default. Dropping the cluster stops it like a crash.
 #[derive(Debug)]
 pub struct EmbeddedCluster {
-    /// Lines that every node's configuration ends with.
+    /// Properties appended to every node's configuration.
     properties: String,
     controller_port: u16,
     controller: Option<ControllerNode>,
     brokers: BTreeMap<BrokerId, Broker>,
     links: Links,
-    /// The last field: a temporary directory is removed when no node is left.
-    home: Home,
+    /// Declared last, so that a temporary directory is deleted after the nodes have stopped.
+    data_dir: DataDir,
 }
 
-/// Where the nodes' directories are.
+/// The parent of the nodes' directories.
 #[derive(Debug)]
-enum Home {
+enum DataDir {
     Temporary(TempDir),
     Given(PathBuf),
 }
 
 #[derive(Debug)]
 struct Broker {
-    /// 0 before it has run: it comes back at the port that it had.
+    /// 0 selects a free port at the first start. Restarts reuse the port.
     port: u16,
     is_paused: watch::Sender<bool>,
     node: Option<BrokerNode>,
 }
 
 impl EmbeddedCluster {
-    /// The id of the controller; brokers count from 1.
+    /// The node ID of the controller. Broker IDs start at 1.
     pub const CONTROLLER: BrokerId = CONTROLLER;
 
-    /// A cluster to be: three brokers on free ports, with a temporary directory.
+    /// Returns a builder. The default is three brokers on free ports, in a temporary directory.
     pub fn builder() -> EmbeddedClusterBuilder {
         EmbeddedClusterBuilder::default()
     }
 
-    /// The addresses of the brokers that run, as `bootstrap.servers` of a client has them.
+    /// The addresses of the running brokers, in the format of `bootstrap.servers`.
     pub fn bootstrap_servers(&self) -> String {
         let running = self.brokers.values().filter_map(Broker::address);
         let running: Vec<String> = running.map(|address| address.to_string()).collect();
@@ -144,64 +141,64 @@ impl EmbeddedCluster {
         brokers.map(|(id, broker)| (*id, broker.address()))
     }
 
-    /// Where the nodes' directories are: `controller`, `broker-1` and so on.
+    /// The parent of the nodes' directories: `controller`, `broker-1` and so on.
     pub fn dir(&self) -> &Path {
-        match &self.home {
-            Home::Temporary(dir) => dir.path(),
-            Home::Given(dir) => dir,
+        match &self.data_dir {
+            DataDir::Temporary(dir) => dir.path(),
+            DataDir::Given(dir) => dir,
         }
     }
 
-    /// Whether the directory goes with the cluster.
+    /// Whether the directory is deleted with the cluster.
     pub fn is_temporary(&self) -> bool {
-        matches!(self.home, Home::Temporary(_))
+        matches!(self.data_dir, DataDir::Temporary(_))
     }
 
-    /// Starts a broker that does not run, at the port that it had, and waits until it serves.
+    /// Restarts a stopped broker on its previous port and waits until it serves requests.
     pub async fn start_broker(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
-        self.begin_broker(id).await?;
+        self.spawn_broker(id).await?;
         self.ready(id).await
     }
 
-    /// Stops a broker as a signal does: others lead first what it leads.
+    /// Stops a broker with a controlled shutdown, which first moves its leadership.
     pub async fn stop_broker(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
         let stopped = self.take_broker(id)?.stop().await;
         stopped.map_err(|source| EmbeddedError::Broker { id, source })
     }
 
-    /// Ends a broker as a crash does.
+    /// Stops a broker like a crash.
     pub async fn kill_broker(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
         self.take_broker(id)?.kill().await;
         Ok(())
     }
 
-    /// Starts the controller again, at the port that it had. Brokers wait for it.
+    /// Restarts the controller on its previous port. The brokers reconnect.
     pub async fn start_controller(&mut self) -> Result<(), EmbeddedError> {
         if self.controller.is_some() {
             return Err(EmbeddedError::Runs(CONTROLLER));
         }
         let properties = self.controller_properties(self.controller_port)?;
-        let settings = checked(CONTROLLER, ControllerSettings::read(&properties))?;
+        let settings = log_warnings(CONTROLLER, ControllerSettings::read(&properties))?;
         let started = ControllerNode::start(settings).await;
         let node = started.map_err(|error| EmbeddedError::start(CONTROLLER, error))?;
         self.controller_port = node.addresses()[0].port();
-        self.links.listens(CONTROLLER, self.controller_port);
+        self.links.register(CONTROLLER, self.controller_port);
         self.controller = Some(node);
         Ok(())
     }
 
-    /// Stops the controller. Brokers serve on, and nobody decides anything.
+    /// Stops the controller. Brokers keep serving, but no elections or metadata changes occur.
     pub async fn stop_controller(&mut self) -> Result<(), EmbeddedError> {
         let node = self.controller.take();
         let node = node.ok_or(EmbeddedError::RunsNot(CONTROLLER))?;
-        // It waits for its thread.
+        // `stop` blocks on the controller's thread.
         match tokio::task::spawn_blocking(|| node.stop()).await {
             Ok(stopped) => stopped.map_err(EmbeddedError::Controller),
             Err(error) => std::panic::resume_unwind(error.into_panic()),
         }
     }
 
-    /// Waits until a node stops by itself, and says why.
+    /// Waits until a node exits on its own and returns the cause.
     pub async fn failed(&mut self) -> EmbeddedError {
         let mut nodes: Vec<Pin<Box<dyn Future<Output = EmbeddedError> + '_>>> = Vec::new();
         if let Some(node) = &mut self.controller {
@@ -227,15 +224,15 @@ impl EmbeddedCluster {
         }
         poll_fn(|context| {
             let polled = nodes.iter_mut().map(|node| node.as_mut().poll(context));
-            let ended = polled.into_iter().find(Poll::is_ready);
-            ended.unwrap_or(Poll::Pending)
+            let exited = polled.into_iter().find(Poll::is_ready);
+            exited.unwrap_or(Poll::Pending)
         })
         .await
     }
 
     /// Stops all nodes, the brokers first, and removes a temporary directory.
     pub async fn stop(mut self) -> Result<(), EmbeddedError> {
-        // Who cannot be heard could not hand over what it leads.
+        // Controlled shutdown needs a working network.
         self.links.heal_all();
         let running = self
             .brokers
@@ -245,13 +242,13 @@ impl EmbeddedCluster {
             self.set_paused(id, false)?;
         }
         let controller = self.controller.as_ref();
-        let is_led = controller.is_some_and(|controller| !controller.has_ended());
+        let has_controller = controller.is_some_and(|controller| !controller.has_exited());
         let mut brokers = tokio::task::JoinSet::new();
         for (id, broker) in &mut self.brokers {
             if let Some(mut node) = broker.node.take() {
                 let id = *id;
-                if !is_led {
-                    node.hand_nothing_over();
+                if !has_controller {
+                    node.skip_controlled_shutdown();
                 }
                 brokers.spawn(async move { (id, node.stop().await) });
             }
@@ -270,7 +267,57 @@ impl EmbeddedCluster {
         outcome
     }
 
-    /// A broker that ends is not paused any more.
+    /// Pauses a running broker, similar to SIGSTOP: its connections stay open but transfer nothing.
+    /// Requests to it hang, and the controller eventually fences it.
+    pub fn pause_broker(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
+        self.set_paused(id, true)
+    }
+
+    /// Resumes a paused broker. Pending requests and responses are delivered.
+    pub fn resume_broker(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
+        self.set_paused(id, false)
+    }
+
+    /// Partitions the network between two nodes, one of which may be [`EmbeddedCluster::CONTROLLER`].
+    /// Clients still reach both. The partition lasts until it is healed, even across restarts.
+    pub fn part(&mut self, a: BrokerId, b: BrokerId) -> Result<(), EmbeddedError> {
+        self.check_pair(a, b)?;
+        self.links.part(a, b);
+        Ok(())
+    }
+
+    /// Heals the network partition between two nodes.
+    pub fn heal(&mut self, a: BrokerId, b: BrokerId) -> Result<(), EmbeddedError> {
+        self.check_pair(a, b)?;
+        self.links.heal(a, b);
+        Ok(())
+    }
+
+    /// Heals all network partitions. Paused brokers stay paused.
+    pub fn heal_all(&mut self) {
+        self.links.heal_all();
+    }
+
+    fn set_paused(&mut self, id: BrokerId, is_paused: bool) -> Result<(), EmbeddedError> {
+        let broker = self.brokers.get(&id).ok_or(EmbeddedError::Unknown(id))?;
+        if broker.node.is_none() {
+            return Err(EmbeddedError::RunsNot(id));
+        }
+        broker.is_paused.send_replace(is_paused);
+        self.links.pause(id, is_paused);
+        Ok(())
+    }
+
+    fn check_pair(&self, a: BrokerId, b: BrokerId) -> Result<(), EmbeddedError> {
+        let is_known = |id: &BrokerId| *id == CONTROLLER || self.brokers.contains_key(id);
+        match [a, b].into_iter().find(|id| !is_known(id)) {
+            Some(id) => Err(EmbeddedError::Unknown(id)),
+            None if a == b => Err(EmbeddedError::Itself(a)),
+            None => Ok(()),
+        }
+    }
+
+    /// Resumes a broker and removes it from the running set.
     fn take_broker(&mut self, id: BrokerId) -> Result<BrokerNode, EmbeddedError> {
         self.set_paused(id, false)?;
         let broker = self.brokers.get_mut(&id);
@@ -278,8 +325,8 @@ impl EmbeddedCluster {
         broker.node.take().ok_or(EmbeddedError::RunsNot(id))
     }
 
-    /// Starts a broker, and does not wait until it serves.
-    async fn begin_broker(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
+    /// Starts a broker without waiting until it is ready.
+    async fn spawn_broker(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
         let properties = self.broker_properties(id)?;
         let workers = Workers::OneOf(self.brokers.len());
         let broker = self.brokers.get_mut(&id);
@@ -287,7 +334,7 @@ impl EmbeddedCluster {
         if broker.node.is_some() {
             return Err(EmbeddedError::Runs(id));
         }
-        let settings = checked(id, BrokerSettings::read(&properties))?;
+        let settings = log_warnings(id, BrokerSettings::read(&properties))?;
         let network = Network {
             connector: self.links.connector(id, Network::TCP),
             is_paused: Some(broker.is_paused.subscribe()),
@@ -295,7 +342,7 @@ impl EmbeddedCluster {
         let started = BrokerNode::start_on(settings, network, workers).await;
         let node = started.map_err(|error| EmbeddedError::start(id, error))?;
         broker.port = node.addresses()[0].port();
-        self.links.listens(id, broker.port);
+        self.links.register(id, broker.port);
         broker.node = Some(node);
         Ok(())
     }
@@ -305,9 +352,13 @@ impl EmbeddedCluster {
         ready.map_err(|source| EmbeddedError::Broker { id, source })
     }
 
-    /// Waits until a broker has heard that these are in service.
-    async fn sees(&mut self, id: BrokerId, brokers: &[BrokerId]) -> Result<(), EmbeddedError> {
-        let seen = self.node(id)?.sees(brokers).await;
+    /// Waits until a broker's metadata shows the given brokers as active.
+    async fn wait_for_brokers(
+        &mut self,
+        id: BrokerId,
+        brokers: &[BrokerId],
+    ) -> Result<(), EmbeddedError> {
+        let seen = self.node(id)?.wait_for_brokers(brokers).await;
         seen.map_err(|source| EmbeddedError::Broker { id, source })
     }
 
@@ -344,7 +395,7 @@ impl EmbeddedCluster {
             CONTROLLER => "controller".to_owned(),
             id => format!("broker-{id}"),
         };
-        // With port 0 nobody could be told where the controller is to be; it knows itself.
+        // A bootstrap address must not have port 0. The controller never connects to this placeholder.
         let port = controller_port.max(1);
         let dir = self.dir().join(&name);
         // A comma would make it several directories.
@@ -377,15 +428,15 @@ impl Broker {
     }
 }
 
-/// Settings whose warnings are told.
-fn checked<T>(
+/// Logs the warnings and returns the settings.
+fn log_warnings<T>(
     id: BrokerId,
     read: Result<(T, Vec<Warning>), ConfigError>,
 ) -> Result<T, EmbeddedError> {
     let (settings, warnings) = read.map_err(|source| EmbeddedError::Config { id, source })?;
     // The controller and the brokers all get the same properties.
     for warning in warnings.iter().filter(|it| !is_for_other_role(it)) {
-        // It came from no file.
+        // There is no file or line to report.
         tracing::warn!(node = id.0, "{} {}", warning.key, warning.what);
     }
     Ok(settings)

@@ -1,6 +1,6 @@
-//! HTTP/1.1 for answers that are made in memory: of a node about itself, of the command on its pages.
+//! An HTTP/1.1 server for in-memory responses, used for metrics and by `klamm explain --serve`.
 //!
-//! Clients may be slow, many or rude; nothing of that reaches who answers.
+//! Limits and timeouts protect the handler from slow, numerous or misbehaving clients.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -22,32 +22,32 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-/// How long to wait after the system gave no connection, as when there are no descriptors.
-const PAUSE: Duration = Duration::from_millis(100);
-/// How long a connection is there before it may have to make room for another.
-const YOUNG: Duration = Duration::from_secs(1);
-/// How long an answer may take to go out once its connection is to end.
-const FAREWELL_TIME: Duration = Duration::from_secs(5);
+/// The pause after a failed accept, which usually means that file descriptors are exhausted.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+/// The minimum age of a connection before it can be evicted.
+const EVICTION_GRACE: Duration = Duration::from_secs(1);
+/// How long a closing connection may take to finish its response.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How much of a server clients may take.
+/// Limits on the resources that clients can use.
 #[derive(Clone, Copy, Debug)]
 pub struct HttpLimits {
-    /// The most connections at a time. For one more, the oldest ends: when it is answered, if it asks.
+    /// The maximum number of connections. A further one evicts the oldest, after any pending response.
     pub connections: usize,
-    /// How long a request may take to say what it wants, and a connection be idle.
+    /// The timeout for reading request headers, which also limits idle time.
     pub head_time: Duration,
-    /// How long a connection may last; clients open another.
+    /// The maximum lifetime of a connection.
     pub connection_time: Duration,
-    /// The most bytes that wait to be read or written on a connection.
+    /// The maximum buffer size of a connection.
     pub buffered_bytes: usize,
 }
 
-/// What a connection is made of.
+/// The byte stream of a connection.
 pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Stream for S {}
 
-/// Where connections come from.
+/// A source of connections.
 pub trait Accept: Send {
     /// A connection.
     type Stream: Stream;
@@ -64,75 +64,75 @@ impl Accept for TcpListener {
     }
 }
 
-/// What answers requests.
+/// A request handler.
 pub trait HttpServer: Send + Sync + 'static {
-    /// Answers a request.
+    /// Returns the response to a request.
     fn answer(
         &self,
         request: Request<Incoming>,
     ) -> impl Future<Output = Response<Full<Bytes>>> + Send;
 }
 
-/// Answers the connections that come, some at a time. They end when `closing` says so.
+/// Accepts and serves connections within the limits. They are closed when `closing` becomes true.
 pub async fn accept(
     mut incoming: impl Accept,
     server: Arc<impl HttpServer>,
     limits: HttpLimits,
     closing: watch::Receiver<bool>,
 ) -> Infallible {
-    let room = Arc::new(Semaphore::new(limits.connections));
-    // The oldest first. Whoever is idle must not keep out who asks whether the node is well.
-    let mut ends: VecDeque<oneshot::Sender<()>> = VecDeque::new();
+    let permits = Arc::new(Semaphore::new(limits.connections));
+    // Oldest first. Idle clients must not lock out health checks.
+    let mut evictions: VecDeque<oneshot::Sender<()>> = VecDeque::new();
     loop {
         let Ok(stream) = incoming.accept().await else {
-            sleep(PAUSE).await;
+            sleep(ACCEPT_BACKOFF).await;
             continue;
         };
-        ends.retain(|end| !end.is_closed());
-        if room.available_permits() == 0
-            && let Some(end) = ends.pop_front()
+        evictions.retain(|evict| !evict.is_closed());
+        if permits.available_permits() == 0
+            && let Some(evict) = evictions.pop_front()
         {
-            // It may have ended just now.
-            let _ = end.send(());
+            // The connection may have just closed.
+            let _ = evict.send(());
         }
         // The semaphore is never closed.
-        let Ok(permit) = Arc::clone(&room).acquire_owned().await else {
+        let Ok(permit) = Arc::clone(&permits).acquire_owned().await else {
             continue;
         };
-        let (end, gives_way) = oneshot::channel();
-        ends.push_back(end);
+        let (evict, evicted) = oneshot::channel();
+        evictions.push_back(evict);
         let (server, closing) = (Arc::clone(&server), closing.clone());
         tokio::spawn(async move {
-            serve(stream, server, limits, closing, gives_way).await;
+            serve(stream, server, limits, closing, evicted).await;
             drop(permit);
         });
     }
 }
 
-/// Answers on a connection until it ends. That it broke, or took too long, is its other end's affair.
+/// Serves one connection until it closes. I/O errors and timeouts close it silently.
 pub async fn connection(
     stream: impl Stream,
     server: Arc<impl HttpServer>,
     limits: HttpLimits,
     closing: watch::Receiver<bool>,
 ) {
-    let (_end, gives_way) = oneshot::channel();
-    serve(stream, server, limits, closing, gives_way).await;
+    let (_evict, evicted) = oneshot::channel();
+    serve(stream, server, limits, closing, evicted).await;
 }
 
-/// The same, until another connection needs its place.
+/// Serves one connection until it closes or is evicted.
 async fn serve(
     stream: impl Stream,
     server: Arc<impl HttpServer>,
     limits: HttpLimits,
     mut closing: watch::Receiver<bool>,
-    gives_way: oneshot::Receiver<()>,
+    evicted: oneshot::Receiver<()>,
 ) {
-    let young_until = Instant::now() + YOUNG;
-    let has_asked = Arc::new(AtomicBool::new(false));
-    let asks = Arc::clone(&has_asked);
+    let grace_deadline = Instant::now() + EVICTION_GRACE;
+    let has_request = Arc::new(AtomicBool::new(false));
+    let saw_request = Arc::clone(&has_request);
     let service = service_fn(move |request| {
-        asks.store(true, Ordering::Relaxed);
+        saw_request.store(true, Ordering::Relaxed);
         let server = Arc::clone(&server);
         async move { Ok::<_, Infallible>(server.answer(request).await) }
     });
@@ -142,22 +142,22 @@ async fn serve(
         .max_buf_size(limits.buffered_bytes)
         .serve_connection(TokioIo::new(stream), service);
     let mut served = pin!(served);
-    let makes_room = tokio::select! {
+    let is_evicted = tokio::select! {
         _ = &mut served => return,
         () = sleep(limits.connection_time) => false,
-        // Whoever closes may be gone already.
+        // Dropping the sender also closes the connection.
         _ = closing.wait_for(|closing| *closing) => false,
-        Ok(()) = gives_way => true,
+        Ok(()) = evicted => true,
     };
-    if makes_room {
-        // The first request may be on its way, or never come.
-        let ended = timeout_at(young_until, &mut served).await.is_ok();
-        if ended || !has_asked.load(Ordering::Relaxed) {
+    if is_evicted {
+        // The first request may still be in transit.
+        let ended = timeout_at(grace_deadline, &mut served).await.is_ok();
+        if ended || !has_request.load(Ordering::Relaxed) {
             return;
         }
     }
     served.as_mut().graceful_shutdown();
-    let _ = timeout(FAREWELL_TIME, served).await;
+    let _ = timeout(DRAIN_TIMEOUT, served).await;
 }
 
 #[cfg(test)]

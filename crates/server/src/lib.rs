@@ -1,10 +1,24 @@
-//! Nodes of a Kafka cluster, put together from the cores: raft, metadata, controller and the log.
+//! Kafka nodes: the sockets, files and threads around klamm's pure Raft, controller and replica cores.
 //!
-//! - [`settings`] is what `server.properties` says, checked and typed.
-//! - [`mod@format`] makes the directories that a node starts on.
-//! - [`ControllerNode`] runs a controller, [`BrokerNode`] a broker, [`ServerNode`] either or both.
+//! - [`settings`] parses and validates `server.properties`.
+//! - [`mod@format`] prepares a node's data directories.
+//! - [`ControllerNode`] runs a controller, [`BrokerNode`] a broker, and [`ServerNode`] either or both.
 //! - [`EmbeddedCluster`] runs a controller and brokers in one process, for development and tests.
-//! - [`http`] is what tells of it, and of anything else, to browsers and Prometheus.
+//! - [`http`] is the small HTTP server behind the health checks and metrics.
+//!
+//! # Layers
+//!
+//! A module may import only from lower lines, which `cargo xtask tidy` checks.
+//!
+//! ```text
+//! embedded
+//! node                         startup and shutdown
+//! controller  broker           each with its own apis/; broker contains replicas/
+//! quorum      rpc              the Raft driver; listeners and dispatch
+//! format
+//! settings    metrics   http
+//! os
+//! ```
 
 mod broker;
 mod controller;

@@ -1,16 +1,16 @@
-//! What a controller tells of itself: names are those that Apache Kafka's JMX metrics get from the
-//! usual exporter, and klamm's own where there are none.
+//! Prometheus metrics. Names match Apache Kafka's JMX metrics under the usual exporter rules, or start
+//! with `klamm_`. One table defines them all, and a test compares the documentation with it.
 
+mod controller;
 mod log_limiter;
-mod meters;
 mod table;
 #[cfg(test)]
 mod tests;
 mod text;
 mod window;
 
-pub(crate) use log_limiter::Paced;
-pub(crate) use meters::Meters;
+pub(crate) use controller::MetricsRecorder;
+pub(crate) use log_limiter::LogLimiter;
 pub(crate) use window::Summary;
 
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub fn count_dropped_log_line() {
 #[derive(Clone, Debug)]
 pub(crate) struct ControllerMetrics {
     pub(crate) is_active: bool,
-    /// The active controller, where it is known.
+    /// The active controller, if known.
     pub(crate) leader: Option<BrokerId>,
     pub(crate) quorum_state: &'static str,
     pub(crate) epoch: i32,
@@ -39,14 +39,14 @@ pub(crate) struct ControllerMetrics {
     pub(crate) high_watermark: Option<i64>,
     pub(crate) voters: usize,
     pub(crate) observers: usize,
-    /// Static voters are configured, and the log has others.
+    /// Whether the voters in the log override configured static voters.
     pub(crate) ignores_static_voters: bool,
-    /// The end of what the image has.
+    /// The offset after the last applied record.
     pub(crate) applied_end: i64,
     pub(crate) last_append_ms: i64,
     pub(crate) now_ms: i64,
     pub(crate) metadata_version: i16,
-    /// The levels of features by their names.
+    /// Finalized feature levels by name.
     pub(crate) features: Vec<(String, i16)>,
     pub(crate) brokers: Vec<BrokerMetrics>,
     pub(crate) topics: usize,
@@ -79,7 +79,7 @@ pub(crate) struct BrokerMetrics {
     pub(crate) heartbeat_age_ms: Option<u64>,
 }
 
-/// The state of a registered broker, with the numbers that Apache Kafka has for it.
+/// The state of a registered broker, numbered as in Apache Kafka.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BrokerState {
     Fenced = 10,
@@ -87,37 +87,39 @@ pub(crate) enum BrokerState {
     Active = 30,
 }
 
-/// What became of the connections of a listener.
+/// The connection counters of a listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Tally {
-    /// How many there are.
+pub(crate) struct ListenerStats {
     pub(crate) open: usize,
-    /// How many were accepted since the start.
+    /// Connections accepted since startup.
     pub(crate) accepted: u64,
-    /// How many were closed at once, since there were too many.
+    /// Connections closed immediately because of a limit.
     pub(crate) refused: u64,
     /// Reserved request memory of the broker or controller that owns the listener.
     pub(crate) request_bytes: usize,
 }
 
-/// All that a scrape is made of.
+/// The input of a scrape.
 #[derive(Debug)]
 pub(crate) struct Scrape {
     pub(crate) controller: ControllerMetrics,
     /// The connections by listener.
-    pub(crate) listeners: Vec<(Arc<str>, Tally)>,
-    /// How much work waits for the controller's task.
+    pub(crate) listeners: Vec<(Arc<str>, ListenerStats)>,
+    /// The length of the controller's queue.
     pub(crate) queued: usize,
     /// When the node started, in milliseconds since 1970.
     pub(crate) started_ms: i64,
 }
 
 impl Scrape {
-    /// The text that Prometheus reads.
+    /// Renders the Prometheus text format.
     pub(crate) fn text(&self) -> String {
         let mut text = String::new();
         for metric in table::METRICS {
-            (metric.write)(self, &mut text::Samples::begin(metric.head, &mut text));
+            (metric.write)(
+                self,
+                &mut text::Samples::begin(metric.descriptor, &mut text),
+            );
         }
         text
     }

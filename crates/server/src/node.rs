@@ -3,6 +3,7 @@
 
 mod broker;
 mod controller;
+mod dirs;
 mod endpoint;
 mod error;
 mod server;

@@ -28,7 +28,7 @@ use klamm_raft::{
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
 
-use crate::metrics::Paced;
+use crate::metrics::LogLimiter;
 use storage::LogStorage;
 use store::offset_and_epoch;
 
@@ -46,7 +46,7 @@ const MAX_INCIDENTS: usize = 100;
 
 /// The response to a Raft request.
 #[derive(Debug)]
-pub(crate) struct QuorumAnswer {
+pub(crate) struct RaftResponse {
     /// The response without its records.
     pub(crate) response: Response,
     pub(crate) records: Records,
@@ -65,9 +65,9 @@ pub(crate) enum Records {
 pub(crate) struct Quorum {
     pub(crate) raft: DurableRaft,
     pub(crate) storage: LogStorage,
-    responders: BTreeMap<AnswerId, oneshot::Sender<QuorumAnswer>>,
+    responders: BTreeMap<AnswerId, oneshot::Sender<RaftResponse>>,
     last_request_id: u64,
-    incidents: Paced<String, ()>,
+    incidents: LogLimiter<String, ()>,
 }
 
 impl Quorum {
@@ -85,7 +85,7 @@ impl Quorum {
             storage: LogStorage::start(store, durability, events)?,
             responders: BTreeMap::new(),
             last_request_id: 0,
-            incidents: Paced::new(MAX_INCIDENTS),
+            incidents: LogLimiter::new(MAX_INCIDENTS),
         })
     }
 
@@ -102,7 +102,7 @@ impl Quorum {
         listener: &str,
         version: i16,
         request: Request,
-        respond: oneshot::Sender<QuorumAnswer>,
+        respond: oneshot::Sender<RaftResponse>,
         now: Now,
     ) {
         self.last_request_id += 1;
@@ -156,7 +156,7 @@ impl Quorum {
         match effect {
             Effect::Respond(response) => self.respond(response),
             Effect::Incident(incident) => {
-                if let Some(untold) = self.incidents.came(incident.to_string(), (), now.elapsed) {
+                if let Some(untold) = self.incidents.admit(incident.to_string(), (), now.elapsed) {
                     tracing::warn!(%incident, untold, "metadata quorum error");
                 }
             }
@@ -182,7 +182,7 @@ impl Quorum {
                 None => Records::Memory(Bytes::new()),
             };
             // The connection may have closed.
-            let _ = responder.send(QuorumAnswer { response, records });
+            let _ = responder.send(RaftResponse { response, records });
         }
     }
 }

@@ -23,9 +23,9 @@ pub(crate) use dispatch::{
     encode_around, is_forwardable, respond,
 };
 pub(crate) use error_response::ErrorResponse;
-pub(crate) use handshake::{Told, reject_sasl};
-pub(crate) use limits::{Limits, Tallies};
-pub(crate) use listener::{Bound, Order, Origin, Service, listen};
+pub(crate) use handshake::{NodeVersions, reject_sasl};
+pub(crate) use limits::{Limits, ListenerRegistry};
+pub(crate) use listener::{BoundListener, Origin, Pipelining, Service, listen};
 pub(crate) use memory::RequestMemory;
 pub(crate) use peer::{ConnectionId, Peer};
-pub(crate) use response::{Answer, Run};
+pub(crate) use response::{FileRegion, Response};

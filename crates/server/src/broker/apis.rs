@@ -26,7 +26,7 @@ use tokio::sync::watch;
 use super::replicas::Replicas;
 use super::{ControllerChannel, Published};
 use crate::rpc::Authorization::{InHandler, Open};
-use crate::rpc::{Order, Origin, RequestResult, Route, Service, dispatch, reject_sasl};
+use crate::rpc::{Origin, Pipelining, RequestResult, Route, Service, dispatch, reject_sasl};
 use crate::settings::BrokerSettings;
 use alter_configs::validated;
 use call::{Call, local, on_cluster};
@@ -78,25 +78,21 @@ const ROUTES: &[Route<Call>] = &[
     forwarded::<api::unregister_controller::UnregisterControllerRequest>(),
 ];
 
-/// What the APIs of a broker have.
+/// The state that a broker's handlers share.
 #[derive(Debug)]
-pub(crate) struct Serving {
-    /// This broker.
+pub(crate) struct ApiContext {
     pub(crate) id: BrokerId,
-    /// The cluster's id.
     pub(crate) cluster_id: String,
-    /// The configuration.
     pub(crate) settings: BrokerSettings,
-    /// What the broker knows of the cluster.
+    /// The latest metadata.
     pub(crate) published: watch::Receiver<Published>,
-    /// Its replicas.
     pub(crate) replicas: Replicas,
-    /// The way to the controller for what clients ask of it.
+    /// The channel for requests forwarded to the active controller.
     pub(crate) forwarding: ControllerChannel,
 }
 
-impl Serving {
-    /// The cluster as it is known now.
+impl ApiContext {
+    /// Returns the latest metadata.
     pub(crate) fn published(&self) -> Published {
         self.published.borrow().clone()
     }
@@ -104,7 +100,7 @@ impl Serving {
 
 /// Serves a broker's listeners.
 #[derive(Clone, Debug)]
-pub(crate) struct BrokerService(pub(crate) Arc<Serving>);
+pub(crate) struct BrokerService(pub(crate) Arc<ApiContext>);
 
 impl Service for BrokerService {
     async fn serve(&self, origin: Origin, frame: Bytes) -> RequestResult {
@@ -119,10 +115,10 @@ impl Service for BrokerService {
 
     /// Consecutive Produce requests are appended in order and then wait together, so that followers
     /// replicate them with one Fetch.
-    fn order(&self, frame: &Bytes) -> Order {
+    fn pipelining(&self, frame: &Bytes) -> Pipelining {
         match frame::peek_request(frame) {
-            Ok(api) if api.key == ApiKey::PRODUCE => Order::Begun,
-            _ => Order::Whole,
+            Ok(api) if api.key == ApiKey::PRODUCE => Pipelining::Overlapping,
+            _ => Pipelining::Exclusive,
         }
     }
 }
@@ -147,19 +143,18 @@ mod tests {
         }
     }
 
-    /// Clients may ask any broker what they may ask a controller.
     #[test]
-    fn every_api_that_controllers_have_too_is_served() {
+    fn every_api_shared_with_controllers_is_served() {
         let both = [Listener::Broker, Listener::Controller];
-        let is_of_both = |key: &ApiKey| both.iter().all(|of| key.listeners().contains(of));
+        let is_shared = |key: &ApiKey| both.iter().all(|of| key.listeners().contains(of));
         let missing =
-            ApiKey::all().filter(|key| is_of_both(key) && Route::find(ROUTES, *key).is_none());
+            ApiKey::all().filter(|key| is_shared(key) && Route::find(ROUTES, *key).is_none());
         let missing: Vec<_> = missing.filter_map(ApiKey::name).collect();
         assert_eq!(missing, [""; 0]);
     }
 
     #[test]
-    fn what_the_controller_answers_is_cut_to_what_it_offers() {
+    fn forwarded_apis_are_limited_to_the_controller_versions() {
         for route in ROUTES.iter().filter(|route| route.key != ApiKey::PRODUCE) {
             assert_eq!(announced(route, None), route.versions, "{}", route.key);
             let first = VersionRange::new(route.versions.min, route.versions.min);

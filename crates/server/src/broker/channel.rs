@@ -236,7 +236,7 @@ impl ControllerChannel {
             // What one that was replaced has to say does not come, or does not count. Where nobody is
             // known to lead, or the same one in a later epoch, it may have been asked in that already:
             // it answers, or its connection ends.
-            _ = active.wait_for(|now| now.as_ref().is_some_and(|now| !now.is_where(&to))) => {
+            _ = active.wait_for(|now| now.as_ref().is_some_and(|now| !now.is_same_node(&to))) => {
                 return Err(failed(ChannelError::NotController(to.address.clone())));
             }
         };

@@ -6,20 +6,20 @@ use tokio::sync::oneshot;
 
 use super::feed::Feed;
 use super::follower::Follower;
-use crate::quorum::shared::Shared;
+use crate::quorum::shared::LocalLog;
 use crate::quorum::{Loaded, StoreError};
 
 /// Follows the log of its own node's controller.
 #[derive(Debug)]
 pub(crate) struct Combined {
-    shared: Shared,
+    shared: LocalLog,
     /// Nothing until the files were read for the first time.
     follower: Option<Follower>,
     feed: Feed,
 }
 
 impl Combined {
-    pub(crate) fn new(shared: Shared, feed: Feed) -> Self {
+    pub(crate) fn new(shared: LocalLog, feed: Feed) -> Self {
         Self {
             shared,
             follower: None,

@@ -6,7 +6,7 @@ use super::BrokerService;
 use super::feed::Feed;
 use super::lifecycle::{Signals, Stage};
 use super::{Published, Touched};
-use crate::rpc::{Bound, Tallies, listen};
+use crate::rpc::{BoundListener, ListenerRegistry, listen};
 use crate::settings::max_request_memory;
 
 /// Hands on what the observer sees: first to the replicas, then to everything else.
@@ -16,8 +16,8 @@ pub(crate) struct Publisher {
     pub(crate) published: watch::Sender<Published>,
     pub(crate) signals: Arc<Signals>,
     pub(crate) service: BrokerService,
-    pub(crate) listeners: Vec<Bound>,
-    pub(crate) tallies: Tallies,
+    pub(crate) listeners: Vec<BoundListener>,
+    pub(crate) listener_registry: ListenerRegistry,
     pub(crate) closing: watch::Receiver<bool>,
 }
 
@@ -37,9 +37,16 @@ impl Publisher {
         broker.replicas.publish(&known, &Touched::All).await;
         let listeners = std::mem::take(&mut self.listeners);
         let settings = &broker.settings.connections;
-        let (tallies, closing) = (&self.tallies, &self.closing);
+        let (listener_registry, closing) = (&self.listener_registry, &self.closing);
         let memory = max_request_memory(&broker.settings.configs.properties);
-        listen(listeners, &self.service, settings, memory, tallies, closing);
+        listen(
+            listeners,
+            &self.service,
+            settings,
+            memory,
+            listener_registry,
+            closing,
+        );
         self.signals.ready.send_replace(true);
         loop {
             let (published, touched) = self.feed.next().await;

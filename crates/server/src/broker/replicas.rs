@@ -90,7 +90,7 @@ struct Shared {
     /// Done when it was warned that this broker leads what it cannot coordinate.
     has_no_coordinators: Once,
     /// The directories are this process's as long as something may still write there.
-    _homes: Option<Arc<dyn std::fmt::Debug + Send + Sync>>,
+    _locked_dirs: Option<Arc<dyn std::fmt::Debug + Send + Sync>>,
 }
 
 impl Replicas {

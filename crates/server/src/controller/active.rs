@@ -7,7 +7,7 @@ use klamm_protocol::{BrokerId, ErrorCode, Uuid};
 use thiserror::Error;
 
 use super::{NodeInfo, Responder};
-use crate::metrics::Paced;
+use crate::metrics::LogLimiter;
 use crate::os::Now;
 use crate::rpc::{Client, allows};
 
@@ -15,7 +15,7 @@ use crate::rpc::{Client, allows};
 #[derive(Debug)]
 pub(crate) struct Active<'a> {
     pub(crate) runtime: runtime::Active<'a, Responder>,
-    pub(crate) rejected_registrations: &'a mut Paced<BrokerId, (Uuid, ErrorCode)>,
+    pub(crate) rejected_registrations: &'a mut LogLimiter<BrokerId, (Uuid, ErrorCode)>,
     pub(crate) node: &'a NodeInfo,
     pub(crate) now: Now,
     /// The client whose request is being handled.

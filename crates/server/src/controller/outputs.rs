@@ -17,8 +17,8 @@ impl Controller {
         {
             self.handle_output(output, now);
         }
-        if let Some(sharing) = &self.sharing {
-            sharing.tell(self.quorum.raft());
+        if let Some(local_log) = &self.local_log {
+            local_log.publish(self.quorum.raft());
         }
         Ok(())
     }
@@ -34,10 +34,10 @@ impl Controller {
                     .storage
                     .start_snapshot(*snapshot, settings, now.timestamp_ms);
             }
-            Output::Appended(end) => self.meters.appended(end, now),
+            Output::Appended(end) => self.metrics.appended(end, now),
             Output::LeadersChanged(changes) => {
                 for (topic, change) in changes.iter() {
-                    self.meters.leader_changed(change);
+                    self.metrics.leader_changed(change);
                     log_leader_change(topic, change, changes.principal());
                 }
             }
@@ -52,7 +52,7 @@ impl Controller {
             }
             Output::TaskFailed(error) => tracing::error!(%error, "periodic controller task failed"),
             Output::ImageRebuilt => {
-                self.meters.metadata_errors += 1;
+                self.metrics.metadata_errors += 1;
                 tracing::error!("rebuilt the metadata image after a failed write");
             }
             _ => tracing::error!("unhandled controller runtime output"),
@@ -62,10 +62,10 @@ impl Controller {
     fn handle_raft_effect(&mut self, effect: Effect, now: Now) {
         match self.quorum.dispatch(effect, now.into()) {
             Some(Effect::Leadership(leadership)) => {
-                self.meters.new_active_controllers += u64::from(leadership.leader.is_some());
-                self.meters.stopped_leading();
+                self.metrics.new_active_controllers += u64::from(leadership.leader.is_some());
+                self.metrics.stepped_down();
             }
-            Some(Effect::HighWatermark(offset)) => self.meters.committed(offset, now.elapsed),
+            Some(Effect::HighWatermark(offset)) => self.metrics.committed(offset, now.elapsed),
             // The node starts only as the sole voter, so it has no transport.
             Some(Effect::Send(send)) => {
                 let result = Err(SendError::Unreachable);

@@ -40,8 +40,8 @@ impl Controller {
     /// The current metrics. Partition counts come from the image's indexes, without a scan.
     pub(crate) fn metrics(&mut self) -> ControllerMetrics {
         let now = self.clock.now();
-        let [queue_time, processing_time, commit_latency] = self.meters.summaries(now.elapsed);
-        let (snapshot_bytes, snapshot_age) = self.meters.snapshot(now.elapsed);
+        let [queue_time, processing_time, commit_latency] = self.metrics.summaries(now.elapsed);
+        let (snapshot_bytes, snapshot_age) = self.metrics.snapshot(now.elapsed);
         let image = self.image();
         let topics = image.topics();
         let raft = self.quorum.raft();
@@ -63,7 +63,7 @@ impl Controller {
             ignores_static_voters: !static_voters.is_empty()
                 && raft.kraft_version().has_dynamic_voters(),
             applied_end: self.end().0,
-            last_append_ms: self.meters.last_append_ms(),
+            last_append_ms: self.metrics.last_append_ms(),
             now_ms: now.timestamp_ms,
             metadata_version,
             features: [kraft_version, (MetadataVersion::FEATURE, metadata_version)]
@@ -81,15 +81,15 @@ impl Controller {
             leaderless: topics.leaderless_count(),
             off_preferred: topics.off_preferred_count(),
             reassigning: topics.reassigning_count(),
-            leader_changes: self.meters.leader_changes(),
-            unclean_elections: self.meters.unclean_elections,
-            eligible_elections: self.meters.eligible_elections,
-            new_active_controllers: self.meters.new_active_controllers,
-            metadata_errors: self.meters.metadata_errors,
+            leader_changes: self.metrics.leader_changes(),
+            unclean_elections: self.metrics.unclean_elections,
+            eligible_elections: self.metrics.eligible_elections,
+            new_active_controllers: self.metrics.new_active_controllers,
+            metadata_errors: self.metrics.metadata_errors,
             queue_time,
             processing_time,
             commit_latency,
-            idle_ratio: self.meters.idle_ratio(now.elapsed),
+            idle_ratio: self.metrics.idle_ratio(now.elapsed),
             pending_responses: self.runtime.pending_responses(),
             snapshot_bytes,
             snapshot_age_ms: millis(snapshot_age).unwrap_or(u64::MAX),

@@ -1,3 +1,5 @@
+//! Configures, formats and starts an embedded cluster.
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -6,15 +8,15 @@ use klamm_log::{MetaProperties, OsDir};
 use klamm_protocol::BrokerId;
 
 use super::links::Links;
-use super::{Broker, CONTROLLER, EmbeddedCluster, EmbeddedError, Home};
+use super::{Broker, CONTROLLER, DataDir, EmbeddedCluster, EmbeddedError};
 use crate::format::{FormatError, InitialQuorum, Plan, Request};
 use crate::os::{Clock, random_uuid};
 use crate::settings::NodeSettings;
 
-/// The most brokers; the controller's id comes after theirs.
+/// Keeps broker IDs below the controller's.
 const MAX_BROKERS: u16 = 99;
-/// What nobody else may set.
-pub(super) const OWN: [&str; 9] = [
+/// Keys that the cluster sets itself.
+pub(super) const RESERVED_KEYS: [&str; 9] = [
     "advertised.listeners",
     "controller.listener.names",
     "controller.quorum.bootstrap.servers",
@@ -25,15 +27,15 @@ pub(super) const OWN: [&str; 9] = [
     "node.id",
     "process.roles",
 ];
-/// Features that klamm's brokers do not have.
-const ABSENT: [&str; 4] = [
+/// Features that klamm's brokers do not support.
+const DISABLED_FEATURES: [&str; 4] = [
     "group.version=0",
     "share.version=0",
     "streams.version=0",
     "transaction.version=0",
 ];
 
-/// What a cluster in this process is to be.
+/// Configures an [`EmbeddedCluster`].
 #[derive(Clone, Debug)]
 pub struct EmbeddedClusterBuilder {
     brokers: u16,
@@ -54,29 +56,29 @@ impl Default for EmbeddedClusterBuilder {
 }
 
 impl EmbeddedClusterBuilder {
-    /// How many brokers there are, 3 unless said. Their ids are 1, 2 and so on.
+    /// Sets the number of brokers (default 3). Their IDs start at 1.
     #[must_use]
     pub fn brokers(mut self, count: u16) -> Self {
         self.brokers = count;
         self
     }
 
-    /// The port of broker 1; the others have the next ones. Unless said, each takes a free one.
+    /// Sets the port of broker 1; the others use consecutive ports. By default each uses a free port.
     #[must_use]
     pub fn first_port(mut self, port: u16) -> Self {
         self.first_port = port;
         self
     }
 
-    /// Keeps the nodes' directories there. A cluster that is there already goes on.
+    /// Sets the data directory. An existing cluster in it is reused.
     #[must_use]
     pub fn dir(mut self, dir: impl Into<PathBuf>) -> Self {
         self.dir = Some(dir.into());
         self
     }
 
-    /// Sets a property of all nodes, with a name of Apache Kafka's. Those of the listeners, roles and
-    /// directories are the cluster's own.
+    /// Sets a Kafka configuration property on all nodes. Listeners, roles and directories cannot be
+    /// set.
     #[must_use]
     pub fn property(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
         self.properties.push((key.into(), value.into()));
@@ -101,7 +103,7 @@ impl EmbeddedClusterBuilder {
             .map(|(id, port)| (id, Broker::new(port)))
             .collect();
         let mut cluster = EmbeddedCluster {
-            home: self.home()?,
+            data_dir: self.data_dir()?,
             properties: lines(&self.properties)?,
             controller_port: 0,
             controller: None,
@@ -109,7 +111,7 @@ impl EmbeddedClusterBuilder {
             links: Links::default(),
         };
         let dir = cluster.dir().to_owned();
-        let known = known_cluster(&dir.join("controller"))?;
+        let known = existing_cluster_id(&dir.join("controller"))?;
         if known.is_some() {
             self.check_count(&dir)?;
         }
@@ -117,7 +119,7 @@ impl EmbeddedClusterBuilder {
             Some(id) => id,
             None => random_uuid().map_err(FormatError::Chance)?.to_string(),
         };
-        // A directory is not formatted for port 0, and the controller says its port when it runs.
+        // Formatting rejects port 0. The controller publishes its real port when it starts.
         let controller = cluster.controller_properties(1)?;
         format(
             CONTROLLER,
@@ -129,14 +131,14 @@ impl EmbeddedClusterBuilder {
         for id in ids() {
             let broker = cluster.broker_properties(id)?;
             format(id, &broker, &cluster_id, InitialQuorum::Unsaid)?;
-            cluster.begin_broker(id).await?;
+            cluster.spawn_broker(id).await?;
         }
         for id in ids() {
             cluster.ready(id).await?;
         }
         let all: Vec<_> = ids().collect();
         for id in ids() {
-            cluster.sees(id, &all).await?;
+            cluster.wait_for_brokers(id, &all).await?;
         }
         Ok(cluster)
     }
@@ -146,24 +148,23 @@ impl EmbeddedClusterBuilder {
         (0..self.brokers).map(move |index| if first == 0 { 0 } else { first + index })
     }
 
-    fn home(&self) -> Result<Home, EmbeddedError> {
+    fn data_dir(&self) -> Result<DataDir, EmbeddedError> {
         match &self.dir {
             None => match tempfile::Builder::new().prefix("klamm-").tempdir() {
-                Ok(dir) => Ok(Home::Temporary(dir)),
+                Ok(dir) => Ok(DataDir::Temporary(dir)),
                 Err(source) => Err(EmbeddedError::Dir {
                     path: std::env::temp_dir(),
                     source,
                 }),
             },
-            Some(dir) => Ok(Home::Given(dir.clone())),
+            Some(dir) => Ok(DataDir::Given(dir.clone())),
         }
     }
 
-    /// A cluster that is there already has as many brokers as before: partitions of others would have
-    /// no replica.
+    /// An existing cluster must not shrink, or partitions would lose their replicas.
     fn check_count(&self, dir: &Path) -> Result<(), EmbeddedError> {
-        let is_there = |id: &u16| dir.join(format!("broker-{id}")).exists();
-        let found = (1..=MAX_BROKERS).filter(is_there).count();
+        let exists = |id: &u16| dir.join(format!("broker-{id}")).exists();
+        let found = (1..=MAX_BROKERS).filter(exists).count();
         match u16::try_from(found) {
             Ok(found) if found > self.brokers => Err(EmbeddedError::OtherCount {
                 path: dir.to_owned(),
@@ -175,8 +176,8 @@ impl EmbeddedClusterBuilder {
     }
 }
 
-/// The id of the cluster whose controller has a directory, if it is one.
-fn known_cluster(controller: &Path) -> Result<Option<String>, EmbeddedError> {
+/// Reads the cluster ID from the controller's directory, if that is formatted.
+fn existing_cluster_id(controller: &Path) -> Result<Option<String>, EmbeddedError> {
     match OsDir::open(controller) {
         Ok(dir) => Ok(MetaProperties::read(&*dir)?.map(|meta| meta.cluster_id)),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
@@ -187,17 +188,17 @@ fn known_cluster(controller: &Path) -> Result<Option<String>, EmbeddedError> {
     }
 }
 
-/// Formats a node's directories, unless they are.
+/// Formats a node's directories unless they are already formatted.
 fn format(
     id: BrokerId,
     properties: &Properties,
     cluster_id: &str,
     quorum: InitialQuorum,
 ) -> Result<(), EmbeddedError> {
-    // Its warnings are those of the settings that the node starts with.
+    // The same warnings are logged when the node starts.
     let (node, _) =
         NodeSettings::read(properties).map_err(|source| EmbeddedError::Config { id, source })?;
-    let features = ABSENT.iter().map(|level| {
+    let features = DISABLED_FEATURES.iter().map(|level| {
         let level = level.parse();
         level.expect("a feature and a level")
     });
@@ -217,11 +218,11 @@ fn format(
     Ok(())
 }
 
-/// Lines of a properties file.
+/// Renders properties as a file, rejecting reserved keys.
 fn lines(properties: &[(String, String)]) -> Result<String, EmbeddedError> {
     let mut text = String::new();
     for (key, value) in properties {
-        if OWN.contains(&key.as_str()) {
+        if RESERVED_KEYS.contains(&key.as_str()) {
             return Err(EmbeddedError::OwnProperty(key.clone()));
         }
         text.push_str(&format!("{}={}\n", escaped(key), escaped(value)));
@@ -229,7 +230,7 @@ fn lines(properties: &[(String, String)]) -> Result<String, EmbeddedError> {
     Ok(text)
 }
 
-/// A text as a properties file has it, whatever is in it.
+/// Escapes text for a properties file.
 pub(super) fn escaped(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
@@ -249,7 +250,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_text_survives() {
+    fn escaped_text_round_trips() {
         for text in ["", " a b ", "#=:!\\", "C:\\data", "a\nb\tc\r", "über"] {
             let line = format!("{}={}\n", escaped("a key"), escaped(text));
             let properties = Properties::parse("test", &line).unwrap();
@@ -259,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_the_clusters_own_is_refused() {
+    fn reserved_keys_are_rejected() {
         let wrong = lines(&[("listeners".into(), "PLAINTEXT://:1".into())]);
         assert!(matches!(wrong, Err(EmbeddedError::OwnProperty(key)) if key == "listeners"));
         let fine = lines(&[("min.insync.replicas".into(), "2".into())]).unwrap();

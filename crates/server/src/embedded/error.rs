@@ -1,3 +1,5 @@
+//! The errors of an embedded cluster.
+
 use std::path::PathBuf;
 use std::{fmt, io};
 
@@ -8,129 +10,128 @@ use klamm_protocol::BrokerId;
 use thiserror::Error;
 
 use super::CONTROLLER;
-use super::builder::OWN;
+use super::builder::RESERVED_KEYS;
 use crate::controller::Fatal;
 use crate::format::FormatError;
 use crate::node::{BrokerFatal, StartError};
 
-/// What is wrong with a cluster in this process. Keys of the nodes' configurations are named where
-/// somebody gave them, and not where they are the cluster's own.
+/// An error of an embedded cluster. Its advice refers to the caller's settings rather than to keys that
+/// the cluster sets itself.
 #[derive(Debug, Error)]
 pub enum EmbeddedError {
-    /// There has to be a broker, and no more than there are ids for.
-    #[error("a cluster has 1 to 99 brokers, and not {0}")]
+    /// The number of brokers is out of range.
+    #[error("the number of brokers must be 1 to 99, not {0}")]
     Count(u16),
-    /// There are not so many ports.
-    #[error("{brokers} brokers from port {first} on need ports beyond 65535")]
+    /// The brokers' ports would exceed 65535.
+    #[error("{brokers} brokers from port {first} need ports beyond 65535")]
     Ports {
-        /// The first broker's.
+        /// The first broker's port.
         first: u16,
-        /// How many brokers there are.
+        /// The number of brokers.
         brokers: u16,
     },
-    /// A directory cannot be made.
+    /// A directory cannot be created or opened.
     #[error("{}: {source}", path.display())]
     Dir {
         /// The directory.
         path: PathBuf,
-        /// What the operating system says.
+        /// The underlying error.
         source: io::Error,
     },
-    /// A directory whose name no configuration can have.
-    #[error("{}: a directory with a comma in its name, or not in UTF-8, cannot be used", .0.display())]
+    /// The path cannot be expressed in `log.dirs`.
+    #[error("{}: the path must be valid UTF-8 and must not contain a comma", .0.display())]
     DirName(PathBuf),
-    /// The directory is in use for another number of brokers.
+    /// The directory holds a cluster with more brokers than requested.
     #[error(
-        "{} has the directories of {found} brokers, and the cluster is to have {wanted}; give \
-         that number, or another directory",
+        "{} holds a cluster of {found} brokers, but {wanted} were requested; use the same number \
+         or another directory",
         path.display()
     )]
     OtherCount {
         /// The directory.
         path: PathBuf,
-        /// How many brokers there are.
+        /// The number of brokers.
         found: u16,
-        /// How many there are to be.
+        /// The requested number.
         wanted: u16,
     },
     /// A property that the cluster sets itself.
-    #[error("{0} cannot be set: it is the cluster's own")]
+    #[error("{0} cannot be set: the embedded cluster manages it")]
     OwnProperty(String),
-    /// A property is none.
+    /// A property cannot be parsed.
     #[error(transparent)]
     Properties(PropertiesError),
-    /// The properties make no configuration.
+    /// The configuration is invalid.
     #[error("{}", Entries(source))]
     Config {
-        /// The node that would have it.
+        /// The affected node.
         id: BrokerId,
-        /// What is wrong.
+        /// The cause.
         source: ConfigError,
     },
-    /// A node's port cannot be had.
+    /// A node's listener cannot be bound.
     #[error("{} cannot listen on {address}: {source}", node(*id))]
     Listen {
         /// The node.
         id: BrokerId,
         /// Its address.
         address: ServerAddress,
-        /// What the operating system says.
+        /// The underlying error.
         source: io::Error,
     },
     /// A node's directory is used by another process, or by another cluster.
     #[error(
-        "{} is in use: a cluster that runs has it; stop that one first, or give this one a \
-         directory of its own",
+        "{} is in use by a running cluster; stop that cluster or use another directory",
         .0.display()
     )]
     InUse(PathBuf),
-    /// A node's directory is not one of this cluster's.
-    #[error("{} {what}; give a directory that is empty, or that of a cluster", path.display())]
+    /// A node's directory does not belong to this cluster.
+    #[error("{} {what}; use an empty directory or that of an embedded cluster", path.display())]
     Foreign {
         /// The directory.
         path: PathBuf,
-        /// What it is.
+        /// A description of the mismatch.
         what: String,
     },
-    /// What is in a directory cannot be read.
+    /// A file in a node's directory cannot be read.
     #[error(transparent)]
     Log(#[from] LogError),
     /// A directory cannot be formatted.
     #[error(transparent)]
     Format(FormatError),
-    /// A node does not start.
-    #[error("{} does not start: {source}", node(*id))]
+    /// A node failed to start.
+    #[error("{} failed to start: {source}", node(*id))]
     Start {
         /// The node.
         id: BrokerId,
-        /// Why.
+        /// The cause.
         source: StartError,
     },
-    /// A broker cannot go on.
+    /// A broker failed.
     #[error("broker {id} has stopped: {source}")]
     Broker {
         /// The broker.
         id: BrokerId,
-        /// Why.
+        /// The cause.
         source: BrokerFatal,
     },
-    /// The controller cannot go on.
+    /// The controller failed.
     #[error("the controller has stopped: {0}")]
     Controller(Fatal),
-    /// A node has stopped without a fault.
+    /// A node exited without an error.
     #[error("node {0} has stopped")]
     Ended(BrokerId),
     /// The cluster has no such broker.
     #[error("the cluster has no broker {0}")]
     Unknown(BrokerId),
-    /// Nobody is parted from itself.
-    #[error("node {0} cannot be parted from itself")]
+    /// Both sides of a network partition are the same node.
+    #[error("node {0} cannot be partitioned from itself")]
     Itself(BrokerId),
-    /// It runs already.
-    #[error("node {0} runs already")]
+    /// The node is already running.
+    #[error("node {0} is already running")]
     Runs(BrokerId),
-    /// It does not run.
-    #[error("node {0} does not run")]
+    /// The node is not running.
+    #[error("node {0} is not running")]
     RunsNot(BrokerId),
 }
 
@@ -143,11 +144,11 @@ impl From<FormatError> for EmbeddedError {
             }
             FormatError::OtherCluster { path, found, .. } => Self::Foreign {
                 path,
-                what: format!("is of another cluster, {found}"),
+                what: format!("belongs to another cluster, {found}"),
             },
             FormatError::OtherNode { path, found, .. } => Self::Foreign {
                 path,
-                what: format!("is of another node, {found}"),
+                what: format!("belongs to another node, {found}"),
             },
             error => Self::Format(error),
         }
@@ -155,7 +156,7 @@ impl From<FormatError> for EmbeddedError {
 }
 
 impl EmbeddedError {
-    /// A node does not start.
+    /// A node failed to start.
     pub(super) fn start(id: BrokerId, error: StartError) -> Self {
         match error {
             StartError::Bind {
@@ -169,11 +170,11 @@ impl EmbeddedError {
             StartError::Lock(LockError::Held(path)) => Self::InUse(path),
             StartError::NotFormatted(path) => Self::Foreign {
                 path,
-                what: "is no directory of a node any more".to_owned(),
+                what: "is no longer formatted".to_owned(),
             },
             StartError::OtherNode { path, found, .. } => Self::Foreign {
                 path,
-                what: format!("is of another node, {found}"),
+                what: format!("belongs to another node, {found}"),
             },
             source => Self::Start { id, source },
         }
@@ -187,7 +188,7 @@ fn node(id: BrokerId) -> String {
     }
 }
 
-/// What is wrong with entries that came from no file.
+/// Displays configuration problems without file names and line numbers.
 struct Entries<'a>(&'a ConfigError);
 
 impl fmt::Display for Entries<'_> {
@@ -201,8 +202,8 @@ impl fmt::Display for Entries<'_> {
             if let Some(value) = &problem.value {
                 write!(f, "={value}")?;
             }
-            if OWN.contains(&&*problem.key) {
-                f.write_str(" (the cluster's own)")?;
+            if RESERVED_KEYS.contains(&&*problem.key) {
+                f.write_str(" (set by the embedded cluster)")?;
             }
             write!(f, ": {}", problem.what)?;
         }

@@ -1,4 +1,4 @@
-//! Which nodes of a cluster in this process hear each other.
+//! Simulated network partitions between embedded nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -13,31 +13,30 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// The links between all nodes. Nodes reach each other over streams that the one who asks opens: where
-/// those stand still, neither hears the other.
+/// The links between all nodes. Blocking a connection on its client side stops both directions.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Links(watch::Sender<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// Who listens where.
+    /// The node behind each port.
     ports: BTreeMap<u16, BrokerId>,
     /// Pairs, the lower id first.
-    parted: BTreeSet<(BrokerId, BrokerId)>,
-    /// Who hears nobody.
+    partitioned: BTreeSet<(BrokerId, BrokerId)>,
+    /// Nodes that are cut off from all others.
     paused: BTreeSet<BrokerId>,
 }
 
 impl State {
-    fn are_joined(&self, (a, b): (BrokerId, BrokerId)) -> bool {
+    fn are_connected(&self, (a, b): (BrokerId, BrokerId)) -> bool {
         let is_paused = |id| self.paused.contains(id);
-        !self.parted.contains(&(a.min(b), a.max(b))) && !is_paused(&a) && !is_paused(&b)
+        !self.partitioned.contains(&(a.min(b), a.max(b))) && !is_paused(&a) && !is_paused(&b)
     }
 }
 
 impl Links {
-    /// A node listens at a port.
-    pub(super) fn listens(&self, id: BrokerId, port: u16) {
+    /// Records the port of a node.
+    pub(super) fn register(&self, id: BrokerId, port: u16) {
         self.change(|state| {
             state.ports.insert(port, id);
         });
@@ -46,19 +45,19 @@ impl Links {
     pub(super) fn part(&self, a: BrokerId, b: BrokerId) {
         let pair = (a.min(b), a.max(b));
         self.change(|state| {
-            state.parted.insert(pair);
+            state.partitioned.insert(pair);
         });
     }
 
     pub(super) fn heal(&self, a: BrokerId, b: BrokerId) {
         let pair = (a.min(b), a.max(b));
         self.change(|state| {
-            state.parted.remove(&pair);
+            state.partitioned.remove(&pair);
         });
     }
 
     pub(super) fn heal_all(&self) {
-        self.change(|state| state.parted.clear());
+        self.change(|state| state.partitioned.clear());
     }
 
     pub(super) fn pause(&self, id: BrokerId, is_paused: bool) {
@@ -75,9 +74,9 @@ impl Links {
         self.0.send_modify(change);
     }
 
-    /// How a node reaches others.
+    /// Returns the connector for a node's outbound connections.
     pub(super) fn connector(&self, from: BrokerId, tcp: TcpConnector) -> Arc<dyn Connector> {
-        Arc::new(Linked {
+        Arc::new(LinkConnector {
             from,
             links: self.clone(),
             tcp,
@@ -85,14 +84,14 @@ impl Links {
     }
 }
 
-/// Connects over TCP, as far as the two are joined.
-struct Linked {
+/// Connects over TCP, subject to the partitions.
+struct LinkConnector {
     from: BrokerId,
     links: Links,
     tcp: TcpConnector,
 }
 
-impl Connector for Linked {
+impl Connector for LinkConnector {
     fn connect<'a>(
         &'a self,
         server: &'a ServerAddress,
@@ -107,11 +106,12 @@ impl Connector for Linked {
                 pair: (self.from, to),
                 waiting: None,
             };
-            // As where nobody answers.
+            // Time out as if packets were dropped.
             let after = self.tcp.timeout;
-            let joined = joined(self.links.0.subscribe(), (self.from, to));
+            let wait_until_connected =
+                wait_until_connected(self.links.0.subscribe(), (self.from, to));
             let late = |_| Cause::ConnectTimeout { after };
-            timeout(after, joined).await.map_err(late)?;
+            timeout(after, wait_until_connected).await.map_err(late)?;
             let stream = LinkedStream {
                 stream: self.tcp.connect(server).await?,
                 reading: barrier(),
@@ -122,12 +122,12 @@ impl Connector for Linked {
     }
 }
 
-async fn joined(mut state: watch::Receiver<State>, pair: (BrokerId, BrokerId)) {
-    // Without the cluster nobody parts anybody any more.
-    let _ = state.wait_for(|state| state.are_joined(pair)).await;
+async fn wait_until_connected(mut state: watch::Receiver<State>, pair: (BrokerId, BrokerId)) {
+    // Dropping the cluster heals all partitions.
+    let _ = state.wait_for(|state| state.are_connected(pair)).await;
 }
 
-/// Stands still while two nodes are parted.
+/// Blocks while two nodes are partitioned.
 struct Barrier {
     state: watch::Receiver<State>,
     pair: (BrokerId, BrokerId),
@@ -136,8 +136,11 @@ struct Barrier {
 
 impl Barrier {
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        if self.waiting.is_none() && !self.state.borrow().are_joined(self.pair) {
-            self.waiting = Some(Box::pin(joined(self.state.clone(), self.pair)));
+        if self.waiting.is_none() && !self.state.borrow().are_connected(self.pair) {
+            self.waiting = Some(Box::pin(wait_until_connected(
+                self.state.clone(),
+                self.pair,
+            )));
         }
         if let Some(waiting) = &mut self.waiting {
             ready!(waiting.as_mut().poll(context));
@@ -147,7 +150,7 @@ impl Barrier {
     }
 }
 
-/// A stream that neither gives nor takes bytes while its ends are parted; what is on its way arrives.
+/// A stream that blocks during a partition without losing bytes.
 struct LinkedStream {
     stream: Box<dyn Transport>,
     reading: Barrier,
@@ -221,11 +224,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn streams_stand_still_while_their_ends_are_parted() {
+    async fn streams_block_during_a_partition() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let links = Links::default();
-        links.listens(B, port);
+        links.register(B, port);
         let connector = links.connector(A, TcpConnector::default());
         let server = ServerAddress::new("127.0.0.1", port);
         let mut stream = connector.connect(&server).await.unwrap();
@@ -243,7 +246,7 @@ mod tests {
             {
                 let mut read = Box::pin(stream.read_exact(&mut bytes));
                 assert!(is_pending(&mut read).await);
-                // Others do not help.
+                // Changes to other links have no effect.
                 links.heal(A, BrokerId(3));
                 links.pause(BrokerId(3), false);
                 assert!(is_pending(&mut read).await);
@@ -265,9 +268,9 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn nobody_connects_to_who_is_parted() {
+    async fn connect_times_out_during_a_partition() {
         let links = Links::default();
-        links.listens(B, 9);
+        links.register(B, 9);
         links.part(A, B);
         let timeout = Duration::from_secs(10);
         let connector = links.connector(A, TcpConnector { timeout });

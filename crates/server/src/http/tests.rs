@@ -1,4 +1,4 @@
-//! Clients that are slow, or many. Time is paused: it goes on when nothing else does.
+//! Slow and numerous clients, on a paused clock.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -17,7 +17,7 @@ const LIMITS: HttpLimits = HttpLimits {
     buffered_bytes: 16 << 10,
 };
 
-/// Says where it was asked for, and more than a client can take at once.
+/// Responds with the request's path, in a body larger than the client's buffer.
 #[derive(Default)]
 struct Echo {
     may_answer: Option<Arc<Notify>>,
@@ -52,7 +52,7 @@ fn connect(server: Echo) -> Connected {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_does_not_say_what_it_wants_is_let_go() {
+async fn incomplete_request_times_out() {
     for said in [&b""[..], b"GET / HT", &GET[..GET.len() - 2]] {
         let mut connected = connect(Echo::default());
         connected.client.write_all(said).await.unwrap();
@@ -63,7 +63,7 @@ async fn a_client_that_does_not_say_what_it_wants_is_let_go() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_does_not_read_is_let_go() {
+async fn stalled_reader_is_disconnected() {
     let mut connected = connect(Echo::default());
     connected.client.write_all(GET).await.unwrap();
     connected.served.await.unwrap();
@@ -73,13 +73,13 @@ async fn a_client_that_does_not_read_is_let_go() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_goes_out_before_the_connection_is_closed() {
+async fn shutdown_sends_the_pending_response() {
     let may_answer = Arc::new(Notify::new());
     let mut connected = connect(Echo {
         may_answer: Some(Arc::clone(&may_answer)),
     });
     connected.client.write_all(GET).await.unwrap();
-    // Every task waits once time goes on.
+    // The clock advances only when all tasks are idle.
     sleep(Duration::from_secs(1)).await;
     connected.close.send(true).unwrap();
     sleep(Duration::from_secs(1)).await;
@@ -92,7 +92,7 @@ async fn an_answer_goes_out_before_the_connection_is_closed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_that_does_not_come_is_not_waited_for_at_the_end() {
+async fn shutdown_abandons_a_stuck_handler() {
     let mut connected = connect(Echo {
         may_answer: Some(Arc::default()),
     });
@@ -102,7 +102,7 @@ async fn an_answer_that_does_not_come_is_not_waited_for_at_the_end() {
     connected.served.await.unwrap();
 }
 
-/// Connections that a test makes up.
+/// In-memory connections.
 struct Given {
     streams: mpsc::UnboundedReceiver<DuplexStream>,
     taken: Arc<AtomicUsize>,
@@ -153,7 +153,7 @@ impl Accepting {
     }
 }
 
-async fn is_answered(client: &mut DuplexStream) {
+async fn assert_response(client: &mut DuplexStream) {
     let mut start = [0; 12];
     client.read_exact(&mut start).await.unwrap();
     assert_eq!(&start, b"HTTP/1.1 200");
@@ -165,22 +165,22 @@ async fn is_closed(client: &mut DuplexStream) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_is_idle_makes_room() {
+async fn idle_connections_are_evicted() {
     let accepting = Accepting::new(Echo::default());
     let mut clients: Vec<_> = (0..LIMITS.connections)
         .map(|_| accepting.connect())
         .collect();
-    // The first has asked for nothing, the second for half of something, the third has its answer.
+    // The first client sent nothing, the second half a request, and the third has its response.
     clients[1].write_all(&GET[..10]).await.unwrap();
     clients[2].write_all(GET).await.unwrap();
-    is_answered(&mut clients[2]).await;
+    assert_response(&mut clients[2]).await;
     let start = Instant::now();
     for client in &mut clients {
         let mut late = accepting.connect();
         late.write_all(GET).await.unwrap();
-        is_answered(&mut late).await;
+        assert_response(&mut late).await;
         is_closed(client).await;
-        // It stays, and is the newest.
+        // The new connection stays open.
         tokio::spawn(async move {
             let _late = late;
             std::future::pending::<()>().await;
@@ -190,7 +190,7 @@ async fn whoever_is_idle_makes_room() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn so_many_connections_and_no_more() {
+async fn connection_limit_is_enforced() {
     let may_answer = Arc::new(Notify::new());
     let accepting = Accepting::new(Echo {
         may_answer: Some(Arc::clone(&may_answer)),
@@ -201,12 +201,12 @@ async fn so_many_connections_and_no_more() {
         client.write_all(GET).await.unwrap();
         clients.push(client);
     }
-    // Every task waits once time goes on. One more is there, and not served.
+    // The clock advances only when all tasks are idle. The extra connection is accepted but not served.
     sleep(Duration::from_secs(1)).await;
     assert_eq!(accepting.taken(), LIMITS.connections + 1);
-    // The oldest has its answer before it ends.
+    // The oldest connection gets its response before it is evicted.
     may_answer.notify_one();
-    is_answered(&mut clients[0]).await;
+    assert_response(&mut clients[0]).await;
     is_closed(&mut clients[0]).await;
     sleep(Duration::from_secs(1)).await;
     assert_eq!(accepting.taken(), LIMITS.connections + 2);

@@ -1,64 +1,60 @@
+//! Rate-limits repeated log lines.
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Between two lines about the same.
-const PAUSE: Duration = Duration::from_secs(10);
+/// The minimum time between two lines about the same event.
+const INTERVAL: Duration = Duration::from_secs(10);
 
-/// What was told of each of many: what fails is tried again many times a second, for as long as it
-/// fails. What they are may be others' to choose. Beyond `max` of them, some are told once more than
-/// they need be.
+/// Tracks the last logged event for each key, because a failing operation may be retried many times a
+/// second. Peers can choose the keys, so the history is cleared when it reaches `max` entries.
 #[derive(Debug)]
-pub(crate) struct Paced<K, W> {
+pub(crate) struct LogLimiter<K, E> {
     max: usize,
-    told: BTreeMap<K, Told<W>>,
+    logged: BTreeMap<K, LastLogged<E>>,
 }
 
 #[derive(Debug)]
-struct Told<W> {
-    what: W,
+struct LastLogged<E> {
+    event: E,
     at: Duration,
-    /// How many like it have come since.
-    untold: u64,
+    /// Repetitions since it was logged.
+    suppressed: u64,
 }
 
-impl<K: Ord, W: PartialEq> Paced<K, W> {
+impl<K: Ord, E: PartialEq> LogLimiter<K, E> {
     pub(crate) fn new(max: usize) -> Self {
-        let told = BTreeMap::new();
-        Self { max, told }
+        let logged = BTreeMap::new();
+        Self { max, logged }
     }
 
-    /// Says whether that is to be told of `whose`, and then how many like it were not told since the
-    /// last that was.
-    pub(crate) fn came(&mut self, whose: K, what: W, now: Duration) -> Option<u64> {
-        if self.told.len() >= self.max && !self.told.contains_key(&whose) {
-            self.told.clear();
+    /// Returns `None` to suppress the event. Otherwise returns the number of repetitions that were
+    /// suppressed since it was last logged.
+    pub(crate) fn admit(&mut self, key: K, event: E, now: Duration) -> Option<u64> {
+        if self.logged.len() >= self.max && !self.logged.contains_key(&key) {
+            self.logged.clear();
         }
-        let known = self.told.get_mut(&whose);
-        let untold = match known.filter(|told| told.what == what) {
-            Some(told) if now.saturating_sub(told.at) < PAUSE => {
-                told.untold += 1;
+        let known = self.logged.get_mut(&key);
+        let suppressed = match known.filter(|logged| logged.event == event) {
+            Some(logged) if now.saturating_sub(logged.at) < INTERVAL => {
+                logged.suppressed += 1;
                 return None;
             }
-            Some(told) => told.untold,
+            Some(logged) => logged.suppressed,
             None => 0,
         };
-        let told = Told {
-            what,
+        let logged = LastLogged {
+            event,
             at: now,
-            untold: 0,
+            suppressed: 0,
         };
-        self.told.insert(whose, told);
-        Some(untold)
+        self.logged.insert(key, logged);
+        Some(suppressed)
     }
 
-    /// What comes next of `whose` is news.
-    pub(crate) fn ended(&mut self, whose: &K) {
-        self.told.remove(whose);
-    }
-
-    #[cfg(test)]
-    pub(crate) fn len(&self) -> usize {
-        self.told.len()
+    /// Ensures that the next event for `key` is logged.
+    pub(crate) fn reset(&mut self, key: &K) {
+        self.logged.remove(key);
     }
 }
 
@@ -73,30 +69,30 @@ mod tests {
     }
 
     #[test]
-    fn what_goes_on_is_told_once_and_then_now_and_then() {
-        let mut troubles = Paced::new(MAX);
-        let came = (0..=200).map(|at| troubles.came("nobody answers", (), tenths(at)));
-        let told: Vec<(usize, u64)> = came
+    fn repeated_event_is_logged_once_per_interval() {
+        let mut limiter = LogLimiter::new(MAX);
+        let admit = (0..=200).map(|at| limiter.admit("timeout", (), tenths(at)));
+        let logged: Vec<(usize, u64)> = admit
             .enumerate()
-            .filter_map(|(at, told)| told.map(|untold| (at, untold)))
+            .filter_map(|(at, logged)| logged.map(|suppressed| (at, suppressed)))
             .collect();
-        assert_eq!(told, [(0, 0), (100, 99), (200, 99)]);
+        assert_eq!(logged, [(0, 0), (100, 99), (200, 99)]);
     }
 
     #[test]
-    fn another_trouble_is_told_at_once() {
-        let mut troubles = Paced::new(MAX);
-        assert_eq!(troubles.came("one", (), tenths(0)), Some(0));
-        assert_eq!(troubles.came("two", (), tenths(1)), Some(0));
-        assert_eq!(troubles.came("one", (), tenths(2)), None);
+    fn different_key_is_logged_immediately() {
+        let mut limiter = LogLimiter::new(MAX);
+        assert_eq!(limiter.admit("one", (), tenths(0)), Some(0));
+        assert_eq!(limiter.admit("two", (), tenths(1)), Some(0));
+        assert_eq!(limiter.admit("one", (), tenths(2)), None);
     }
 
     #[test]
-    fn troubles_that_others_make_up_fill_no_memory() {
-        let mut troubles = Paced::new(MAX);
+    fn history_is_bounded() {
+        let mut limiter = LogLimiter::new(MAX);
         for number in 0..10_000 {
-            assert_eq!(troubles.came(number, (), tenths(0)), Some(0));
-            assert!(troubles.len() <= MAX);
+            assert_eq!(limiter.admit(number, (), tenths(0)), Some(0));
+            assert!(limiter.logged.len() <= MAX);
         }
     }
 }

@@ -1,18 +1,18 @@
-//! Every metric that there is.
+//! The definitions of all metrics.
 
 use std::sync::atomic::Ordering;
 
-use super::text::{Head, Kind, Samples};
+use super::text::{Descriptor, Kind, Samples};
 use super::{BrokerMetrics, BrokerState, DROPPED_LOG_LINES, Scrape};
 
 /// A metric.
 #[derive(Debug)]
 pub(super) struct Metric {
-    pub(super) head: Head,
+    pub(super) descriptor: Descriptor,
     pub(super) write: fn(&Scrape, &mut Samples<'_>),
 }
 
-/// The metrics in the order in which they are told.
+/// All metrics, in output order.
 pub(super) const METRICS: &[Metric] = &[
     gauge(
         "kafka_controller_kafkacontroller_activecontrollercount",
@@ -60,8 +60,8 @@ pub(super) const METRICS: &[Metric] = &[
         "Time since the broker's last heartbeat. Reported by the active controller only.",
         |scrape, out| {
             for broker in &scrape.controller.brokers {
-                if let Some(unheard) = broker.heartbeat_age_ms {
-                    out.labelled(broker.id.0, unheard);
+                if let Some(elapsed) = broker.heartbeat_age_ms {
+                    out.labelled(broker.id.0, elapsed);
                 }
             }
         },
@@ -271,8 +271,8 @@ pub(super) const METRICS: &[Metric] = &[
         "listener",
         "Connections that are open.",
         |scrape, out| {
-            for (listener, tally) in &scrape.listeners {
-                out.labelled(listener, tally.open);
+            for (listener, stats) in &scrape.listeners {
+                out.labelled(listener, stats.open);
             }
         },
     ),
@@ -282,8 +282,8 @@ pub(super) const METRICS: &[Metric] = &[
         "listener",
         "Connections that were accepted.",
         |scrape, out| {
-            for (listener, tally) in &scrape.listeners {
-                out.labelled(listener, tally.accepted);
+            for (listener, stats) in &scrape.listeners {
+                out.labelled(listener, stats.accepted);
             }
         },
     ),
@@ -293,8 +293,8 @@ pub(super) const METRICS: &[Metric] = &[
         "listener",
         "Connections closed immediately because a connection limit was reached.",
         |scrape, out| {
-            for (listener, tally) in &scrape.listeners {
-                out.labelled(listener, tally.refused);
+            for (listener, stats) in &scrape.listeners {
+                out.labelled(listener, stats.refused);
             }
         },
     ),
@@ -304,8 +304,8 @@ pub(super) const METRICS: &[Metric] = &[
         "listener",
         "Reserved request memory. All listeners of one role report the same shared value.",
         |scrape, out| {
-            for (listener, tally) in &scrape.listeners {
-                out.labelled(listener, tally.request_bytes);
+            for (listener, stats) in &scrape.listeners {
+                out.labelled(listener, stats.request_bytes);
             }
         },
     ),
@@ -351,21 +351,21 @@ const fn labelled(
     help: &'static str,
     write: fn(&Scrape, &mut Samples<'_>),
 ) -> Metric {
-    let head = Head {
+    let descriptor = Descriptor {
         name,
         kind,
         label,
         help,
     };
-    Metric { head, write }
+    Metric { descriptor, write }
 }
 
-fn brokers(scrape: &Scrape, is_meant: fn(&BrokerMetrics) -> bool) -> usize {
+fn brokers(scrape: &Scrape, predicate: fn(&BrokerMetrics) -> bool) -> usize {
     let brokers = scrape.controller.brokers.iter();
-    brokers.filter(|broker| is_meant(broker)).count()
+    brokers.filter(|broker| predicate(broker)).count()
 }
 
-/// A feature's name as Apache Kafka's metric has it: `metadata.version` is `metadataVersion`.
+/// Converts a feature name to Apache Kafka's label: `metadata.version` becomes `metadataVersion`.
 fn feature_name(name: &str) -> String {
     let mut words = name.split('.');
     let mut joined = words.next().unwrap_or_default().to_owned();

@@ -1,25 +1,28 @@
-//! What is told, and what the documentation says of it.
+//! Checks the metric names and their documentation.
 
 use std::collections::BTreeSet;
 
 use super::table::METRICS;
 
-/// The table of the documentation, made of the one that metrics are written by.
+/// Renders the table that the documentation must contain.
 fn documented() -> String {
     let mut text = String::from("| metric | label | description |\n| --- | --- | --- |\n");
     for metric in METRICS {
-        let head = metric.head;
-        let label = match head.label {
+        let descriptor = metric.descriptor;
+        let label = match descriptor.label {
             "" => String::new(),
             label => format!("`{label}`"),
         };
-        text.push_str(&format!("| `{}` | {label} | {} |\n", head.name, head.help));
+        text.push_str(&format!(
+            "| `{}` | {label} | {} |\n",
+            descriptor.name, descriptor.help
+        ));
     }
     text
 }
 
 #[test]
-fn the_documentation_has_every_metric_and_no_other() {
+fn docs_list_exactly_the_defined_metrics() {
     let page = include_str!("../../../../docs/metrics.md");
     let table: String = page
         .lines()
@@ -36,14 +39,23 @@ fn the_documentation_has_every_metric_and_no_other() {
 }
 
 #[test]
-fn names_are_those_that_prometheus_takes_and_each_is_there_once() {
+fn names_are_valid_and_unique() {
     let mut names = BTreeSet::new();
     for metric in METRICS {
-        let head = metric.head;
+        let descriptor = metric.descriptor;
         let of_name = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
-        assert!(head.name.chars().all(of_name), "{}", head.name);
-        assert!(names.insert(head.name), "{} is there twice", head.name);
-        let is_counter = head.kind == super::text::Kind::Counter;
-        assert_eq!(head.name.ends_with("_total"), is_counter, "{}", head.name);
+        assert!(descriptor.name.chars().all(of_name), "{}", descriptor.name);
+        assert!(
+            names.insert(descriptor.name),
+            "{} is there twice",
+            descriptor.name
+        );
+        let is_counter = descriptor.kind == super::text::Kind::Counter;
+        assert_eq!(
+            descriptor.name.ends_with("_total"),
+            is_counter,
+            "{}",
+            descriptor.name
+        );
     }
 }

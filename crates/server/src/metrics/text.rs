@@ -1,17 +1,17 @@
-//! The text that Prometheus reads, version 0.0.4 of it.
+//! The Prometheus text exposition format, version 0.0.4.
 
 use std::fmt::{Display, Write};
 
 use super::window::{QUANTILES, Summary};
 
-/// What kind of a metric it is.
+/// The type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// A value that goes up and down.
     Gauge,
     /// A count since the start.
     Counter,
-    /// Quantiles of late, and a count and a sum since the start.
+    /// Recent quantiles, with a count and a sum since startup.
     Summary,
 }
 
@@ -25,45 +25,48 @@ impl Kind {
     }
 }
 
-/// What is said of a metric before its samples.
+/// The name, type and help text of a metric.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Head {
+pub(crate) struct Descriptor {
     pub(crate) name: &'static str,
     pub(crate) kind: Kind,
-    /// The label that tells its samples apart; empty where there is one sample.
+    /// The label name, or empty for a metric with one sample.
     pub(crate) label: &'static str,
     pub(crate) help: &'static str,
 }
 
-/// The samples of a metric, as they are written.
+/// Writes the samples of one metric.
 #[derive(Debug)]
 pub(crate) struct Samples<'a> {
-    head: Head,
+    descriptor: Descriptor,
     text: &'a mut String,
 }
 
 impl<'a> Samples<'a> {
-    /// Begins a metric.
-    pub(crate) fn begin(head: Head, text: &'a mut String) -> Self {
-        let Head { name, help, .. } = head;
+    /// Writes the HELP and TYPE lines.
+    pub(crate) fn begin(descriptor: Descriptor, text: &'a mut String) -> Self {
+        let Descriptor { name, help, .. } = descriptor;
         let help = help.replace('\\', "\\\\").replace('\n', "\\n");
-        let kind = head.kind.name();
+        let kind = descriptor.kind.name();
         write_to(
             text,
             format_args!("# HELP {name} {help}\n# TYPE {name} {kind}\n"),
         );
-        Self { head, text }
+        Self { descriptor, text }
     }
 
-    /// The only sample.
+    /// Writes an unlabelled sample.
     pub(crate) fn value(&mut self, value: impl Display) {
-        write_to(self.text, format_args!("{} {value}\n", self.head.name));
+        write_to(
+            self.text,
+            format_args!("{} {value}\n", self.descriptor.name),
+        );
     }
 
-    /// A sample among others.
+    /// Writes a labelled sample.
     pub(crate) fn labelled(&mut self, of: impl Display, value: impl Display) {
         let of = escaped(&of.to_string());
-        let Head { name, label, .. } = self.head;
+        let Descriptor { name, label, .. } = self.descriptor;
         write_to(
             self.text,
             format_args!("{name}{{{label}=\"{of}\"}} {value}\n"),
@@ -74,7 +77,7 @@ impl<'a> Samples<'a> {
         for ((quantile, _), value) in QUANTILES.iter().zip(summary.quantiles_ms) {
             self.labelled(quantile, value);
         }
-        let (name, count, sum) = (self.head.name, summary.count, summary.sum_ms);
+        let (name, count, sum) = (self.descriptor.name, summary.count, summary.sum_ms);
         write_to(
             self.text,
             format_args!("{name}_sum {sum}\n{name}_count {count}\n"),
@@ -88,7 +91,8 @@ fn escaped(value: &str) -> String {
 }
 
 fn write_to(text: &mut String, what: std::fmt::Arguments<'_>) {
-    text.write_fmt(what).expect("a String takes everything");
+    text.write_fmt(what)
+        .expect("writing to a String cannot fail");
 }
 
 #[cfg(test)]
@@ -97,17 +101,17 @@ mod tests {
     use expect_test::expect;
 
     #[test]
-    fn metrics_are_written_as_prometheus_reads_them() {
-        let head = |name, kind, label, help| Head {
+    fn output_follows_the_prometheus_text_format() {
+        let descriptor = |name, kind, label, help| Descriptor {
             name,
             kind,
             label,
             help,
         };
         let mut text = String::new();
-        let counter = head("a_total", Kind::Counter, "", "As \\ and\nso.");
+        let counter = descriptor("a_total", Kind::Counter, "", "As \\ and\nso.");
         Samples::begin(counter, &mut text).value(7_u64);
-        let gauge = head("b", Kind::Gauge, "name", "B.");
+        let gauge = descriptor("b", Kind::Gauge, "name", "B.");
         let mut samples = Samples::begin(gauge, &mut text);
         samples.labelled("a \"b\" \\ \n", -1);
         samples.labelled(5, f64::NAN);
@@ -119,8 +123,8 @@ mod tests {
             mean_ms: 1.0,
             max_ms: 7.0,
         };
-        let head = head("c", Kind::Summary, "quantile", "C.");
-        Samples::begin(head, &mut text).summary(&summary);
+        let descriptor = descriptor("c", Kind::Summary, "quantile", "C.");
+        Samples::begin(descriptor, &mut text).summary(&summary);
         expect![[r##"
             # HELP a_total As \\ and\nso.
             # TYPE a_total counter

@@ -19,35 +19,34 @@ use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
 use super::StartError;
-use super::setup::Homes;
+use super::dirs::LockedDirs;
 use crate::broker::Published;
 use crate::broker::lifecycle::{LifecycleError, Signals, Stage};
 use crate::os::joined;
 use crate::quorum::StoreError;
-use crate::rpc::Tallies;
+use crate::rpc::ListenerRegistry;
 use crate::settings::BrokerSettings;
-use start::{Parts, start};
+use start::{Components, start};
 
-pub(crate) use start::{Network, Surroundings};
+pub(crate) use start::{BrokerContext, Network};
 
-/// How long tasks that hold files are waited for at the end.
-const END_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long shutdown waits for tasks that hold files.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The same where nobody waits for the end, but a thread is held up by it.
+/// The shorter wait on drop, which blocks a thread.
 const DROP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Connections and fetchers read and write files as they go, which takes no longer than copying to
-/// and from memory, most of the time: handing each over to another thread would cost more than that
-/// twice over. Where a disk is slow, others of these threads go on.
+/// Connections and fetchers do file I/O on the worker threads, because a page cache access costs less
+/// than a thread handoff. The spare workers keep serving while a slow disk blocks one.
 const MIN_WORKERS: usize = 4;
 
 /// How many threads a broker runs on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Workers {
-    /// One for each core, for it has the machine to itself.
+    /// One per core, for a broker that has the machine to itself.
     All,
-    /// Its share of the cores, as one of so many brokers. A thread that wakes another one for each
-    /// request costs more than it brings where other brokers want the core.
+    /// An equal share of the cores among this many brokers. When brokers compete for cores, more
+    /// threads only add wakeups.
     OneOf(usize),
 }
 
@@ -61,32 +60,32 @@ impl Workers {
     }
 }
 
-/// Why a broker stops by itself.
+/// A fatal error of a broker.
 #[derive(Debug, Error)]
 pub enum BrokerFatal {
-    /// The files of the metadata log are of no use any more.
+    /// The metadata log failed.
     #[error("{}{}", .0, .0.next_step())]
     Store(#[from] StoreError),
-    /// The controller does not want it.
+    /// The broker cannot register with the controller, or cannot stay in the cluster.
     #[error(transparent)]
     Lifecycle(#[from] LifecycleError),
 }
 
-/// A broker that runs, on threads of its own.
+/// A running broker, with its own threads.
 ///
-/// One that is dropped ends as a crash would end it: nothing is handed over, and its directories are
-/// not marked as clean. Nothing of it runs any more afterwards.
+/// Dropping the broker stops its threads like a crash: there is no controlled shutdown, and its
+/// directories are not marked clean.
 #[derive(Debug)]
 pub struct BrokerNode {
     shutdown_timeout: Option<Duration>,
-    parts: Parts,
+    components: Components,
     threads: Threads,
 }
 
-/// The threads of a broker, also of one whose start nobody waits for any more.
+/// The broker's runtime. Dropping it also cleans up after a cancelled start.
 #[derive(Debug)]
 struct Threads {
-    /// Gone when the node has ended.
+    /// `None` after shutdown.
     runtime: Option<Runtime>,
 }
 
@@ -101,17 +100,17 @@ impl Threads {
         Ok(Self { runtime })
     }
 
-    /// Does something there, and waits for it.
+    /// Runs a future on the runtime and waits for it.
     async fn run<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> T {
         match &self.runtime {
             Some(runtime) => joined(runtime.spawn(work)).await,
-            // Nobody has use for a node that has ended.
+            // Shutdown consumes the node, so no caller gets here.
             None => pending().await,
         }
     }
 
-    /// Waits until nothing runs there any more, but not for ever.
-    fn end(&mut self, limit: Duration) {
+    /// Shuts the runtime down, waiting at most `limit`.
+    fn shut_down(&mut self, limit: Duration) {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_timeout(limit);
         }
@@ -123,7 +122,7 @@ impl Drop for Threads {
         let Some(runtime) = self.runtime.take() else {
             return;
         };
-        // Who drops it may be a task of another runtime, which must not wait for this one.
+        // Tokio forbids a blocking shutdown from within a task, and the caller may be one.
         let _ = std::thread::spawn(|| runtime.shutdown_timeout(DROP_TIMEOUT)).join();
     }
 }
@@ -131,61 +130,64 @@ impl Drop for Threads {
 impl BrokerNode {
     /// Starts a broker on formatted directories. Must be called within a tokio runtime.
     ///
-    /// When this returns, its ports are taken and its logs are open. [`BrokerNode::ready`] waits until
-    /// it serves.
+    /// Returns once the listeners are bound and the logs are open. [`BrokerNode::ready`] waits until
+    /// the broker serves requests.
     pub async fn start(settings: BrokerSettings) -> Result<Self, StartError> {
         Self::start_on(settings, Network::default(), Workers::All).await
     }
 
-    /// The same on another network, with other threads.
+    /// Starts a broker of an embedded cluster.
     pub(crate) async fn start_on(
         settings: BrokerSettings,
         network: Network,
         workers: Workers,
     ) -> Result<Self, StartError> {
-        let surroundings = Surroundings {
-            homes: Homes::open(&settings.node)?,
+        let context = BrokerContext {
+            locked_dirs: LockedDirs::open(&settings.node)?,
             network,
             workers,
             signals: Signals::new(),
-            tallies: Tallies::default(),
+            listener_registry: ListenerRegistry::default(),
             shared: None,
         };
-        Self::start_in(settings, surroundings).await
+        Self::start_in(settings, context).await
     }
 
-    /// The same as a part of a node.
+    /// Starts a broker with resources that it may share with a controller.
     pub(crate) async fn start_in(
         settings: BrokerSettings,
-        surroundings: Surroundings,
+        context: BrokerContext,
     ) -> Result<Self, StartError> {
-        let threads = Threads::start(surroundings.workers).map_err(StartError::Thread)?;
+        let threads = Threads::start(context.workers).map_err(StartError::Thread)?;
         let shutdown_timeout = settings.controlled_shutdown;
-        let parts = threads.run(start(settings, surroundings)).await?;
+        let components = threads.run(start(settings, context)).await?;
         Ok(Self {
             shutdown_timeout,
-            parts,
+            components,
             threads,
         })
     }
 
     /// The addresses that the listeners are bound to, in the order of the settings.
     pub fn addresses(&self) -> &[SocketAddr] {
-        &self.parts.addresses
+        &self.components.addresses
     }
 
-    /// Waits until the broker serves, or cannot.
+    /// Waits until the broker serves requests or fails.
     pub async fn ready(&mut self) -> Result<(), BrokerFatal> {
-        let mut stage = self.parts.signals.stage.subscribe();
+        let mut stage = self.components.signals.stage.subscribe();
         tokio::select! {
             _ = stage.wait_for(|stage| *stage >= Stage::Running) => Ok(()),
             failed = self.failed() => failed,
         }
     }
 
-    /// Waits until the broker has heard that these are in service.
-    pub(crate) async fn sees(&mut self, brokers: &[BrokerId]) -> Result<(), BrokerFatal> {
-        let mut published = self.parts.published.clone();
+    /// Waits until this broker's metadata shows the given brokers as active.
+    pub(crate) async fn wait_for_brokers(
+        &mut self,
+        brokers: &[BrokerId],
+    ) -> Result<(), BrokerFatal> {
+        let mut published = self.components.published.clone();
         let all_serve = |published: &Published| {
             let cluster = published.image.cluster();
             brokers.iter().all(|id| cluster.standing(*id).is_some())
@@ -196,81 +198,80 @@ impl BrokerNode {
         }
     }
 
-    /// Waits until the broker stops by itself, and says why. That is said once: who asks again is told at
-    /// once that it has ended.
+    /// Waits until the broker exits on its own and returns the cause. Later calls return `Ok`
+    /// immediately.
     pub async fn failed(&mut self) -> Result<(), BrokerFatal> {
-        if self.has_ended() {
+        if self.has_exited() {
             return Ok(());
         }
         tokio::select! {
-            kept = &mut self.parts.keeper.ended => match kept {
-                Ok(kept) => Ok(kept?),
-                // The node has closed.
+            result = &mut self.components.lifecycle.exited => match result {
+                Ok(result) => Ok(result?),
+                // The node has shut down.
                 Err(_) => Ok(()),
             },
-            _ = &mut self.parts.observed => Ok(self.join_observer()?),
+            _ = &mut self.components.observer_exit => Ok(self.join_observer()?),
         }
     }
 
-    /// Whether [`BrokerNode::failed`] has said why it stops.
-    fn has_ended(&self) -> bool {
-        self.parts.keeper.ended.is_terminated() || self.parts.observed.is_terminated()
+    /// Whether [`BrokerNode::failed`] has returned.
+    fn has_exited(&self) -> bool {
+        self.components.lifecycle.exited.is_terminated()
+            || self.components.observer_exit.is_terminated()
     }
 
-    /// Has it wait for nobody when it stops: there is no controller any more that could have others lead.
-    pub(crate) fn hand_nothing_over(&mut self) {
+    /// Disables controlled shutdown, for when no controller is left to move leadership.
+    pub(crate) fn skip_controlled_shutdown(&mut self) {
         self.shutdown_timeout = None;
     }
 
-    /// Stops: others lead what this broker led, if they are there in time, and everything that was
-    /// written is on the disk.
+    /// Shuts down gracefully: moves leadership to other brokers, within the controlled shutdown
+    /// timeout, and flushes all logs.
     pub async fn stop(mut self) -> Result<(), BrokerFatal> {
-        // One that has ended by itself does not speak with the controller any more.
-        let limit = self.shutdown_timeout.filter(|_| !self.has_ended());
+        // A failed broker no longer sends heartbeats.
+        let limit = self.shutdown_timeout.filter(|_| !self.has_exited());
         let mut stopped = Ok(());
         if let Some(limit) = limit {
-            self.parts.signals.shutdown.send_replace(true);
+            self.components.signals.shutdown.send_replace(true);
             match timeout(limit, self.failed()).await {
                 Ok(outcome) => stopped = outcome,
-                Err(_) => tracing::warn!(
-                    "others do not lead yet what this broker led; it stops all the same"
-                ),
+                Err(_) => tracing::warn!("controlled shutdown timed out; stopping anyway"),
             }
         }
-        let _ = self.parts.closing.send(true);
-        let replicas = self.parts.replicas.clone();
-        // The replicas' own tasks are there.
+        let _ = self.components.closing.send(true);
+        let replicas = self.components.replicas.clone();
+        // The replicas' tasks run on the broker's runtime.
         self.threads.run(replicas.close()).await;
-        let observed = self.join_observer();
-        self.end().await;
+        let observer_exit = self.join_observer();
+        self.shut_down().await;
         stopped?;
-        Ok(observed?)
+        Ok(observer_exit?)
     }
 
-    /// Ends as a crash would end it, and waits until nothing of it runs any more.
+    /// Stops the broker like a crash and waits for its threads.
     pub async fn kill(mut self) {
-        let _ = self.parts.closing.send(true);
-        // What it has to say does not count any more.
+        let _ = self.components.closing.send(true);
+        // A killed broker reports no errors.
         let _ = self.join_observer();
-        self.end().await;
+        self.shut_down().await;
     }
 
-    async fn end(mut self) {
-        let keeper = self.parts.keeper.thread.take();
-        let ended = tokio::task::spawn_blocking(move || {
-            if let Some(keeper) = keeper {
-                // A panic has been told.
-                let _ = keeper.join();
+    async fn shut_down(mut self) {
+        let lifecycle = self.components.lifecycle.thread.take();
+        let exited = tokio::task::spawn_blocking(move || {
+            if let Some(lifecycle) = lifecycle {
+                // The panic hook has already reported any panic.
+                let _ = lifecycle.join();
             }
-            self.threads.end(END_TIMEOUT);
+            self.threads.shut_down(SHUTDOWN_TIMEOUT);
         });
-        // It does not panic.
-        let _ = ended.await;
+        // The closure does not panic.
+        let _ = exited.await;
     }
 
     fn join_observer(&mut self) -> Result<(), StoreError> {
-        match self.parts.observer.take() {
-            Some(observer) => observer.end(),
+        match self.components.observer.take() {
+            Some(observer) => observer.shut_down(),
             None => Ok(()),
         }
     }
@@ -278,8 +279,8 @@ impl BrokerNode {
 
 impl Drop for BrokerNode {
     fn drop(&mut self) {
-        // Its parts and threads end when they are dropped, which is next.
-        let _ = self.parts.closing.send(true);
+        // Dropping the fields then stops the threads.
+        let _ = self.components.closing.send(true);
     }
 }
 

@@ -1,4 +1,4 @@
-//! A controller node: its files, its task, its listeners.
+//! A running controller: its metadata log, thread and listeners.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,25 +10,26 @@ use klamm_raft::Endpoint;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::StartError;
+use super::dirs::LockedDir;
 use super::endpoint::Endpoint as HttpEndpoint;
-use super::setup::{Home, PLAINTEXT, bind, endpoints, open_store, raft_settings, static_voters};
+use super::setup::{PLAINTEXT, bind, endpoints, open_store, raft_settings, static_voters};
 use crate::broker::Signals;
 use crate::controller::{Controller, ControllerService, Fatal, NodeInfo, channels};
 use crate::os::{Clock, random_id};
-use crate::quorum::shared::{Shared, share};
+use crate::quorum::shared::{LocalLog, share};
 use crate::quorum::{Durability, Quorum};
-use crate::rpc::{Bound, Tallies, listen};
+use crate::rpc::{BoundListener, ListenerRegistry, listen};
 use crate::settings::{ControllerSettings, max_request_memory, supported_features};
 
-/// What a controller knows of the broker that its node is as well.
+/// The broker of a combined node.
 #[derive(Clone, Debug)]
-pub(crate) struct OwnBroker {
+pub(crate) struct LocalBroker {
     pub(crate) signals: Arc<Signals>,
-    /// All connections of the node.
-    pub(crate) tallies: Tallies,
+    /// The listeners of both roles.
+    pub(crate) listener_registry: ListenerRegistry,
 }
 
-/// A controller that runs.
+/// A running controller.
 #[derive(Debug)]
 pub struct ControllerNode {
     addresses: Vec<SocketAddr>,
@@ -36,31 +37,32 @@ pub struct ControllerNode {
     stop: Option<oneshot::Sender<()>>,
     closing: watch::Sender<bool>,
     thread: Option<JoinHandle<Result<(), Fatal>>>,
-    ended: oneshot::Receiver<()>,
-    shared: Option<Shared>,
-    _home: Arc<Home>,
+    exited: oneshot::Receiver<()>,
+    shared: Option<LocalLog>,
+    _metadata_dir: Arc<LockedDir>,
 }
 
 impl ControllerNode {
     /// Starts a controller on a formatted directory. Must be called within a tokio runtime.
     ///
-    /// When this returns it listens; it is active as soon as the quorum has elected it.
+    /// Returns once the listeners accept connections. The controller becomes active when the quorum
+    /// elects it.
     pub async fn start(settings: ControllerSettings) -> Result<Self, StartError> {
-        let home = Home::open(&settings.node.metadata_log_dir, settings.node.id)?;
-        Self::start_in(settings, Arc::new(home), None).await
+        let locked = LockedDir::open(&settings.node.metadata_log_dir, settings.node.id)?;
+        Self::start_in(settings, Arc::new(locked), None).await
     }
 
-    /// The same in the directory of a node that may be a broker as well.
+    /// Starts a controller in a locked directory, which it may share with a broker.
     pub(crate) async fn start_in(
         settings: ControllerSettings,
-        home: Arc<Home>,
-        broker: Option<OwnBroker>,
+        locked: Arc<LockedDir>,
+        broker: Option<LocalBroker>,
     ) -> Result<Self, StartError> {
         let options = LogOptions {
             refuse_emptied: true,
             ..settings.metadata_log.options
         };
-        let (store, mut start) = open_store(&home, options)?;
+        let (store, mut start) = open_store(&locked, options)?;
         let listeners = &settings.node.controller_listeners;
         let bound = bind(listeners, settings.connections.listen_backlog).await?;
         let http = HttpEndpoint::bind(&settings).await?;
@@ -69,7 +71,7 @@ impl ControllerNode {
         let raft = klamm_raft::Settings {
             listener: endpoints[0].0.clone(),
             endpoints: endpoints.iter().cloned().collect(),
-            ..raft_settings(&settings.node, &home)
+            ..raft_settings(&settings.node, &locked)
         };
         let clock = Clock::start();
         let (disk_events, disk) = mpsc::unbounded_channel();
@@ -90,37 +92,50 @@ impl ControllerNode {
         }
 
         let node = Arc::new(NodeInfo {
-            cluster_id: home.meta.cluster_id.clone(),
+            cluster_id: locked.meta.cluster_id.clone(),
             registration: registration(&settings, &endpoints),
             settings,
         });
         let (stop, stopped) = oneshot::channel();
         let (handle, inputs) = channels(clock, disk, stopped);
         let controller = Controller::new(clock, Arc::clone(&node), quorum, sharing);
-        let (ended, has_ended) = oneshot::channel();
+        let (exited, has_exited) = oneshot::channel();
         let thread = std::thread::Builder::new().name("klamm-controller".into());
         let thread = thread.spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_time()
                 .build()
-                .expect("a runtime with a timer needs no resource of the system");
+                .expect("a timer-only runtime needs no system resources");
             let outcome = runtime.block_on(controller.run(inputs));
-            // The node may be gone already.
-            let _ = ended.send(());
+            // The node may already have been dropped.
+            let _ = exited.send(());
             outcome
         });
         let thread = thread.map_err(StartError::Thread)?;
         let (closing, is_closing) = watch::channel(false);
-        let addresses = bound.iter().map(Bound::address).collect();
-        let http_address = http.as_ref().map(Bound::address);
+        let addresses = bound.iter().map(BoundListener::address).collect();
+        let http_address = http.as_ref().map(BoundListener::address);
         let service = ControllerService(handle.clone());
-        let tallies = broker.as_ref().map(|broker| broker.tallies.clone());
-        let tallies = tallies.unwrap_or_default();
+        let listener_registry = broker
+            .as_ref()
+            .map(|broker| broker.listener_registry.clone());
+        let listener_registry = listener_registry.unwrap_or_default();
         let connections = &node.settings.connections;
         let memory = max_request_memory(&node.settings.controller.properties);
-        listen(bound, &service, connections, memory, &tallies, &is_closing);
+        listen(
+            bound,
+            &service,
+            connections,
+            memory,
+            &listener_registry,
+            &is_closing,
+        );
         if let Some(http) = http {
-            let endpoint = HttpEndpoint::new(handle, tallies, broker.map(|broker| broker.signals));
+            let endpoint = HttpEndpoint::new(
+                handle,
+                listener_registry,
+                broker.map(|broker| broker.signals),
+            );
             tokio::spawn(endpoint.serve(http, is_closing));
         }
         Ok(Self {
@@ -129,9 +144,9 @@ impl ControllerNode {
             stop: Some(stop),
             closing,
             thread: Some(thread),
-            ended: has_ended,
+            exited: has_exited,
             shared,
-            _home: home,
+            _metadata_dir: locked,
         })
     }
 
@@ -140,37 +155,37 @@ impl ControllerNode {
         &self.addresses
     }
 
-    /// The address that the node tells of itself on, if it does.
+    /// The address of the health and metrics endpoint, if one is configured.
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.http_address
     }
 
-    /// What the broker of the same node follows, if it is one.
-    pub(crate) fn shared(&self) -> Option<Shared> {
+    /// The metadata log for the broker of a combined node.
+    pub(crate) fn shared(&self) -> Option<LocalLog> {
         self.shared.clone()
     }
 
-    /// Waits until the controller stops by itself, and says why. That is said once: who asks again is told
-    /// at once that it has ended.
+    /// Waits until the controller exits on its own and returns the cause. Later calls return `Ok`
+    /// immediately.
     pub async fn failed(&mut self) -> Result<(), Fatal> {
-        if !self.has_ended() {
-            // The sender is dropped when the thread is gone.
-            let _ = (&mut self.ended).await;
+        if !self.has_exited() {
+            // The sender is dropped when the thread exits.
+            let _ = (&mut self.exited).await;
         }
         self.join()
     }
 
-    /// Whether [`ControllerNode::failed`] has said why it stops.
-    pub(crate) fn has_ended(&self) -> bool {
-        self.ended.is_terminated()
+    /// Whether [`ControllerNode::failed`] has returned.
+    pub(crate) fn has_exited(&self) -> bool {
+        self.exited.is_terminated()
     }
 
-    /// Stops: no more connections, and everything that was written is on the disk.
+    /// Closes all connections, flushes the metadata log and stops the controller.
     pub fn stop(mut self) -> Result<(), Fatal> {
-        self.end()
+        self.shut_down()
     }
 
-    fn end(&mut self) -> Result<(), Fatal> {
+    fn shut_down(&mut self) -> Result<(), Fatal> {
         let _ = self.closing.send(true);
         if let Some(stop) = self.stop.take() {
             let _ = stop.send(());
@@ -189,8 +204,8 @@ impl ControllerNode {
 
 impl Drop for ControllerNode {
     fn drop(&mut self) {
-        // Who wants to know the outcome calls `stop`.
-        let _ = self.end();
+        // Only `stop` reports the result.
+        let _ = self.shut_down();
     }
 }
 

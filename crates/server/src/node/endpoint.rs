@@ -1,4 +1,4 @@
-//! Where a node tells of itself: whether it is well, whether it is ready, and its metrics.
+//! The HTTP endpoint for health checks and metrics.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,13 +16,13 @@ use crate::broker::Signals;
 use crate::controller::{Controller, Handle, Readiness};
 use crate::http::{self, HttpLimits, HttpServer};
 use crate::metrics::Scrape;
-use crate::rpc::{Bound, Tallies};
+use crate::rpc::{BoundListener, ListenerRegistry};
 use crate::settings::ControllerSettings;
 
-/// How long the controller has to answer.
-const ANSWER_TIME: Duration = Duration::from_secs(5);
+/// How long the controller may take to respond.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What whoever asks may take of the node: a few connections, and none of the controller's.
+/// HTTP connections are limited separately from those of the Kafka listeners.
 const LIMITS: HttpLimits = HttpLimits {
     connections: 32,
     head_time: Duration::from_secs(10),
@@ -33,45 +33,52 @@ const LIMITS: HttpLimits = HttpLimits {
 const PLAIN: &str = "text/plain; charset=utf-8";
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// The endpoint.
+/// Serves `/healthz`, `/readyz` and `/metrics`.
 #[derive(Debug)]
 pub(crate) struct Endpoint {
     handle: Handle,
-    tallies: Tallies,
-    /// The broker that the node is as well.
+    listener_registry: ListenerRegistry,
+    /// The broker of a combined node.
     broker: Option<Arc<Signals>>,
     started_ms: i64,
 }
 
-/// The controller did not answer in time, or has stopped.
+/// The controller timed out or has stopped.
 #[derive(Clone, Copy, Debug)]
-struct Silent;
+struct Unresponsive;
 
 impl Endpoint {
-    /// Takes the port, if one is configured.
-    pub(crate) async fn bind(settings: &ControllerSettings) -> Result<Option<Bound>, StartError> {
+    /// Binds `klamm.http.listener`, if it is set.
+    pub(crate) async fn bind(
+        settings: &ControllerSettings,
+    ) -> Result<Option<BoundListener>, StartError> {
         let Some(address) = settings.http_listener.clone() else {
             return Ok(None);
         };
         let backlog = settings.connections.listen_backlog;
-        let bound = Bound::bind("HTTP", Some(address.host()), address.port(), backlog).await;
+        let bound =
+            BoundListener::bind("HTTP", Some(address.host()), address.port(), backlog).await;
         match bound {
             Ok(bound) => Ok(Some(bound)),
             Err(source) => Err(StartError::BindHttp { address, source }),
         }
     }
 
-    pub(crate) fn new(handle: Handle, tallies: Tallies, broker: Option<Arc<Signals>>) -> Self {
+    pub(crate) fn new(
+        handle: Handle,
+        listener_registry: ListenerRegistry,
+        broker: Option<Arc<Signals>>,
+    ) -> Self {
         Self {
             started_ms: handle.now().timestamp_ms,
             handle,
-            tallies,
+            listener_registry,
             broker,
         }
     }
 
-    /// Answers until the node closes.
-    pub(crate) async fn serve(self, bound: Bound, closing: watch::Receiver<bool>) {
+    /// Serves requests until the node shuts down.
+    pub(crate) async fn serve(self, bound: BoundListener, closing: watch::Receiver<bool>) {
         let listener = bound.into_inner();
         let mut closed = closing.clone();
         tokio::select! {
@@ -80,33 +87,35 @@ impl Endpoint {
         }
     }
 
-    /// Asks the controller's task.
-    async fn ask<T: Send + 'static>(
+    /// Runs `read` on the controller's task.
+    async fn query<T: Send + 'static>(
         &self,
-        question: impl FnOnce(&mut Controller) -> T + Send + 'static,
-    ) -> Result<T, Silent> {
+        read: impl FnOnce(&mut Controller) -> T + Send + 'static,
+    ) -> Result<T, Unresponsive> {
         let (reply, replied) = oneshot::channel();
-        let asked = async {
+        let queued = async {
             let work = move |controller: &mut Controller| {
-                // Who asked may have given up.
-                let _ = reply.send(question(controller));
+                // The query may have timed out.
+                let _ = reply.send(read(controller));
             };
-            self.handle.run(work).await.map_err(|_| Silent)?;
-            replied.await.map_err(|_| Silent)
+            self.handle.run(work).await.map_err(|_| Unresponsive)?;
+            replied.await.map_err(|_| Unresponsive)
         };
-        timeout(ANSWER_TIME, asked).await.map_err(|_| Silent)?
+        timeout(QUERY_TIMEOUT, queued)
+            .await
+            .map_err(|_| Unresponsive)?
     }
 
     async fn healthz(&self) -> Response<Full<Bytes>> {
-        match self.ask(|_| ()).await {
+        match self.query(|_| ()).await {
             Ok(()) => text(StatusCode::OK, PLAIN, "ok\n"),
-            Err(Silent) => silent(),
+            Err(Unresponsive) => unresponsive(),
         }
     }
 
     async fn readyz(&self) -> Response<Full<Bytes>> {
-        let Ok(readiness) = self.ask(|controller| controller.readiness()).await else {
-            return silent();
+        let Ok(readiness) = self.query(|controller| controller.readiness()).await else {
+            return unresponsive();
         };
         let serves = self
             .broker
@@ -115,35 +124,35 @@ impl Endpoint {
         let (status, what) = match readiness {
             Readiness::Active | Readiness::Following if !serves => (
                 StatusCode::SERVICE_UNAVAILABLE,
-                "the broker does not serve\n",
+                "the broker is not serving requests\n",
             ),
             Readiness::Active => (StatusCode::OK, "active\n"),
             Readiness::Following => (StatusCode::OK, "following\n"),
             Readiness::NoLeader => (
                 StatusCode::SERVICE_UNAVAILABLE,
-                "the quorum has no leader that this node knows of\n",
+                "no quorum leader is known\n",
             ),
             Readiness::Activating => (
                 StatusCode::SERVICE_UNAVAILABLE,
-                "elected, and nothing is committed yet\n",
+                "elected, waiting for the first commit\n",
             ),
             Readiness::Behind => (
                 StatusCode::SERVICE_UNAVAILABLE,
-                "still to fetch what is committed\n",
+                "catching up with the metadata log\n",
             ),
         };
         text(status, PLAIN, what)
     }
 
     async fn metrics(&self) -> Response<Full<Bytes>> {
-        // What waits besides this question.
+        // Read first, so that this query is not counted.
         let queued = self.handle.queued();
-        let Ok(metrics) = self.ask(Controller::metrics).await else {
-            return silent();
+        let Ok(metrics) = self.query(Controller::metrics).await else {
+            return unresponsive();
         };
         let scrape = Scrape {
             controller: metrics,
-            listeners: self.tallies.all(),
+            listeners: self.listener_registry.all(),
             queued,
             started_ms: self.started_ms,
         };
@@ -157,7 +166,7 @@ impl HttpServer for Endpoint {
             let mut response = text(
                 StatusCode::METHOD_NOT_ALLOWED,
                 PLAIN,
-                "GET and HEAD are all that there is.\n",
+                "Only GET and HEAD are allowed.\n",
             );
             let allowed = HeaderValue::from_static("GET, HEAD");
             response.headers_mut().insert(header::ALLOW, allowed);
@@ -170,14 +179,14 @@ impl HttpServer for Endpoint {
             _ => text(
                 StatusCode::NOT_FOUND,
                 PLAIN,
-                "There are /healthz, /readyz and /metrics.\n",
+                "Not found. Use /healthz, /readyz or /metrics.\n",
             ),
         }
     }
 }
 
-fn silent() -> Response<Full<Bytes>> {
-    let what = "the controller does not answer: it stops, or is stuck\n";
+fn unresponsive() -> Response<Full<Bytes>> {
+    let what = "the controller is not responding: it is stuck or shutting down\n";
     text(StatusCode::SERVICE_UNAVAILABLE, PLAIN, what)
 }
 

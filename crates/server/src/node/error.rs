@@ -19,19 +19,19 @@ pub enum StartError {
     Dir {
         /// The directory.
         path: PathBuf,
-        /// What the operating system says.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The directory is another process's.
+    /// Another process has locked the directory.
     #[error(transparent)]
     Lock(#[from] LockError),
-    /// A small file cannot be read.
+    /// A file such as `meta.properties` cannot be read or written.
     #[error(transparent)]
     Log(#[from] LogError),
     /// The directory is not formatted.
     #[error("{} is not formatted: run klamm format first", .0.display())]
     NotFormatted(PathBuf),
-    /// The directory is of another node.
+    /// The directory belongs to another node.
     #[error(
         "{} was formatted for node {found}, and node.id is {node_id}; use the directory's own \
          node.id, or another directory",
@@ -40,12 +40,12 @@ pub enum StartError {
     OtherNode {
         /// The directory.
         path: PathBuf,
-        /// Whose it is.
+        /// The ID in its `meta.properties`.
         found: BrokerId,
-        /// Who would use it.
+        /// The configured `node.id`.
         node_id: BrokerId,
     },
-    /// The directory is of another cluster than the others.
+    /// The node's directories belong to different clusters.
     #[error(
         "{} was formatted for cluster {found}, and the other directories for {expected}; give the \
          node directories of one cluster",
@@ -54,12 +54,13 @@ pub enum StartError {
     OtherCluster {
         /// The directory.
         path: PathBuf,
-        /// Whose it is.
+        /// The ID in its `meta.properties`.
         found: String,
-        /// Whose the others are.
+        /// The cluster ID of the other directories.
         expected: String,
     },
-    /// The directory has no id, which a version before 3.7 did not give it.
+    /// The directory has no `directory.id`. Never returned, because a node adds a missing ID at
+    /// startup.
     #[error(
         "{}: meta.properties has no directory.id; start Apache Kafka 3.7 or later on it once, \
          which adds one",
@@ -75,20 +76,20 @@ pub enum StartError {
     /// No listener is configured.
     #[error("the node has no listener; set listeners, and controller.listener.names with it")]
     NoListener,
-    /// The listener's port cannot be had.
+    /// A listener cannot be bound.
     #[error("listener {name} cannot listen on {address}: {source}; check listeners")]
     Bind {
         /// The listener.
         name: String,
         /// Its address.
         address: ServerAddress,
-        /// What the operating system says.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The quorum has other voters, and klamm cannot be one of several yet.
+    /// The node is not the only voter, which is not supported yet.
     #[error(
-        "the metadata quorum has the voters {voters:?}, and node {node_id} is to be one of them; \
-         this release of klamm runs as the only voter"
+        "the metadata quorum has the voters {voters:?}, but this release of klamm requires \
+         node {node_id} to be the only voter"
     )]
     NotAlone {
         /// The voters.
@@ -96,12 +97,12 @@ pub enum StartError {
         /// This node.
         node_id: BrokerId,
     },
-    /// The port that is to tell of the node cannot be had.
+    /// The HTTP endpoint cannot be bound.
     #[error("klamm.http.listener cannot listen on {address}: {source}; give another port")]
     BindHttp {
         /// Its address.
         address: ServerAddress,
-        /// What the operating system says.
+        /// The underlying error.
         source: io::Error,
     },
     /// A thread cannot be started.
@@ -110,8 +111,8 @@ pub enum StartError {
 }
 
 impl StartError {
-    /// Whether the disk refuses a directory, rather than what is in it being wrong.
-    pub(crate) fn is_of_the_disk(&self) -> bool {
+    /// Whether this is an I/O error, as opposed to invalid contents.
+    pub(crate) fn is_io_error(&self) -> bool {
         matches!(
             self,
             Self::Dir { .. } | Self::Lock(LockError::Io { .. }) | Self::Log(LogError::Io { .. })

@@ -1,4 +1,4 @@
-//! A node with the roles of its file.
+//! A node with the roles in `process.roles`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -6,35 +6,35 @@ use std::sync::Arc;
 use thiserror::Error;
 use tokio::task::spawn_blocking;
 
-use super::broker::Surroundings;
-use super::controller::OwnBroker;
-use super::setup::Homes;
+use super::broker::BrokerContext;
+use super::controller::LocalBroker;
+use super::dirs::LockedDirs;
 use super::{BrokerFatal, BrokerNode, ControllerNode, Network, StartError, Workers};
 use crate::broker::Signals;
 use crate::controller::Fatal;
-use crate::rpc::Tallies;
+use crate::rpc::ListenerRegistry;
 use crate::settings::{BrokerSettings, ControllerSettings, ServerSettings};
 
-/// Why a node stops by itself.
+/// A fatal error of a node.
 #[derive(Debug, Error)]
 pub enum ServerFatal {
-    /// Its controller cannot go on.
+    /// The controller failed.
     #[error(transparent)]
     Controller(#[from] Fatal),
-    /// Its broker cannot go on.
+    /// The broker failed.
     #[error(transparent)]
     Broker(#[from] BrokerFatal),
 }
 
-/// A node that runs: a controller, a broker, or both in one process.
+/// A running node: a controller, a broker, or both in one process.
 ///
-/// A node of both roles has one metadata log: the controller's, from which the broker reads what is
-/// committed. Where one role cannot go on, neither does the other.
+/// A combined node has one metadata log, which the controller writes and the broker reads. If either
+/// role fails, the node fails.
 ///
-/// One that is dropped ends as a crash would end it.
+/// Dropping the node stops it like a crash.
 #[derive(Debug)]
 pub struct ServerNode {
-    /// It needs the controller to the end, and so ends before it.
+    /// Dropped first, because it needs the controller until it has stopped.
     broker: Option<BrokerNode>,
     controller: Option<ControllerNode>,
 }
@@ -42,7 +42,8 @@ pub struct ServerNode {
 impl ServerNode {
     /// Starts a node on formatted directories. Must be called within a tokio runtime.
     ///
-    /// When this returns, its ports are taken. [`ServerNode::ready`] waits until its broker serves.
+    /// Returns once the listeners are bound. [`ServerNode::ready`] waits until the broker serves
+    /// requests.
     pub async fn start(settings: ServerSettings) -> Result<Self, StartError> {
         match settings {
             ServerSettings::Controller(settings) => Ok(Self {
@@ -63,27 +64,30 @@ impl ServerNode {
         controller: ControllerSettings,
         broker: BrokerSettings,
     ) -> Result<Self, StartError> {
-        let homes = Homes::open(&broker.node)?;
-        let own = OwnBroker {
+        let locked_dirs = LockedDirs::open(&broker.node)?;
+        let own = LocalBroker {
             signals: Signals::new(),
-            tallies: Tallies::default(),
+            listener_registry: ListenerRegistry::default(),
         };
-        let home = Arc::clone(&homes.metadata);
-        let OwnBroker { signals, tallies } = own.clone();
-        let controller = ControllerNode::start_in(controller, home, Some(own)).await?;
+        let locked = Arc::clone(&locked_dirs.metadata);
+        let LocalBroker {
+            signals,
+            listener_registry,
+        } = own.clone();
+        let controller = ControllerNode::start_in(controller, locked, Some(own)).await?;
         let mut node = Self {
             controller: Some(controller),
             broker: None,
         };
-        let surroundings = Surroundings {
-            homes,
+        let context = BrokerContext {
+            locked_dirs,
             network: Network::default(),
             workers: Workers::All,
             signals,
-            tallies,
+            listener_registry,
             shared: node.controller.as_ref().and_then(ControllerNode::shared),
         };
-        match BrokerNode::start_in(broker, surroundings).await {
+        match BrokerNode::start_in(broker, context).await {
             Ok(broker) => {
                 node.broker = Some(broker);
                 Ok(node)
@@ -95,24 +99,23 @@ impl ServerNode {
         }
     }
 
-    /// The addresses that the broker's listeners are bound to, in the order of the settings; none if
-    /// the node is no broker.
+    /// The bound addresses of the broker's listeners, in configuration order. Empty without a broker.
     pub fn broker_addresses(&self) -> &[SocketAddr] {
         self.broker.as_ref().map_or(&[], BrokerNode::addresses)
     }
 
-    /// The same of the controller's.
+    /// The bound addresses of the controller's listeners. Empty without a controller.
     pub fn controller_addresses(&self) -> &[SocketAddr] {
         let controller = self.controller.as_ref();
         controller.map_or(&[], ControllerNode::addresses)
     }
 
-    /// The address that the node tells of itself on, if it does.
+    /// The address of the health and metrics endpoint, if one is configured.
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.controller.as_ref()?.http_address()
     }
 
-    /// Waits until the broker serves, or cannot. A controller is ready when it has started.
+    /// Waits until the broker serves requests or the node fails. Returns immediately without a broker.
     pub async fn ready(&mut self) -> Result<(), ServerFatal> {
         let Some(broker) = &mut self.broker else {
             return Ok(());
@@ -124,7 +127,7 @@ impl ServerNode {
         }
     }
 
-    /// Waits until the node stops by itself, and says why.
+    /// Waits until the node exits on its own and returns the cause.
     pub async fn failed(&mut self) -> Result<(), ServerFatal> {
         let Some(broker) = &mut self.broker else {
             return failed(self.controller.as_mut()).await;
@@ -136,14 +139,14 @@ impl ServerNode {
         }
     }
 
-    /// Stops: others lead what this node led, if they are there in time, and everything that was
-    /// written is on the disk.
+    /// Shuts down gracefully: moves leadership to other brokers, within the controlled shutdown
+    /// timeout, and flushes all logs.
     pub async fn stop(mut self) -> Result<(), ServerFatal> {
-        let has_ended = |controller: &ControllerNode| controller.has_ended();
+        let has_exited = |controller: &ControllerNode| controller.has_exited();
         let broker = match self.broker.take() {
             Some(mut broker) => {
-                if self.controller.as_ref().is_some_and(has_ended) {
-                    broker.hand_nothing_over();
+                if self.controller.as_ref().is_some_and(has_exited) {
+                    broker.skip_controlled_shutdown();
                 }
                 broker.stop().await
             }
@@ -153,13 +156,12 @@ impl ServerNode {
         Ok(broker?)
     }
 
-    /// Ends as a crash would end it, and waits until nothing of it runs any more.
+    /// Stops the node like a crash and waits for its threads.
     pub async fn kill(mut self) {
         if let Some(broker) = self.broker.take() {
             broker.kill().await;
         }
-        // What a controller has answered is on the disk, however it ends; what it has to say does not
-        // count any more.
+        // Everything a controller has acknowledged is durable, so stopping it is equivalent to a crash.
         let _ = self.stop_controller().await;
     }
 
@@ -167,7 +169,7 @@ impl ServerNode {
         let Some(controller) = self.controller.take() else {
             return Ok(());
         };
-        // It waits for its thread.
+        // `stop` blocks on the controller's thread.
         match spawn_blocking(|| controller.stop()).await {
             Ok(stopped) => stopped,
             Err(error) => std::panic::resume_unwind(error.into_panic()),
@@ -175,7 +177,7 @@ impl ServerNode {
     }
 }
 
-/// Why a controller stops by itself; without one nothing does.
+/// Waits until the controller exits, or forever if there is none.
 async fn failed(controller: Option<&mut ControllerNode>) -> Result<(), ServerFatal> {
     match controller {
         Some(controller) => Ok(controller.failed().await?),

@@ -1,11 +1,13 @@
+//! Monotonic and wall-clock time.
+
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// A moment, in the two clocks that a node goes by.
+/// A point in time on both clocks.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Now {
-    /// Time since the node started: every timeout is measured with it.
+    /// Monotonic time since the node started, used for all timeouts.
     pub(crate) elapsed: Duration,
-    /// Milliseconds since 1970, for what is written down.
+    /// Milliseconds since the Unix epoch, used for stored timestamps.
     pub(crate) timestamp_ms: i64,
 }
 
@@ -16,7 +18,7 @@ pub(crate) struct Clock {
 }
 
 impl Clock {
-    /// A clock that begins now.
+    /// Starts a clock at zero.
     pub(crate) fn start() -> Self {
         let start = Instant::now();
         Self { start }
@@ -36,7 +38,7 @@ impl Clock {
         self.start.elapsed()
     }
 
-    /// The moment at which so much time has passed.
+    /// Converts time since the start to an [`Instant`].
     pub(crate) fn instant(&self, elapsed: Duration) -> Instant {
         self.start + elapsed
     }

@@ -1,4 +1,4 @@
-//! Open files and sockets: a process may have so many, and the nodes in it share them.
+//! Divides the process's file descriptor limit (`RLIMIT_NOFILE`) into budgets that all its nodes share.
 
 use std::sync::{Arc, LazyLock};
 
@@ -6,40 +6,40 @@ use klamm_log::OpenFiles;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::Semaphore;
 
-/// The most that is of use. Some systems refuse more, or a limit without end.
-const MOST: u64 = 1 << 20;
-/// What macOS grants where it refuses that.
+/// The highest limit to request. Some systems reject a higher or unlimited value.
+const MAX_LIMIT: u64 = 1 << 20;
+/// The fallback that macOS accepts.
 const OPEN_MAX: u64 = 10_240;
-/// Fewer are worth a warning.
-const FEW: u64 = 4_096;
-/// What is not counted: event loops, listeners and the first connections of each, connections to other
-/// nodes, files that are open for a moment, those of the metadata log. At most half of all.
-const UNCOUNTED: usize = 128;
-/// The most files of logs that are open for later.
+/// A limit below this logs a warning.
+const LOW_LIMIT: u64 = 4_096;
+/// Descriptors outside the budgets, at most half of the limit: event loops, listeners and their
+/// reserved connections, outbound connections, briefly opened files and the metadata log.
+const RESERVED: usize = 128;
+/// The maximum number of cached log file handles.
 const MAX_OPEN_FILES: usize = 2_048;
-/// The most runs of records that are sent from their files at a time.
-const MAX_RUNS: usize = 256;
+/// The maximum number of file regions in pending responses.
+const MAX_FILE_REGIONS: usize = 256;
 
-/// Lets the process have as many files and sockets open as the system allows, and warns where those are
-/// few. To be called before its first node starts.
+/// Raises the process's open file limit as far as the system allows, and warns if it remains low. Call
+/// this before starting the first node.
 pub fn raise_limit() {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    for most in [MOST, OPEN_MAX] {
-        let wanted = maximum.map_or(most, |maximum| maximum.min(most));
-        let is_there = current.is_none_or(|current| current >= wanted);
+    for cap in [MAX_LIMIT, OPEN_MAX] {
+        let wanted = maximum.map_or(cap, |maximum| maximum.min(cap));
+        let is_sufficient = current.is_none_or(|current| current >= wanted);
         let raised = Rlimit {
             current: Some(wanted),
             maximum,
         };
-        if is_there || setrlimit(Resource::Nofile, raised).is_ok() {
+        if is_sufficient || setrlimit(Resource::Nofile, raised).is_ok() {
             break;
         }
     }
     let limit = limit();
-    if limit < FEW {
+    if limit < LOW_LIMIT {
         tracing::warn!(
             limit,
-            "the process may have few files and sockets open, which limits connections; raise the hard \
+            "the open file limit is low, which limits connections; raise the hard \
              limit (ulimit -Hn, LimitNOFILE of systemd)"
         );
     }
@@ -47,38 +47,38 @@ pub fn raise_limit() {
 
 fn limit() -> u64 {
     let Rlimit { current, .. } = getrlimit(Resource::Nofile);
-    current.map_or(MOST, |current| current.min(MOST))
+    current.map_or(MAX_LIMIT, |current| current.min(MAX_LIMIT))
 }
 
-/// What the nodes of a process may have open.
+/// The descriptor budgets of a process.
 #[derive(Clone, Debug)]
 pub(crate) struct Descriptors {
-    /// A place for each connection that is accepted.
+    /// One permit per accepted connection.
     pub(crate) connections: Arc<Semaphore>,
-    /// A place for each run of records that is sent from its file.
-    pub(crate) runs: Arc<Semaphore>,
-    /// How many places there are for those.
-    pub(crate) max_runs: usize,
-    /// Files of partitions' logs.
+    /// One permit per file region in a pending response.
+    pub(crate) file_regions: Arc<Semaphore>,
+    /// The total number of file region permits.
+    pub(crate) max_file_regions: usize,
+    /// The cache of partition log files.
     pub(crate) open_files: Arc<OpenFiles>,
 }
 
 impl Descriptors {
-    /// Those of this process, by the limit that it has when they are asked for first.
+    /// The budgets of this process, based on its limit at the first call.
     pub(crate) fn of_process() -> &'static Self {
         static OF_PROCESS: LazyLock<Descriptors> =
             LazyLock::new(|| Descriptors::within(limit() as usize));
         &OF_PROCESS
     }
 
-    /// Half of what is counted is for connections, and a quarter for files of logs.
+    /// Gives half of the unreserved descriptors to connections, and a quarter to log files.
     pub(crate) fn within(limit: usize) -> Self {
-        let counted = limit - UNCOUNTED.min(limit / 2);
-        let max_runs = (counted / 16).min(MAX_RUNS);
+        let counted = limit - RESERVED.min(limit / 2);
+        let max_file_regions = (counted / 16).min(MAX_FILE_REGIONS);
         Self {
             connections: Arc::new(Semaphore::new(counted / 2)),
-            runs: Arc::new(Semaphore::new(max_runs)),
-            max_runs,
+            file_regions: Arc::new(Semaphore::new(max_file_regions)),
+            max_file_regions,
             open_files: OpenFiles::new((counted / 4).min(MAX_OPEN_FILES)),
         }
     }

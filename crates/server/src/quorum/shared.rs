@@ -1,7 +1,7 @@
-//! What the controller and the broker of one node have in common: one metadata log.
+//! Shares the controller's metadata log with the broker of a combined node.
 //!
-//! The controller's quorum writes it, and says how far it is committed; the broker reads it there. What
-//! the broker has to ask the active controller goes over the network, whichever node that is.
+//! The controller writes the log and publishes its committed offset, and the broker reads the same
+//! files. The broker's requests still go over the network, to whichever controller is active.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -13,19 +13,17 @@ use tokio::sync::watch;
 
 use crate::quorum::Store;
 
-/// The controller that leads, as the metadata quorum says.
+/// The leader of the metadata quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ActiveController {
-    /// Its node.
     pub(crate) id: BrokerId,
-    /// Its epoch.
     pub(crate) epoch: LeaderEpoch,
-    /// Where it listens for controllers and brokers.
+    /// The address of its controller listener.
     pub(crate) address: ServerAddress,
 }
 
 impl ActiveController {
-    /// The one that a node knows of, by the listener that it reaches controllers by.
+    /// The leader that `raft` knows, if any.
     pub(crate) fn of(raft: &Raft) -> Option<Self> {
         let Node { id, endpoint } = raft.leader_node()?;
         Some(Self {
@@ -36,12 +34,12 @@ impl ActiveController {
     }
 
     /// Whether it is the same node, perhaps in a later epoch.
-    pub(crate) fn is_where(&self, other: &Self) -> bool {
+    pub(crate) fn is_same_node(&self, other: &Self) -> bool {
         (self.id, &self.address) == (other.id, &other.address)
     }
 }
 
-/// How far the metadata log is.
+/// The committed state of the metadata log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Progress {
     /// Records before this offset are committed, and in the files.
@@ -52,9 +50,9 @@ pub(crate) struct Progress {
 
 /// The controller's side.
 #[derive(Debug)]
-pub(crate) struct Sharing {
+pub(crate) struct LocalLogPublisher {
     node: BrokerId,
-    /// Where this node's own controller is reached from here.
+    /// The local address of this node's controller.
     own: ServerAddress,
     progress: watch::Sender<Progress>,
     active: watch::Sender<Option<ActiveController>>,
@@ -62,50 +60,51 @@ pub(crate) struct Sharing {
 
 /// The broker's side.
 #[derive(Clone, Debug)]
-pub(crate) struct Shared {
-    /// The files.
+pub(crate) struct LocalLog {
     pub(crate) store: Arc<Store>,
-    /// What of them counts.
     pub(crate) progress: watch::Receiver<Progress>,
-    /// Who leads the quorum.
     pub(crate) active: watch::Receiver<Option<ActiveController>>,
 }
 
-/// Both sides, for a node whose controller listens at an address.
-pub(crate) fn share(store: Arc<Store>, node: BrokerId, own: SocketAddr) -> (Sharing, Shared) {
-    let (progress, is_so_far) = watch::channel(Progress::default());
-    let (active, is_active) = watch::channel(None);
+/// Creates both sides. `own` is the bound address of the controller's listener.
+pub(crate) fn share(
+    store: Arc<Store>,
+    node: BrokerId,
+    own: SocketAddr,
+) -> (LocalLogPublisher, LocalLog) {
+    let (progress, progress_receiver) = watch::channel(Progress::default());
+    let (active, active_receiver) = watch::channel(None);
     let host = match own.ip() {
-        // A socket of all addresses takes those of IPv4 in any case.
+        // A wildcard socket always accepts IPv4.
         ip if ip.is_unspecified() => IpAddr::V4(Ipv4Addr::LOCALHOST),
         ip => ip,
     };
-    let sharing = Sharing {
+    let sharing = LocalLogPublisher {
         node,
         own: ServerAddress::new(host.to_string(), own.port()),
         progress,
         active,
     };
-    let shared = Shared {
+    let shared = LocalLog {
         store,
-        progress: is_so_far,
-        active: is_active,
+        progress: progress_receiver,
+        active: active_receiver,
     };
     (sharing, shared)
 }
 
-impl Sharing {
-    /// Tells what is new.
-    pub(crate) fn tell(&self, raft: &Raft) {
+impl LocalLogPublisher {
+    /// Publishes any change of progress or leader.
+    pub(crate) fn publish(&self, raft: &Raft) {
         let committed = raft.high_watermark().unwrap_or_default();
         let progress = Progress {
-            // Others may have made something durable, and so committed, that this disk still lacks.
+            // A majority may have committed records that are not on this node's disk yet.
             committed: committed.min(raft.log().flushed()),
             kraft_version: raft.kraft_version().0,
         };
         set(&self.progress, progress);
         let active = ActiveController::of(raft).map(|active| match active.id == self.node {
-            // Others may reach it by an address that leads nowhere from here.
+            // The advertised address may be unreachable from this host.
             true => ActiveController {
                 address: self.own.clone(),
                 ..active
@@ -116,9 +115,9 @@ impl Sharing {
     }
 }
 
-/// Tells a value, if it is another.
-pub(crate) fn set<T: PartialEq>(told: &watch::Sender<T>, value: T) {
-    told.send_if_modified(|known| {
+/// Publishes a value, notifying receivers only if it changed.
+pub(crate) fn set<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
+    sender.send_if_modified(|known| {
         let is_new = *known != value;
         *known = value;
         is_new

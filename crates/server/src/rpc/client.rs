@@ -1,25 +1,24 @@
-//! Who asks, and what it may do.
+//! Client identity and ACL checks.
 
 use std::net::IpAddr;
 
 use klamm_metadata::{Action, Authorizer, AuthorizerConfig, Image, Operation, ResourceType};
 
-/// The principal of everybody on a listener without authentication.
+/// The principal of an unauthenticated client.
 const ANONYMOUS: &str = "User:ANONYMOUS";
 
-/// Who asks, for authorization.
+/// The identity that a request is authorized for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Client {
-    /// The principal, as `User:alice`.
+    /// For example `User:alice`.
     pub(crate) principal: String,
-    /// The address that the client has.
     pub(crate) host: IpAddr,
-    /// Whether a delegation token is all that it has shown.
+    /// Whether the client authenticated with a delegation token.
     pub(crate) by_token: bool,
 }
 
 impl Client {
-    /// A client of a listener that asks nobody who it is.
+    /// A client of a listener without authentication.
     pub(crate) fn anonymous(host: IpAddr) -> Self {
         Self {
             principal: ANONYMOUS.into(),
@@ -29,7 +28,7 @@ impl Client {
     }
 }
 
-/// Whether a client may do something, where there is an authorizer at all.
+/// Whether the ACLs allow an operation. Without an authorizer, everything is allowed.
 pub(crate) fn allows(
     image: &Image,
     authorizer: Option<&AuthorizerConfig>,
@@ -48,7 +47,7 @@ pub(crate) fn allows(
     Authorizer::new(image.acls(), authorizer).allows(&action)
 }
 
-/// What may be done to a cluster, by the operations' numbers.
+/// The operations that apply to the cluster resource.
 const CLUSTER_OPERATIONS: [Operation; 7] = [
     Operation::Create,
     Operation::ClusterAction,
@@ -59,7 +58,7 @@ const CLUSTER_OPERATIONS: [Operation; 7] = [
     Operation::Describe,
 ];
 
-/// What a client may do to the cluster, as bits; the least number where it did not ask.
+/// The bit field of authorized cluster operations, or `i32::MIN` if the client did not request it.
 pub(crate) fn cluster_operations(wanted: bool, is_allowed: impl Fn(Operation) -> bool) -> i32 {
     if !wanted {
         return i32::MIN;

@@ -13,10 +13,10 @@ use tokio::io::AsyncRead;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::in_flight::Due;
+use super::in_flight::InFlight;
 use super::memory::{READ_TIMEOUT, RequestMemory, Reservation, SMALL_REQUEST_BYTES};
-use super::response::{ResponseSink, Unwritten};
-use super::write_timeout::Patient;
+use super::response::{ResponseSink, WriteError};
+use super::write_timeout::WriteTimeout;
 use super::{Origin, RequestError, Service};
 use crate::settings::ConnectionSettings;
 
@@ -66,25 +66,26 @@ impl<S: Service> Connection<S> {
     }
 
     async fn serve(&self, read: impl AsyncRead + Unpin, write: impl ResponseSink) -> CloseReason {
-        let mut write = Patient::new(write, self.settings.max_idle);
+        let mut write = WriteTimeout::new(write, self.settings.max_idle);
         // A read outlives the turns of the loop, so that it keeps its place in the memory queue.
         let receive = |mut frames| async move { (self.receive(&mut frames).await, frames) };
         let mut receiving = pin!(receive(FrameReader::new(
             read,
             self.settings.max_request_bytes
         )));
-        let mut in_flight = Due::new();
+        let mut in_flight = InFlight::new();
         let mut next: Option<Received> = None;
         loop {
-            let admitted = next.take_if(|next| in_flight.admits(self.service.order(&next.frame)));
+            let admitted =
+                next.take_if(|next| in_flight.admits(self.service.pipelining(&next.frame)));
             if let Some(request) = admitted {
                 self.wait_while_paused().await;
-                let order = self.service.order(&request.frame);
+                let pipelining = self.service.pipelining(&request.frame);
                 let response = async move {
                     let _reservation = request.reservation;
                     self.service.serve(self.origin.clone(), request.frame).await
                 };
-                in_flight.begin(order, response).await;
+                in_flight.start(pipelining, response).await;
             }
             let is_idle = in_flight.is_empty();
             tokio::select! {
@@ -157,12 +158,12 @@ impl<S: Service> Connection<S> {
     }
 }
 
-impl From<Unwritten> for CloseReason {
-    fn from(error: Unwritten) -> Self {
+impl From<WriteError> for CloseReason {
+    fn from(error: WriteError) -> Self {
         match error {
-            Unwritten::Gone => Self::Disconnected,
-            Unwritten::Idle => Self::Idle,
-            Unwritten::Unreadable(error) => Self::FileError(error),
+            WriteError::Disconnected => Self::Disconnected,
+            WriteError::Idle => Self::Idle,
+            WriteError::Unreadable(error) => Self::FileError(error),
         }
     }
 }

@@ -14,10 +14,10 @@ use klamm_protocol::{
 };
 use thiserror::Error;
 
-use super::{Answer, ErrorResponse, handshake};
+use super::{ErrorResponse, Response, handshake};
 
 /// A response, or `None` for a request that expects none.
-pub(crate) type RequestResult = Result<Option<Answer>, RequestError>;
+pub(crate) type RequestResult = Result<Option<Response>, RequestError>;
 
 /// A request in progress.
 pub(crate) type ResponseFuture = Pin<Box<dyn Future<Output = RequestResult> + Send>>;

@@ -13,20 +13,20 @@ use super::{Authorization, ErrorResponse, RequestError, RequestResult, Route, de
 /// Before this version of ApiVersions, clients reject a feature whose minimum level is 0.
 const ALLOWS_LEVEL_ZERO: i16 = 4;
 
-/// What a node tells of itself.
-pub(crate) struct Told {
-    /// The APIs that it serves, in the order of the keys.
+/// The versions that a node reports in ApiVersions.
+pub(crate) struct NodeVersions {
+    /// The served APIs, sorted by key.
     pub(crate) apis: Vec<(ApiKey, VersionRange)>,
-    /// The levels of features that it supports.
+    /// The supported levels of each feature.
     pub(crate) supported: Vec<(&'static str, VersionRange)>,
-    /// The level of `kraft.version`, which no image has.
+    /// The level of `kraft.version`, which is not part of the metadata image.
     pub(crate) kraft_version: i16,
-    /// The offset of the last record that it knows: the epoch of the finalized features.
+    /// The last committed offset, which is the epoch of the finalized features.
     pub(crate) last: Offset,
 }
 
-impl Told {
-    /// The answer, with the features that are finalized in an image.
+impl NodeVersions {
+    /// Builds the response, given the finalized features.
     pub(crate) fn response(self, version: i16, features: &Features) -> ApiVersionsResponse {
         let supported = self
             .supported
@@ -70,10 +70,10 @@ fn served((key, versions): (ApiKey, VersionRange)) -> ApiVersion {
     }
 }
 
-/// The answer to a version that is not known here: in version 0, which every client can read, with
-/// the versions that are (KIP-511).
+/// Responds to an unsupported version of ApiVersions with the supported range, encoded in version 0,
+/// which every client can read (KIP-511).
 pub(super) fn unsupported_version(frame: &Bytes, known: VersionRange) -> RequestResult {
-    // The header of a later version begins as all do.
+    // All header versions start with the same fields.
     let header = RequestHeader {
         request_api_key: ApiVersionsRequest::KEY.0,
         request_api_version: 0,
@@ -89,7 +89,7 @@ pub(super) fn unsupported_version(frame: &Bytes, known: VersionRange) -> Request
 }
 
 fn correlation_id(frame: &Bytes) -> Result<i32, DecodeError> {
-    // After the API's key and its version.
+    // It follows the API key and version.
     frame::peek_correlation_id(&frame.slice(4.min(frame.len())..))
 }
 

@@ -1,31 +1,32 @@
+//! The in-flight requests of a connection.
+
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::task::Poll;
 
-use super::Order;
+use super::Pipelining;
 
-/// How many requests of a connection wait for their answers at a time: as many as an idempotent
-/// producer sends without one.
-const MOST: usize = 5;
+/// Matches the most requests that an idempotent producer has in flight.
+const MAX_IN_FLIGHT: usize = 5;
 
-/// The answers of a connection that are still to be written, in the order of their requests.
-pub(super) struct Due<F: Future> {
-    waiting: VecDeque<Waiting<F>>,
-    /// The order of the request that was begun last.
-    last: Order,
+/// Responses that have not been written yet, in request order.
+pub(super) struct InFlight<F: Future> {
+    waiting: VecDeque<Entry<F>>,
+    /// The mode of the most recently started request.
+    last: Pipelining,
 }
 
-enum Waiting<F: Future> {
-    Unanswered(Pin<Box<F>>),
-    Answered(F::Output),
+enum Entry<F: Future> {
+    Pending(Pin<Box<F>>),
+    Ready(F::Output),
 }
 
-impl<F: Future> Due<F> {
+impl<F: Future> InFlight<F> {
     pub(super) fn new() -> Self {
         Self {
             waiting: VecDeque::new(),
-            last: Order::Whole,
+            last: Pipelining::Exclusive,
         }
     }
 
@@ -33,35 +34,35 @@ impl<F: Future> Due<F> {
         self.waiting.is_empty()
     }
 
-    /// Whether a request may begin now.
-    pub(super) fn admits(&self, next: Order) -> bool {
-        let overlaps = self.last == Order::Begun && next == Order::Begun;
-        self.is_empty() || overlaps && self.waiting.len() < MOST
+    /// Whether a request may start now.
+    pub(super) fn admits(&self, next: Pipelining) -> bool {
+        let overlaps = self.last == Pipelining::Overlapping && next == Pipelining::Overlapping;
+        self.is_empty() || overlaps && self.waiting.len() < MAX_IN_FLIGHT
     }
 
-    /// Begins with a request.
-    pub(super) async fn begin(&mut self, order: Order, answer: F) {
-        let mut answer = Box::pin(answer);
-        self.last = order;
-        let begun = poll_fn(|context| Poll::Ready(answer.as_mut().poll(context))).await;
-        self.waiting.push_back(match begun {
-            Poll::Ready(answered) => Waiting::Answered(answered),
-            Poll::Pending => Waiting::Unanswered(answer),
+    /// Starts a request by polling it once.
+    pub(super) async fn start(&mut self, pipelining: Pipelining, response: F) {
+        let mut response = Box::pin(response);
+        self.last = pipelining;
+        let started = poll_fn(|context| Poll::Ready(response.as_mut().poll(context))).await;
+        self.waiting.push_back(match started {
+            Poll::Ready(output) => Entry::Ready(output),
+            Poll::Pending => Entry::Pending(response),
         });
     }
 
-    /// Waits for the oldest answer. Nothing is lost where this is given up.
+    /// Waits for the oldest response. Cancel safe.
     ///
-    /// Others are not asked until it is their turn: what they wait for happens anyway.
+    /// Later requests are not polled before their turn; the events they wait for occur regardless.
     pub(super) async fn oldest(&mut self) -> F::Output {
-        if let Some(Waiting::Unanswered(answer)) = self.waiting.front_mut() {
-            let answered = answer.as_mut().await;
+        if let Some(Entry::Pending(response)) = self.waiting.front_mut() {
+            let output = response.as_mut().await;
             self.waiting.pop_front();
-            return answered;
+            return output;
         }
         match self.waiting.pop_front() {
-            Some(Waiting::Answered(answered)) => answered,
-            // Nothing is due, so there is nothing to wait for.
+            Some(Entry::Ready(output)) => output,
+            // No request is in flight.
             _ => std::future::pending().await,
         }
     }

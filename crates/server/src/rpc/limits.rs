@@ -1,3 +1,5 @@
+//! Connection limits per listener, per address and per process.
+
 use std::collections::HashMap;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -5,23 +7,23 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::RequestMemory;
-use crate::metrics::Tally;
+use crate::metrics::ListenerStats;
 use crate::os::Descriptors;
 use crate::settings::ConnectionSettings;
 
-/// Places that a listener has to itself: brokers reach a controller whatever clients take of the
-/// process.
-const OWN_PLACES: usize = 8;
+/// Connections reserved for each listener, so that brokers can reach a controller even when clients
+/// have used up the process's file descriptors.
+const RESERVED_CONNECTIONS: usize = 8;
 
-/// How many connections there are, and may be.
+/// The limits and connection counts of a listener.
 #[derive(Debug)]
 pub(crate) struct Limits {
     max: usize,
     max_per_ip: usize,
-    /// Addresses with a limit of their own.
+    /// `max.connections.per.ip.overrides`, resolved.
     overrides: HashMap<IpAddr, usize>,
-    /// Its own places, and those that all listeners of the process share.
-    places: [Arc<Semaphore>; 2],
+    /// The listener's reserved permits, then those shared by the whole process.
+    permits: [Arc<Semaphore>; 2],
     counts: Mutex<Counts>,
     /// Shared by all listeners of the same broker or controller.
     pub(super) memory: RequestMemory,
@@ -35,41 +37,39 @@ struct Counts {
     by_ip: HashMap<IpAddr, usize>,
 }
 
-/// What became of the connections of a node, by listener. Clones are of the same node.
+/// The listeners of a node, for metrics. Clones share the list.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Tallies(Arc<Mutex<Vec<Counted>>>);
+pub(crate) struct ListenerRegistry(Arc<Mutex<Vec<Registered>>>);
 
-/// A listener that serves.
 #[derive(Debug)]
-struct Counted {
+struct Registered {
     listener: Arc<str>,
     limits: Arc<Limits>,
 }
 
-impl Tallies {
-    /// Another listener serves.
+impl ListenerRegistry {
     pub(crate) fn add(&self, listener: &Arc<str>, limits: &Arc<Limits>) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.push(Counted {
+        all.push(Registered {
             listener: Arc::clone(listener),
             limits: Arc::clone(limits),
         });
     }
 
-    /// Each listener's.
-    pub(crate) fn all(&self) -> Vec<(Arc<str>, Tally)> {
+    /// Returns the current statistics of each listener.
+    pub(crate) fn all(&self) -> Vec<(Arc<str>, ListenerStats)> {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let tally = |it: &Counted| (Arc::clone(&it.listener), it.limits.tally());
-        all.iter().map(tally).collect()
+        let stats = |it: &Registered| (Arc::clone(&it.listener), it.limits.stats());
+        all.iter().map(stats).collect()
     }
 }
 
-/// The right to have a connection, as long as this value lives.
+/// Counts a connection against the limits until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct ConnectionPermit {
     limits: Arc<Limits>,
     ip: IpAddr,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Limits {
@@ -93,40 +93,40 @@ impl Limits {
             max: settings.max,
             max_per_ip: settings.max_per_ip,
             overrides,
-            places: [Arc::new(Semaphore::new(OWN_PLACES)), of_process],
+            permits: [Arc::new(Semaphore::new(RESERVED_CONNECTIONS)), of_process],
             counts: Mutex::default(),
             memory,
         })
     }
 
-    /// A place for a connection from an address, if there is one left.
-    pub(crate) fn admit(self: &Arc<Self>, ip: IpAddr) -> Option<Place> {
+    /// Admits a connection, unless a limit is reached.
+    pub(crate) fn admit(self: &Arc<Self>, ip: IpAddr) -> Option<ConnectionPermit> {
         let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
-        let of_ip = counts.by_ip.get(&ip).copied().unwrap_or(0);
-        let max_of_ip = self.overrides.get(&ip).copied().unwrap_or(self.max_per_ip);
+        let from_ip = counts.by_ip.get(&ip).copied().unwrap_or(0);
+        let max_from_ip = self.overrides.get(&ip).copied().unwrap_or(self.max_per_ip);
         let free = || {
-            let mut places = self.places.iter().cloned();
-            places.find_map(|places| places.try_acquire_owned().ok())
+            let mut permits = self.permits.iter().cloned();
+            permits.find_map(|permits| permits.try_acquire_owned().ok())
         };
-        let is_full = counts.all >= self.max || of_ip >= max_of_ip;
-        let Some(place) = (!is_full).then(free).flatten() else {
+        let is_full = counts.all >= self.max || from_ip >= max_from_ip;
+        let Some(permit) = (!is_full).then(free).flatten() else {
             counts.refused += 1;
             return None;
         };
         counts.all += 1;
         counts.accepted += 1;
-        counts.by_ip.insert(ip, of_ip + 1);
+        counts.by_ip.insert(ip, from_ip + 1);
         let limits = Arc::clone(self);
-        Some(Place {
+        Some(ConnectionPermit {
             limits,
             ip,
-            _place: place,
+            _permit: permit,
         })
     }
 
-    pub(crate) fn tally(&self) -> Tally {
+    pub(crate) fn stats(&self) -> ListenerStats {
         let counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
-        Tally {
+        ListenerStats {
             open: counts.all,
             accepted: counts.accepted,
             refused: counts.refused,
@@ -135,7 +135,7 @@ impl Limits {
     }
 }
 
-/// The addresses of a host; none where the name has none, which is warned of.
+/// Resolves a host, logging a warning if that fails.
 fn addresses(host: &str) -> Vec<IpAddr> {
     if let Ok(ip) = host.parse() {
         return vec![ip];
@@ -149,14 +149,14 @@ fn addresses(host: &str) -> Vec<IpAddr> {
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         let counts = self.limits.counts.lock();
         let mut counts = counts.unwrap_or_else(PoisonError::into_inner);
         counts.all -= 1;
-        if let Some(of_ip) = counts.by_ip.get_mut(&self.ip) {
-            *of_ip -= 1;
-            if *of_ip == 0 {
+        if let Some(from_ip) = counts.by_ip.get_mut(&self.ip) {
+            *from_ip -= 1;
+            if *from_ip == 0 {
                 counts.by_ip.remove(&self.ip);
             }
         }
@@ -192,31 +192,34 @@ mod tests {
     }
 
     #[test]
-    fn listeners_share_the_places_of_the_process() {
+    fn listeners_share_the_process_limit() {
         let of_process = Arc::new(Semaphore::new(3));
         let listeners = [(); 2].map(|()| limits_within(&of_process, 99, 99, &[]));
         let ip: IpAddr = "10.0.0.1".parse().unwrap();
-        let admitted = |listener: &Arc<Limits>| -> Vec<Place> {
+        let admitted = |listener: &Arc<Limits>| -> Vec<ConnectionPermit> {
             std::iter::from_fn(|| listener.admit(ip)).collect()
         };
         let first = admitted(&listeners[0]);
         let second = admitted(&listeners[1]);
-        assert_eq!((first.len(), second.len()), (OWN_PLACES + 3, OWN_PLACES));
+        assert_eq!(
+            (first.len(), second.len()),
+            (RESERVED_CONNECTIONS + 3, RESERVED_CONNECTIONS)
+        );
         drop(first);
         assert_eq!(admitted(&listeners[1]).len(), 3);
     }
 
     #[test]
-    fn an_address_may_have_a_limit_of_its_own() {
+    fn override_replaces_the_per_ip_limit() {
         let limits = limits(9, 0, &[("10.0.0.1", 1)]);
         let [a, b]: [IpAddr; 2] = ["10.0.0.1", "10.0.0.2"].map(|ip| ip.parse().unwrap());
         assert!(limits.admit(b).is_none());
-        let place = limits.admit(a);
-        assert!(place.is_some() && limits.admit(a).is_none());
+        let permit = limits.admit(a);
+        assert!(permit.is_some() && limits.admit(a).is_none());
     }
 
     #[test]
-    fn places_are_limited_by_address_and_in_all() {
+    fn connections_are_limited_per_ip_and_in_total() {
         let limits = limits(3, 2, &[]);
         let [a, b]: [IpAddr; 2] = ["10.0.0.1", "10.0.0.2"].map(|ip| ip.parse().unwrap());
         let first = limits.admit(a);
@@ -226,13 +229,13 @@ mod tests {
         let third = limits.admit(b);
         assert!(third.is_some());
         assert!(limits.admit(b).is_none(), "three in all");
-        let tally = |open, accepted, refused| Tally {
+        let stats = |open, accepted, refused| ListenerStats {
             open,
             accepted,
             refused,
             request_bytes: 0,
         };
-        assert_eq!(limits.tally(), tally(3, 3, 2));
+        assert_eq!(limits.stats(), stats(3, 3, 2));
         drop(first);
         assert!(limits.admit(a).is_some());
         drop((second, third));

@@ -1,4 +1,4 @@
-//! The accepting side of connections.
+//! Binds listeners and accepts their connections.
 
 use std::future::Future;
 use std::io;
@@ -12,60 +12,55 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 use tokio::sync::watch;
 
 use super::connection::Connection;
-use super::{Client, ConnectionId, Limits, Peer, RequestMemory, RequestResult, Tallies};
+use super::{Client, ConnectionId, Limits, ListenerRegistry, Peer, RequestMemory, RequestResult};
 use crate::settings::ConnectionSettings;
 
-/// How long a listener waits after the system refused to accept, for want of descriptors.
+/// The pause after a failed accept, which usually means that file descriptors are exhausted.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Where a request came from.
 #[derive(Clone, Debug)]
 pub(crate) struct Origin {
-    /// The listener that it came in by.
+    /// The name of the listener.
     pub(crate) listener: Arc<str>,
-    /// Who asks, for authorization.
     pub(crate) client: Client,
-    /// The connection.
     pub(crate) peer: Peer,
 }
 
-/// What of a request has to be over before the next one of its connection begins. Answers are in the
-/// order of the requests in any case.
+/// Whether a request may overlap with others on its connection. Responses are always sent in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Order {
-    /// All of it.
-    Whole,
-    /// What is done when its answer is asked for once. What is left is waiting, and the next may begin
-    /// meanwhile if it is of this kind as well.
-    Begun,
+pub(crate) enum Pipelining {
+    /// The request runs alone.
+    Exclusive,
+    /// The request takes effect on its first poll and then only waits, so the next overlapping request
+    /// may start meanwhile.
+    Overlapping,
 }
 
-/// What answers the requests of a listener's connections.
+/// Handles the requests of a listener.
 pub(crate) trait Service: Clone + Send + Sync + 'static {
-    /// Answers a request; `None` where it wants no answer.
+    /// Handles one frame, given without its size prefix.
     fn serve(&self, origin: Origin, frame: Bytes) -> impl Future<Output = RequestResult> + Send;
 
-    /// What has to be over before the request after this one begins.
-    fn order(&self, _frame: &Bytes) -> Order {
-        Order::Whole
+    fn pipelining(&self, _frame: &Bytes) -> Pipelining {
+        Pipelining::Exclusive
     }
 
-    /// Takes note that a connection is gone.
+    /// Called when a connection has closed.
     fn closed(&self, _origin: &Origin) {}
 }
 
-/// A listener that has its port.
+/// A listener that is bound to its port but does not accept connections yet.
 #[derive(Debug)]
-pub(crate) struct Bound {
+pub(crate) struct BoundListener {
     name: Arc<str>,
     listener: TcpListener,
     address: SocketAddr,
     is_paused: Option<watch::Receiver<bool>>,
 }
 
-impl Bound {
-    /// Takes a port, of all addresses of the machine where no host is given. So many connections may
-    /// wait to be accepted.
+impl BoundListener {
+    /// Binds the first usable address of `host`, or all interfaces if there is no host.
     pub(crate) async fn bind(
         name: &str,
         host: Option<&str>,
@@ -102,8 +97,8 @@ impl Bound {
         })
     }
 
-    /// The same, with connections that stand still while the node is paused.
-    pub(crate) fn pausing(mut self, is_paused: Option<watch::Receiver<bool>>) -> Self {
+    /// Suspends requests and responses while the signal is true.
+    pub(crate) fn with_pause_signal(mut self, is_paused: Option<watch::Receiver<bool>>) -> Self {
         self.is_paused = is_paused;
         self
     }
@@ -116,12 +111,12 @@ impl Bound {
         &self.name
     }
 
-    /// The socket, for another protocol than Kafka's.
+    /// Returns the socket, to serve another protocol on it.
     pub(crate) fn into_inner(self) -> TcpListener {
         self.listener
     }
 
-    /// Accepts connections until the node closes.
+    /// Accepts connections until the node shuts down.
     pub(crate) async fn serve<S: Service>(
         self,
         limits: Arc<Limits>,
@@ -138,16 +133,16 @@ impl Bound {
             let (stream, address) = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    tracing::warn!(listener = %self.name, %error, "cannot accept a connection");
+                    tracing::warn!(listener = %self.name, %error, "failed to accept a connection");
                     tokio::time::sleep(ACCEPT_BACKOFF).await;
                     continue;
                 }
             };
-            // A client of IPv4 looks like one of IPv6 to a socket of both; ACLs and limits name it as
-            // what it is.
+            // A dual-stack socket reports IPv4 clients as IPv4-mapped addresses, but ACLs and limits
+            // use the plain form.
             let address = SocketAddr::new(address.ip().to_canonical(), address.port());
-            let Some(place) = limits.admit(address.ip()) else {
-                tracing::warn!(%address, "connection refused: there are too many");
+            let Some(permit) = limits.admit(address.ip()) else {
+                tracing::warn!(%address, "connection refused: too many connections");
                 continue;
             };
             if let Err(error) = configure(&stream) {
@@ -174,26 +169,26 @@ impl Bound {
                     _ = closing.wait_for(|closing| *closing) => {}
                 }
                 connection.service.closed(&connection.origin);
-                drop(place);
+                drop(permit);
             });
         }
     }
 }
 
-/// Begins to serve. Connections are counted in `tallies`.
+/// Starts serving the listeners, which share one request memory limit, and registers them for metrics.
 pub(crate) fn listen<S: Service>(
-    bound: Vec<Bound>,
+    bound: Vec<BoundListener>,
     service: &S,
     settings: &ConnectionSettings,
     max_request_memory: usize,
-    tallies: &Tallies,
+    listener_registry: &ListenerRegistry,
     closing: &watch::Receiver<bool>,
 ) {
     let settings = Arc::new(settings.clone());
     let memory = RequestMemory::new(max_request_memory);
     for bound in bound {
         let limits = Limits::new(&settings, memory.clone());
-        tallies.add(bound.name(), &limits);
+        listener_registry.add(bound.name(), &limits);
         let serve = bound.serve(
             limits,
             service.clone(),
@@ -209,7 +204,7 @@ fn socket(address: SocketAddr, backlog: u32) -> io::Result<TcpListener> {
         SocketAddr::V4(_) => TcpSocket::new_v4()?,
         SocketAddr::V6(_) => TcpSocket::new_v6()?,
     };
-    // What is left of connections of an earlier run does not keep the port.
+    // Connections in TIME_WAIT must not prevent a restart.
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
     socket.listen(backlog)
@@ -229,7 +224,9 @@ mod tests {
 
     #[tokio::test]
     async fn accepted_sockets_use_keepalive_and_nodelay() {
-        let bound = Bound::bind("TEST", Some("127.0.0.1"), 0, 1).await.unwrap();
+        let bound = BoundListener::bind("TEST", Some("127.0.0.1"), 0, 1)
+            .await
+            .unwrap();
         let _client = TcpStream::connect(bound.address()).await.unwrap();
         let (stream, _) = bound.listener.accept().await.unwrap();
         configure(&stream).unwrap();

@@ -1,3 +1,5 @@
+//! Writes a response, sending records straight from their files where the transport allows it.
+
 use std::os::fd::{AsFd, BorrowedFd};
 use std::{fmt, io};
 
@@ -9,9 +11,9 @@ use tokio::io::{AsyncWrite, AsyncWriteExt, Interest, WriteHalf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedWriteHalf;
 
-use super::write_timeout::Patient;
+use super::write_timeout::WriteTimeout;
 
-/// Bytes read at a time where the system does not send them from the file.
+/// The chunk size when a region is copied through memory.
 const READ_BYTES: usize = 256 * 1024;
 
 /// The writing half of a transport.
@@ -30,65 +32,64 @@ impl ResponseSink for OwnedWriteHalf {
 
 impl<T: AsyncWrite> ResponseSink for WriteHalf<T> {}
 
-/// Bytes of an answer that are in a file still when it goes out.
-pub(crate) trait Run: fmt::Debug + Send + Sync {
-    /// How many there are.
+/// A part of a response that stays in its file until it is sent.
+pub(crate) trait FileRegion: fmt::Debug + Send + Sync {
     fn len(&self) -> usize;
 
-    /// Has the system send bytes to the socket, from the one at `from` on: how many. None where the file
-    /// was cut off meanwhile. An error may be the socket's or the file's.
+    /// Calls `sendfile`, starting `from` bytes into the region. Returns the number of bytes sent, which
+    /// is 0 if the file was truncated. An error may come from the socket or the file.
     fn send(&self, socket: BorrowedFd<'_>, from: usize) -> io::Result<usize>;
 
-    /// Reads at most `max` bytes, from the one at `from` on.
+    /// Reads at most `max` bytes, starting `from` bytes into the region.
     fn read(&self, from: usize, max: usize) -> io::Result<Bytes>;
 }
 
-/// An answer as it goes out.
+/// An encoded response.
 #[derive(Debug)]
-pub(crate) struct Answer {
-    /// What is in memory, each with the run that comes after it.
-    parts: Vec<(Segments, Box<dyn Run>)>,
+pub(crate) struct Response {
+    /// In-memory segments, each with the region that follows it.
+    parts: Vec<(Segments, Box<dyn FileRegion>)>,
     last: Segments,
 }
 
-/// Why an answer did not go out, or not all of it.
+/// Why a response was not written in full.
 #[derive(Debug)]
-pub(super) enum Unwritten {
+pub(super) enum WriteError {
     /// The connection broke.
-    Gone,
-    /// Its reader took nothing for long.
+    Disconnected,
+    /// The peer stopped reading.
     Idle,
-    /// A run cannot be read.
+    /// A file region cannot be read.
     Unreadable(io::Error),
 }
 
-impl From<io::Error> for Unwritten {
+impl From<io::Error> for WriteError {
     fn from(error: io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::TimedOut => Self::Idle,
-            _ => Self::Gone,
+            _ => Self::Disconnected,
         }
     }
 }
 
-impl From<Segments> for Answer {
+impl From<Segments> for Response {
     fn from(last: Segments) -> Self {
         let parts = Vec::new();
         Self { parts, last }
     }
 }
 
-impl Answer {
-    /// An answer whose gaps these runs fill, in their order.
-    pub(crate) fn filled(gapped: Gapped, runs: Vec<Box<dyn Run>>) -> Self {
+impl Response {
+    /// Fills the gaps of an encoded response with file regions, in order.
+    pub(crate) fn with_regions(gapped: Gapped, regions: Vec<Box<dyn FileRegion>>) -> Self {
         let Gapped { gaps, last } = gapped;
         let gap_lens = gaps.iter().map(|(_, len)| *len);
         assert!(
-            gap_lens.eq(runs.iter().map(|run| run.len())),
-            "a gap is as long as what comes there"
+            gap_lens.eq(regions.iter().map(|region| region.len())),
+            "each region must match the length of its gap"
         );
         let before = gaps.into_iter().map(|(before, _)| before);
-        let parts = before.zip(runs).collect();
+        let parts = before.zip(regions).collect();
         Self { parts, last }
     }
 
@@ -98,20 +99,21 @@ impl Answer {
         self.last.into_bytes().slice(size_of::<i32>()..)
     }
 
-    /// Writes it. After an error nothing more can be: the other side waits for the rest of a frame.
+    /// Writes the response. After an error the connection must be closed, because the frame is
+    /// incomplete.
     ///
-    /// A run goes as soon as it is sent: it keeps a file open.
+    /// Each region is dropped as soon as it is sent, because it keeps a file open.
     pub(super) async fn write(
         self,
-        stream: &mut Patient<impl ResponseSink>,
-    ) -> Result<(), Unwritten> {
+        stream: &mut WriteTimeout<impl ResponseSink>,
+    ) -> Result<(), WriteError> {
         if self.parts.is_empty() {
             return Ok(write_segments(stream, &self.last).await?);
         }
         set_cork(stream.stream(), true);
-        for (before, run) in self.parts {
+        for (before, region) in self.parts {
             write_segments(stream, &before).await?;
-            send(stream, &*run).await?;
+            send(stream, &*region).await?;
         }
         write_segments(stream, &self.last).await?;
         set_cork(stream.stream(), false);
@@ -134,14 +136,17 @@ fn set_cork(sink: &impl ResponseSink, cork: bool) {
 fn set_cork(_sink: &impl ResponseSink, _cork: bool) {}
 
 /// Sends a file region with `sendfile` where possible, and through memory otherwise.
-async fn send(stream: &mut Patient<impl ResponseSink>, run: &dyn Run) -> Result<(), Unwritten> {
+async fn send(
+    stream: &mut WriteTimeout<impl ResponseSink>,
+    region: &dyn FileRegion,
+) -> Result<(), WriteError> {
     let mut sent = 0;
-    while sent < run.len() {
+    while sent < region.len() {
         let result = match stream.stream().plain_socket() {
             Some(socket) => {
-                let attempt = || run.send(socket.as_fd(), sent);
+                let attempt = || region.send(socket.as_fd(), sent);
                 stream
-                    .moved(socket.async_io(Interest::WRITABLE, attempt))
+                    .with_timeout(socket.async_io(Interest::WRITABLE, attempt))
                     .await
             }
             None => Err(io::ErrorKind::Unsupported.into()),
@@ -153,13 +158,15 @@ async fn send(stream: &mut Patient<impl ResponseSink>, run: &dyn Run) -> Result<
             // Not every file system supports `sendfile`. Any other error recurs in the read or in the
             // write, which shows whether the file or the socket failed.
             Err(_) => {
-                let bytes = run.read(sent, READ_BYTES).map_err(Unwritten::Unreadable)?;
+                let bytes = region
+                    .read(sent, READ_BYTES)
+                    .map_err(WriteError::Unreadable)?;
                 stream.write_all(&bytes).await?;
                 bytes.len()
             }
         };
         if count == 0 {
-            return Err(Unwritten::Unreadable(io::ErrorKind::UnexpectedEof.into()));
+            return Err(WriteError::Unreadable(io::ErrorKind::UnexpectedEof.into()));
         }
         sent += count;
     }

@@ -1,3 +1,5 @@
+//! Times out writes to a peer that has stopped reading.
+
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -6,23 +8,22 @@ use std::time::Duration;
 use tokio::io::AsyncWrite;
 use tokio::time::{Sleep, sleep, timeout};
 
-/// The writing half of a connection, which gives up on a reader that takes nothing: what waits for it
-/// holds memory and files.
+/// A writer that fails when it makes no progress, because a pending response holds memory and files.
 #[derive(Debug)]
-pub(super) struct Patient<W> {
+pub(super) struct WriteTimeout<W> {
     stream: W,
-    /// How long a reader may take nothing; `None` is for ever.
+    /// How long a write may be blocked; `None` disables the timeout.
     max_idle: Option<Duration>,
-    /// When that is over, while a write waits.
-    end: Option<Pin<Box<Sleep>>>,
+    /// Set while a write is blocked.
+    deadline: Option<Pin<Box<Sleep>>>,
 }
 
-impl<W> Patient<W> {
+impl<W> WriteTimeout<W> {
     pub(super) fn new(stream: W, max_idle: Option<Duration>) -> Self {
         Self {
             stream,
             max_idle,
-            end: None,
+            deadline: None,
         }
     }
 
@@ -30,41 +31,41 @@ impl<W> Patient<W> {
         &self.stream
     }
 
-    /// Waits for what moves bytes without being a write.
-    pub(super) async fn moved<T>(
+    /// Applies the timeout to a transfer that bypasses [`AsyncWrite`].
+    pub(super) async fn with_timeout<T>(
         &self,
-        moving: impl Future<Output = io::Result<T>>,
+        transfer: impl Future<Output = io::Result<T>>,
     ) -> io::Result<T> {
         match self.max_idle {
-            Some(idle) => timeout(idle, moving).await?,
-            None => moving.await,
+            Some(idle) => timeout(idle, transfer).await?,
+            None => transfer.await,
         }
     }
 
-    /// An error where nothing has moved for too long, or else what came of a poll.
-    fn unless_idle<T>(
+    /// Returns `polled`, or an error if the write has been blocked for too long.
+    fn check_timeout<T>(
         &mut self,
         context: &mut Context<'_>,
         polled: Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
         let (Poll::Pending, Some(idle)) = (&polled, self.max_idle) else {
-            self.end = None;
+            self.deadline = None;
             return polled;
         };
-        let end = self.end.get_or_insert_with(|| Box::pin(sleep(idle)));
-        ready!(end.as_mut().poll(context));
+        let deadline = self.deadline.get_or_insert_with(|| Box::pin(sleep(idle)));
+        ready!(deadline.as_mut().poll(context));
         Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
     }
 }
 
-impl<W: AsyncWrite + Unpin> AsyncWrite for Patient<W> {
+impl<W: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<W> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.stream).poll_write(context, bytes);
-        self.unless_idle(context, polled)
+        self.check_timeout(context, polled)
     }
 
     fn poll_write_vectored(
@@ -73,7 +74,7 @@ impl<W: AsyncWrite + Unpin> AsyncWrite for Patient<W> {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.stream).poll_write_vectored(context, slices);
-        self.unless_idle(context, polled)
+        self.check_timeout(context, polled)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -82,7 +83,7 @@ impl<W: AsyncWrite + Unpin> AsyncWrite for Patient<W> {
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let polled = Pin::new(&mut self.stream).poll_flush(context);
-        self.unless_idle(context, polled)
+        self.check_timeout(context, polled)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -99,9 +100,9 @@ mod tests {
     const IDLE: Duration = Duration::from_secs(10);
 
     #[tokio::test(start_paused = true)]
-    async fn a_reader_may_be_slow_and_not_idle() {
+    async fn slow_reader_is_tolerated_and_stalled_reader_times_out() {
         let (mut reader, writer) = duplex(100);
-        let mut writer = Patient::new(writer, Some(IDLE));
+        let mut writer = WriteTimeout::new(writer, Some(IDLE));
         let reads = async {
             for _ in 0..20 {
                 sleep(IDLE - Duration::from_secs(1)).await;
@@ -111,7 +112,7 @@ mod tests {
         let bytes = [0; 2_100];
         let (written, ()) = tokio::join!(writer.write_all(&bytes), reads);
         written.unwrap();
-        // The other side has a hundred bytes that it does not take.
+        // The buffer is full and the reader has stopped.
         let refused = writer.write_all(&bytes).await.unwrap_err();
         assert_eq!(refused.kind(), io::ErrorKind::TimedOut);
     }

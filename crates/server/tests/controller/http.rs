@@ -98,7 +98,7 @@ async fn whoever_asks_for_anything_else_is_told_what_there_is() {
     let (status, text) = get(&controller, "/").await;
     assert_eq!(
         (status, &*text),
-        (404, "There are /healthz, /readyz and /metrics.\n")
+        (404, "Not found. Use /healthz, /readyz or /metrics.\n")
     );
     let (head, _) = ask(&controller, "POST", "/metrics").await;
     assert!(head.starts_with("HTTP/1.1 405"), "{head}");

@@ -88,7 +88,7 @@ async fn a_quorum_of_several() {
         "100@127.0.0.1:1,101@127.0.0.1:2",
     );
     home.format_as_configured();
-    expect!["the metadata quorum has the voters [100, 101], and node 100 is to be one of them; this release of klamm runs as the only voter"]
+    expect!["the metadata quorum has the voters [100, 101], but this release of klamm requires node 100 to be the only voter"]
         .assert_eq(&problem(&home).await);
 }
 

@@ -282,7 +282,7 @@ async fn what_cannot_be_is_refused() {
     );
     let protocols = builder().property("listener.security.protocol.map", "A:PLAINTEXT");
     let error = refused(protocols).await;
-    let own = "listeners=CONTROLLER://127.0.0.1:1 (the cluster's own): ";
+    let own = "listeners=CONTROLLER://127.0.0.1:1 (set by the embedded cluster): ";
     assert!(error.to_string().starts_with(own), "{error}");
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap();

@@ -6,7 +6,7 @@ use klamm_controller::View;
 use klamm_metadata::{CLUSTER_NAME, Operation, ResourceType};
 use klamm_protocol::Request;
 
-use super::Serving;
+use super::ApiContext;
 use crate::rpc::{
     Authorization, ErrorResponse, Origin, RequestError, Route, allows, decode, respond,
 };
@@ -17,7 +17,7 @@ pub(super) struct Call {
     pub(super) version: i16,
     pub(super) authorization: Authorization,
     pub(super) origin: Origin,
-    pub(super) broker: Arc<Serving>,
+    pub(super) broker: Arc<ApiContext>,
 }
 
 /// A response, or the reason to close the connection.

@@ -1,7 +1,9 @@
+//! Brokers and leaders as seen through one listener.
+
 use klamm_metadata::{Broker, Endpoint, Image, Operation, Partition};
 use klamm_protocol::{BrokerId, ErrorCode, SmallVec};
 
-/// What may be done to a topic. Brokers ask no authorizer: everybody may.
+/// The operations that apply to a topic. Brokers have no authorizer, so all are allowed.
 const TOPIC_OPERATIONS: [Operation; 8] = [
     Operation::Read,
     Operation::Write,
@@ -13,8 +15,7 @@ const TOPIC_OPERATIONS: [Operation; 8] = [
     Operation::AlterConfigs,
 ];
 
-/// The cluster as clients of one listener see it: brokers without a listener of that name are not
-/// there for them.
+/// The metadata for the clients of one listener. Brokers without that listener are hidden.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ClusterView<'a> {
     pub(super) image: &'a Image,
@@ -28,14 +29,14 @@ impl<'a> ClusterView<'a> {
         all.filter(|(broker, _)| !broker.fenced)
     }
 
-    /// The same with those that are fenced.
+    /// All brokers, including fenced ones.
     pub(super) fn all(self) -> impl Iterator<Item = (&'a Broker, &'a Endpoint)> {
         let brokers = self.image.cluster().brokers();
         brokers.filter_map(move |broker| Some((broker, broker.listeners.get(self.listener)?)))
     }
 
-    /// A broker to ask what is for the controller. All hand it over; where this one is not alive
-    /// another is named.
+    /// The broker to report as the controller. Every broker forwards admin requests, so this is `own`
+    /// unless that is fenced.
     pub(super) fn controller(self, own: BrokerId) -> BrokerId {
         let mut alive = self.alive().map(|(broker, _)| broker.id);
         let first = alive.next();
@@ -44,18 +45,18 @@ impl<'a> ClusterView<'a> {
         named.unwrap_or(BrokerId::NONE)
     }
 
-    /// The partition's leader, or why it cannot be asked. `knows_listeners` says whether the client
-    /// knows of listeners that a broker does not have.
+    /// The partition's leader, or why it is unavailable. `has_listener_error` is whether the request's
+    /// version supports LISTENER_NOT_FOUND.
     pub(super) fn leader(
         self,
         partition: &Partition,
-        knows_listeners: bool,
+        has_listener_error: bool,
     ) -> Result<BrokerId, ErrorCode> {
         let leader = partition.leader();
         match self.image.cluster().broker(leader) {
             None => Err(ErrorCode::LEADER_NOT_AVAILABLE),
             Some(broker) if broker.listeners.contains_key(self.listener) => Ok(leader),
-            Some(_) if knows_listeners => Err(ErrorCode::LISTENER_NOT_FOUND),
+            Some(_) if has_listener_error => Err(ErrorCode::LISTENER_NOT_FOUND),
             Some(_) => Err(ErrorCode::LEADER_NOT_AVAILABLE),
         }
     }
@@ -75,7 +76,7 @@ impl<'a> ClusterView<'a> {
     }
 }
 
-/// What a client may do to a topic, as bits.
+/// The bit field of authorized topic operations.
 pub(super) fn topic_operations() -> i32 {
     let bits = TOPIC_OPERATIONS.iter();
     bits.fold(0, |bits, operation| bits | 1 << operation.to_wire())

@@ -1,3 +1,5 @@
+//! DescribeCluster.
+
 use klamm_protocol::ErrorCode;
 use klamm_protocol::messages::describe_cluster::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
@@ -7,7 +9,7 @@ use super::call::{Call, Handler, Outcome};
 use super::cluster_view::ClusterView;
 use crate::rpc::{ErrorResponse, cluster_operations};
 
-/// The kinds of endpoints that a client can ask for (KIP-919).
+/// Endpoint types (KIP-919).
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
@@ -18,7 +20,7 @@ impl Handler for DescribeClusterRequest {
                 CONTROLLERS => ErrorCode::MISMATCHED_ENDPOINT_TYPE,
                 _ => ErrorCode::UNSUPPORTED_ENDPOINT_TYPE,
             };
-            let text = "the request was sent to a broker, and asks for controllers";
+            let text = "a broker can only describe broker endpoints";
             return Ok(self.error_response(call.version, error, Some(text)));
         }
         let published = call.broker.published();

@@ -1,4 +1,4 @@
-//! What is set for the cluster's resources and clients. All of it is in the metadata.
+//! Describes configs, ACLs, quotas and SCRAM credentials from the broker's metadata.
 
 use klamm_controller::{
     DescribeAcls, DescribeConfigs, describe_client_quotas, describe_user_scram_credentials,
@@ -21,7 +21,7 @@ impl Handler for DescribeConfigsRequest {
 }
 
 impl Handler for DescribeAclsRequest {
-    /// Brokers ask no authorizer, and say so as Apache Kafka's do that have none.
+    /// Responds like an Apache Kafka broker without an authorizer.
     async fn handle(self, call: Call) -> Outcome<Self> {
         let describe = DescribeAcls {
             request: &self,

@@ -1,3 +1,5 @@
+//! DescribeTopicPartitions, with pagination.
+
 use std::collections::BTreeMap;
 
 use klamm_controller::is_topic_name;
@@ -11,7 +13,7 @@ use klamm_protocol::{BrokerId, ErrorCode, PartitionIndex, SmallString};
 use super::call::{Call, Handler, Outcome};
 use super::cluster_view::{ClusterView, topic_operations};
 
-/// The most partitions in an answer, Kafka's `max.request.partition.size.limit`.
+/// The most partitions in a response: Kafka's default `max.request.partition.size.limit`.
 const MAX_PARTITIONS: usize = 2_000;
 
 impl Handler for DescribeTopicPartitionsRequest {
@@ -39,7 +41,7 @@ impl Handler for DescribeTopicPartitionsRequest {
             left: limit.clamp(1, MAX_PARTITIONS),
             response: DescribeTopicPartitionsResponse::default(),
         };
-        // In the order of the names, each once: so that a cursor says how far an answer went.
+        // Topics are sorted and deduplicated, so that a cursor identifies a position.
         for (name, topic) in wanted(&self, view) {
             if *name < *first.0 {
                 continue;
@@ -64,13 +66,13 @@ fn wanted<'a>(
             .map(|topic| (topic.name().into(), Some(topic)))
             .collect();
     }
-    let asked = request.topics.iter();
-    asked
-        .map(|asked| (asked.name.clone(), topics.by_name(&asked.name)))
+    let requested = request.topics.iter();
+    requested
+        .map(|requested| (requested.name.clone(), topics.by_name(&requested.name)))
         .collect()
 }
 
-/// An answer with room for so many partitions more.
+/// A response with room for `left` more partitions.
 struct Page<'a> {
     view: ClusterView<'a>,
     left: usize,
@@ -78,7 +80,7 @@ struct Page<'a> {
 }
 
 impl Page<'_> {
-    /// Adds a topic, and says whether there is room for another.
+    /// Adds a topic and returns whether to continue with the next one.
     fn add(&mut self, name: &SmallString, topic: Option<&Topic>, from: i32) -> bool {
         if self.left == 0 {
             self.response.next_cursor = Some(cursor(name, from));
@@ -92,7 +94,7 @@ impl Page<'_> {
             self.response
                 .topics
                 .push(DescribeTopicPartitionsResponseTopic {
-                    // What a client may do to a topic does not hang on its being there.
+                    // Authorization does not depend on whether the topic exists.
                     topic_authorized_operations: topic_operations(),
                     ..unknown(name, error)
                 });
@@ -115,11 +117,11 @@ impl Page<'_> {
                 topic_authorized_operations: topic_operations(),
                 ..DescribeTopicPartitionsResponseTopic::default()
             });
-        let is_whole = usize::try_from(next).is_ok_and(|next| next >= topic.partition_count());
-        if !is_whole {
+        let is_complete = usize::try_from(next).is_ok_and(|next| next >= topic.partition_count());
+        if !is_complete {
             self.response.next_cursor = Some(cursor(name, next));
         }
-        is_whole
+        is_complete
     }
 
     fn partition(
@@ -127,7 +129,7 @@ impl Page<'_> {
         index: PartitionIndex,
         partition: &Partition,
     ) -> DescribeTopicPartitionsResponsePartition {
-        // As Apache Kafka: a partition without a leader is no error here, as it is in Metadata.
+        // As in Apache Kafka, a leaderless partition is an error in Metadata but not here.
         let leader = self.view.leader(partition, true);
         DescribeTopicPartitionsResponsePartition {
             partition_index: index.0,

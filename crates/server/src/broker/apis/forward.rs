@@ -124,8 +124,8 @@ pub(super) trait Change: ErrorResponse {
 impl Change for CreateTopicsRequest {
     fn is_visible(&self, response: &CreateTopicsResponse, _: &Image, image: &Image) -> bool {
         let created = response.topics.iter().filter(|topic| topic.error_code == 0);
-        let is_there = |topic: &CreatableTopicResult| image.topics().by_name(&topic.name).is_some();
-        self.validate_only || created.into_iter().all(is_there)
+        let exists = |topic: &CreatableTopicResult| image.topics().by_name(&topic.name).is_some();
+        self.validate_only || created.into_iter().all(exists)
     }
 }
 
@@ -149,7 +149,7 @@ impl Change for DeleteTopicsRequest {
 
 impl Change for CreatePartitionsRequest {
     fn is_visible(&self, response: &CreatePartitionsResponse, _: &Image, image: &Image) -> bool {
-        let grown = response
+        let succeeded = response
             .results
             .iter()
             .filter(|topic| topic.error_code == 0);
@@ -157,11 +157,14 @@ impl Change for CreatePartitionsRequest {
             let topic = self.topics.iter().find(|topic| *topic.name == *name);
             topic.map_or(0, |topic| usize::try_from(topic.count).unwrap_or(0))
         };
-        let is_grown = |name: &str| {
+        let has_partitions = |name: &str| {
             let topic = image.topics().by_name(name);
             topic.is_none_or(|topic| topic.partition_count() >= wanted(name))
         };
-        self.validate_only || grown.into_iter().all(|topic| is_grown(&topic.name))
+        self.validate_only
+            || succeeded
+                .into_iter()
+                .all(|topic| has_partitions(&topic.name))
     }
 }
 

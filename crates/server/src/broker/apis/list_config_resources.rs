@@ -1,3 +1,5 @@
+//! ListConfigResources.
+
 use klamm_metadata::ConfigResourceKind;
 use klamm_protocol::ErrorCode;
 use klamm_protocol::messages::list_config_resources::{
@@ -7,8 +9,8 @@ use klamm_protocol::messages::list_config_resources::{
 use super::call::{Call, Handler, Outcome};
 use super::cluster_view::ClusterView;
 
-/// In this version clients know of client metrics alone (KIP-714), later of every kind (KIP-1142).
-const CLIENT_METRICS_ALONE: i16 = 0;
+/// Version 0 lists only client metrics (KIP-714); later versions list every type (KIP-1142).
+const CLIENT_METRICS_ONLY: i16 = 0;
 
 const KINDS: [ConfigResourceKind; 5] = [
     ConfigResourceKind::GROUP,
@@ -21,15 +23,15 @@ const KINDS: [ConfigResourceKind; 5] = [
 impl Handler for ListConfigResourcesRequest {
     async fn handle(self, call: Call) -> Outcome<Self> {
         let known = match call.version {
-            CLIENT_METRICS_ALONE => &[ConfigResourceKind::CLIENT_METRICS][..],
+            CLIENT_METRICS_ONLY => &[ConfigResourceKind::CLIENT_METRICS][..],
             _ => &KINDS,
         };
-        let asked = self
+        let requested = self
             .resource_types
             .iter()
             .map(|kind| ConfigResourceKind(*kind));
-        let asked: Vec<_> = asked.collect();
-        if asked.iter().any(|kind| !known.contains(kind)) {
+        let requested: Vec<_> = requested.collect();
+        if requested.iter().any(|kind| !known.contains(kind)) {
             return Ok(ListConfigResourcesResponse {
                 error_code: ErrorCode::UNSUPPORTED_VERSION.0,
                 ..ListConfigResourcesResponse::default()
@@ -42,7 +44,7 @@ impl Handler for ListConfigResourcesRequest {
         };
         let wanted = known
             .iter()
-            .filter(|kind| asked.is_empty() || asked.contains(kind));
+            .filter(|kind| requested.is_empty() || requested.contains(kind));
         let resources = wanted.flat_map(|kind| resources(view, *kind));
         Ok(ListConfigResourcesResponse {
             config_resources: resources.collect(),
@@ -51,7 +53,7 @@ impl Handler for ListConfigResourcesRequest {
     }
 }
 
-/// What may have configs: every topic and broker, and of the other kinds what has some.
+/// Lists all topics or brokers. For other types, lists the resources that have a configuration.
 fn resources(view: ClusterView<'_>, kind: ConfigResourceKind) -> Vec<ConfigResource> {
     let named = |name: &str| ConfigResource {
         resource_name: name.into(),

@@ -127,15 +127,15 @@ impl Describer<'_> {
         let leader = self.view.leader(partition, self.version >= KNOWS_LISTENERS);
         let (mut replicas, mut isr) = (partition.replicas().clone(), partition.isr().clone());
         if self.version < NAMES_DEAD_REPLICAS {
-            let is_there = |id: BrokerId| self.view.alive().any(|(broker, _)| broker.id == id);
-            replicas = replicas.filtered(is_there);
-            isr = isr.filtered(is_there);
+            let exists = |id: BrokerId| self.view.alive().any(|(broker, _)| broker.id == id);
+            replicas = replicas.filtered(exists);
+            isr = isr.filtered(exists);
         }
-        let is_whole =
+        let is_complete =
             replicas.len() == partition.replicas().len() && isr.len() == partition.isr().len();
         let error = match leader {
             Err(error) => error,
-            Ok(_) if !is_whole => ErrorCode::REPLICA_NOT_AVAILABLE,
+            Ok(_) if !is_complete => ErrorCode::REPLICA_NOT_AVAILABLE,
             Ok(_) => ErrorCode::NONE,
         };
         MetadataResponsePartition {

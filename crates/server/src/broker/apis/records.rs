@@ -1,4 +1,4 @@
-//! Records, which the replicas have: here they are only asked.
+//! The data APIs, which delegate to the replicas.
 
 use klamm_protocol::messages::delete_records::DeleteRecordsRequest;
 use klamm_protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
@@ -29,7 +29,7 @@ pub(super) const fn produce(authorization: Authorization) -> Route<Call> {
     })
 }
 
-/// Serves a Fetch, whose records may be in files still when its answer goes out.
+/// The route of Fetch, whose response may contain file regions.
 pub(super) const fn fetch(authorization: Authorization) -> Route<Call> {
     Route::new::<FetchRequest>(authorization, |call: Call, frame| {
         Box::pin(async move {

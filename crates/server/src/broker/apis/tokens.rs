@@ -1,5 +1,5 @@
-//! What is for clients that show who they are, which nobody does on a PLAINTEXT listener. Whoever wants
-//! a delegation token is refused here, for the controller would take this broker's word for it.
+//! Delegation tokens, which require an authenticated client. All listeners are PLAINTEXT, so the broker
+//! rejects these requests itself: the controller would trust a forwarded one.
 
 use klamm_controller::{
     CreateDelegationToken, DelegationTokenConfig, DescribeDelegationToken, TokenRequester,
@@ -13,8 +13,8 @@ use klamm_protocol::messages::renew_delegation_token::RenewDelegationTokenReques
 
 use super::call::{Call, Handler, Outcome};
 
-/// Whoever asks for a token. The time, and how tokens are made, matter to nobody who is refused.
-fn anybody(call: &Call) -> TokenRequester<'_> {
+/// A requester that is always rejected, so the time and the token configuration are irrelevant.
+fn unauthenticated(call: &Call) -> TokenRequester<'_> {
     TokenRequester {
         principal: &call.origin.client.principal,
         is_allowed: false,
@@ -26,7 +26,7 @@ impl Handler for CreateDelegationTokenRequest {
     async fn handle(self, call: Call) -> Outcome<Self> {
         let create = CreateDelegationToken {
             request: &self,
-            requester: anybody(&call),
+            requester: unauthenticated(&call),
             may_create_for: &|_| false,
         };
         let config = DelegationTokenConfig::new();
@@ -36,14 +36,14 @@ impl Handler for CreateDelegationTokenRequest {
 
 impl Handler for RenewDelegationTokenRequest {
     async fn handle(self, call: Call) -> Outcome<Self> {
-        let (requester, config) = (anybody(&call), DelegationTokenConfig::new());
+        let (requester, config) = (unauthenticated(&call), DelegationTokenConfig::new());
         call.with_view(|view| renew_delegation_token(view, &self, &requester, &config).response)
     }
 }
 
 impl Handler for ExpireDelegationTokenRequest {
     async fn handle(self, call: Call) -> Outcome<Self> {
-        let (requester, config) = (anybody(&call), DelegationTokenConfig::new());
+        let (requester, config) = (unauthenticated(&call), DelegationTokenConfig::new());
         call.with_view(|view| expire_delegation_token(view, &self, &requester, &config).response)
     }
 }
@@ -52,7 +52,7 @@ impl Handler for DescribeDelegationTokenRequest {
     async fn handle(self, call: Call) -> Outcome<Self> {
         let describe = DescribeDelegationToken {
             request: &self,
-            requester: anybody(&call),
+            requester: unauthenticated(&call),
             may_describe: &|_| false,
             may_describe_of: &|_| false,
         };

@@ -5,7 +5,7 @@ use klamm_protocol::{ApiKey, Offset, VersionRange};
 
 use super::ROUTES;
 use super::call::{Call, Handler, Outcome};
-use crate::rpc::{Authorization, Route, Told};
+use crate::rpc::{Authorization, NodeVersions, Route};
 use crate::settings::broker_features;
 
 impl Handler for ApiVersionsRequest {
@@ -15,13 +15,13 @@ impl Handler for ApiVersionsRequest {
             let versions = announced(route, call.broker.forwarding.offered(route.key));
             (!versions.is_empty()).then_some((route.key, versions))
         };
-        let told = Told {
+        let node = NodeVersions {
             apis: ROUTES.iter().filter_map(offered).collect(),
             supported: broker_features(),
             kraft_version: published.kraft_version,
             last: Offset(published.end.0 - 1),
         };
-        Ok(told.response(call.version, published.image.features()))
+        Ok(node.response(call.version, published.image.features()))
     }
 }
 

@@ -32,7 +32,7 @@ impl Controller {
         let store = std::sync::Arc::new(store);
         let (progress, is_so_far) = watch::channel(Progress::default());
         let (active, is_active) = watch::channel(None);
-        let shared = Shared {
+        let shared = LocalLog {
             store: std::sync::Arc::clone(&store),
             progress: is_so_far,
             active: is_active,

@@ -39,7 +39,7 @@ pub(crate) struct Opening {
     /// The directories that can be used.
     pub(crate) dirs: Vec<Arc<LogDir>>,
     /// What keeps them from other processes.
-    pub(crate) homes: Option<Arc<dyn std::fmt::Debug + Send + Sync>>,
+    pub(crate) locked_dirs: Option<Arc<dyn std::fmt::Debug + Send + Sync>>,
     /// Those of the configuration that cannot be: the last run's end does not count as clean then.
     pub(crate) unusable: Vec<PathBuf>,
     /// The node's clock.
@@ -109,7 +109,7 @@ impl Replicas {
             settings,
             inter_broker_listener,
             dirs,
-            homes,
+            locked_dirs,
             unusable,
             clock,
             questions,
@@ -189,7 +189,7 @@ impl Replicas {
             publishing_is_over: Mutex::new(false),
             rounds_are_over: Mutex::new(false),
             has_no_coordinators: Once::new(),
-            _homes: homes,
+            _locked_dirs: locked_dirs,
         });
         tokio::spawn(isr::send(Arc::downgrade(&shared), to_propose));
         let to_tell = Arc::downgrade(&shared);

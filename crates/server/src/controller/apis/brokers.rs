@@ -26,7 +26,7 @@ impl ActiveHandler for BrokerRegistrationRequest {
         Ok(pending.map(|result| match result {
             Ok(epoch) => {
                 tracing::info!(broker = id.0, epoch = epoch.0, "broker registered");
-                rejected.ended(&id);
+                rejected.reset(&id);
                 BrokerRegistrationResponse {
                     broker_epoch: epoch.0,
                     ..BrokerRegistrationResponse::default()
@@ -34,8 +34,8 @@ impl ActiveHandler for BrokerRegistrationRequest {
             }
             Err(error) => {
                 let code = ErrorCode::from(&error);
-                if let Some(untold) = rejected.came(id, (self.incarnation_id, code), now) {
-                    tracing::warn!(broker = id.0, %error, untold, "registration refused");
+                if let Some(suppressed) = rejected.admit(id, (self.incarnation_id, code), now) {
+                    tracing::warn!(broker = id.0, %error, untold = suppressed, "registration refused");
                 }
                 self.error_response(call.version, code, None)
             }
@@ -53,7 +53,11 @@ impl ActiveHandler for BrokerHeartbeatRequest {
                 .heartbeat(self, call.origin.peer.id_if_open(), active.principal())?;
         let is_fenced = broker_is_fenced(active, id);
         if was_fenced != is_fenced {
-            tracing::info!(broker = id.0, is_fenced, "heartbeat");
+            tracing::info!(
+                broker = id.0,
+                is_fenced,
+                "heartbeat changed the fencing state"
+            );
         }
         Ok(pending)
     }

@@ -139,7 +139,7 @@ fn run_active<R: ActiveHandler>(
     };
     active.by = Some(&call.origin.client);
     match request.handle(&call, &mut active) {
-        Ok(Pending { response, at, .. }) => controller.park(at, move |is_committed| {
+        Ok(Pending { response, at, .. }) => controller.respond_after(at, move |is_committed| {
             reply.send(match is_committed {
                 true => Ok(response),
                 false => call.fail(&request, ErrorCode::NOT_CONTROLLER, None),
@@ -161,7 +161,7 @@ fn run_read<R: ReadHandler>(
     let response = request.handle(&call, controller);
     match R::READS_UNCOMMITTED {
         // After a step-down the response is sent anyway; like any standby's, it may be out of date.
-        true => controller.park(controller.end(), move |_| reply.send(Ok(response))),
+        true => controller.respond_after(controller.end(), move |_| reply.send(Ok(response))),
         false => reply.send(Ok(response)),
     }
 }

@@ -13,22 +13,22 @@ use klamm_protocol::{BrokerId, ErrorCode};
 use super::ROUTES;
 use super::call::{ActiveHandler, Call, Outcome, ReadHandler};
 use crate::controller::{Active, Controller};
-use crate::rpc::{ErrorResponse, Told, cluster_operations};
+use crate::rpc::{ErrorResponse, NodeVersions, cluster_operations};
 use crate::settings::supported_features;
 
-/// The kind of endpoints that a controller's listener tells of (KIP-919).
+/// The endpoint type of controllers (KIP-919).
 const CONTROLLERS: i8 = 2;
 
 impl ReadHandler for DescribeClusterRequest {
     fn handle(&self, call: &Call, controller: &Controller) -> DescribeClusterResponse {
         if self.endpoint_type != CONTROLLERS {
             let error = match self.endpoint_type {
-                // A client of version 0 knows of no kinds of endpoints, nor of this error.
+                // Version 0 has neither endpoint types nor their error codes.
                 1 if call.version == 0 => ErrorCode::INVALID_REQUEST,
                 1 => ErrorCode::MISMATCHED_ENDPOINT_TYPE,
                 _ => ErrorCode::UNSUPPORTED_ENDPOINT_TYPE,
             };
-            let text = "the request was sent to a controller, and asks for brokers";
+            let text = "a controller can only describe controller endpoints";
             return self.error_response(call.version, error, Some(text));
         }
         let controllers = controller.image().cluster().controllers();
@@ -61,7 +61,7 @@ impl ReadHandler for ApiVersionsRequest {
 
     fn handle(&self, call: &Call, controller: &Controller) -> ApiVersionsResponse {
         let (features, last) = controller.committed_features();
-        let told = Told {
+        let node = NodeVersions {
             apis: ROUTES
                 .iter()
                 .map(|route| (route.key, route.versions))
@@ -70,7 +70,7 @@ impl ReadHandler for ApiVersionsRequest {
             kraft_version: controller.quorum().raft().kraft_version().0,
             last,
         };
-        told.response(call.version, features)
+        node.response(call.version, features)
     }
 }
 

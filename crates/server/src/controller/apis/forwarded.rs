@@ -14,7 +14,7 @@ use klamm_protocol::{ErrorCode, Message, decode as decode_message, frame};
 use super::ROUTES;
 use super::call::Call;
 use crate::rpc::{
-    Answer, Client, ErrorResponse, RequestError, RequestResult, ResponseFuture, decode, dispatch,
+    Client, ErrorResponse, RequestError, RequestResult, Response, ResponseFuture, decode, dispatch,
     is_forwardable, respond,
 };
 
@@ -24,7 +24,7 @@ pub(super) fn serve(call: Call, frame: Bytes) -> ResponseFuture {
         let error = match serve_inner(call.clone(), &envelope).await {
             Ok(inner) => {
                 let response = EnvelopeResponse {
-                    response_data: inner.map(Answer::into_payload),
+                    response_data: inner.map(Response::into_payload),
                     ..EnvelopeResponse::default()
                 };
                 return respond::<EnvelopeRequest>(&header, &response);
@@ -106,14 +106,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_told_apart_by_their_length() {
+    fn address_family_is_detected_by_length() {
         let of = |bytes: &'static [u8]| address(&Bytes::from_static(bytes));
         let text = |ip: Option<IpAddr>| ip.map(|ip| ip.to_string());
         assert_eq!(text(of(&[10, 0, 0, 1])).as_deref(), Some("10.0.0.1"));
         let v6 = [0x20, 1, 0xd, 0xb8, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
         let v6 = address(&Bytes::copy_from_slice(&v6));
         assert_eq!(text(v6).as_deref(), Some("2001:db8::1"));
-        // An address of IPv4 in the form of IPv6 is one of IPv4, for ACLs.
+        // ACLs treat an IPv4-mapped address as IPv4.
         let mapped = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff, 10, 0, 0, 1];
         let mapped = address(&Bytes::copy_from_slice(&mapped));
         assert_eq!(text(mapped).as_deref(), Some("10.0.0.1"));

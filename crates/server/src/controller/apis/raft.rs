@@ -6,7 +6,7 @@ use klamm_protocol::messages::*;
 use tokio::sync::oneshot;
 
 use super::call::Call;
-use crate::quorum::{QuorumAnswer, Records};
+use crate::quorum::{RaftResponse, Records};
 use crate::rpc::{
     Authorization, ErrorResponse, RequestError, RequestResult, Route, decode, respond,
 };
@@ -95,7 +95,7 @@ async fn serve<R: RaftHandler>(call: Call, frame: Bytes) -> RequestResult {
         if let Some(broker) = request.broker() {
             controller.broker_fetched(&call.origin.peer, broker);
         }
-        controller.ask_quorum(
+        controller.submit_to_raft(
             &call.origin.listener,
             call.version,
             request.into_raft(),
@@ -106,7 +106,7 @@ async fn serve<R: RaftHandler>(call: Call, frame: Bytes) -> RequestResult {
     if let Some(response) = denial.await? {
         return respond::<R>(&header, &response);
     }
-    let QuorumAnswer { response, records } = receiver.await.map_err(|_| RequestError::Close)?;
+    let RaftResponse { response, records } = receiver.await.map_err(|_| RequestError::Close)?;
     let mut response = R::from_raft(response).expect("Raft responds with the request's API");
     R::put_records(&mut response, read(records).await);
     respond::<R>(&header, &response)

@@ -79,9 +79,9 @@ impl ActiveHandler for CreateDelegationTokenRequest {
     }
 }
 
-/// Who asks for something about tokens. Nobody has shown who it is on a listener of PLAINTEXT, so only
-/// requests that a broker vouches for are allowed, and of those none that a token stands behind: it
-/// would renew itself for ever.
+/// Identifies the sender of a token request. PLAINTEXT clients are unauthenticated, so only forwarded
+/// requests are allowed. A client that authenticated with a token is refused, or it could renew that
+/// token forever.
 fn requester<'a>(call: &'a Call, active: &Active<'_>) -> TokenRequester<'a> {
     TokenRequester {
         principal: &call.origin.client.principal,

@@ -12,8 +12,8 @@ use crate::controller::Active;
 use crate::os::random_id;
 use crate::rpc::ErrorResponse;
 
-/// From this version on an answer can say that topics are not deleted here at all.
-const KNOWS_DELETION_DISABLED: i16 = 3;
+/// The first version of DeleteTopics that can return TOPIC_DELETION_DISABLED.
+const HAS_DELETION_DISABLED: i16 = 3;
 
 impl ActiveHandler for CreateTopicsRequest {
     fn handle(&self, call: &Call, active: &mut Active<'_>) -> Outcome<Self> {
@@ -34,7 +34,7 @@ impl ActiveHandler for CreateTopicsRequest {
 impl ActiveHandler for DeleteTopicsRequest {
     fn handle(&self, call: &Call, active: &mut Active<'_>) -> Outcome<Self> {
         if !active.node.settings.delete_topics {
-            let error = match call.version < KNOWS_DELETION_DISABLED {
+            let error = match call.version < HAS_DELETION_DISABLED {
                 true => ErrorCode::INVALID_REQUEST,
                 false => ErrorCode::TOPIC_DELETION_DISABLED,
             };

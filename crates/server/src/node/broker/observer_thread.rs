@@ -1,4 +1,4 @@
-//! The thread that follows the metadata, the node's own controller's or that of a quorum elsewhere.
+//! The thread on which a broker follows the metadata log, whether local or remote.
 
 use std::future::Future;
 use std::thread::JoinHandle;
@@ -9,17 +9,17 @@ use crate::node::StartError;
 use crate::quorum::StoreError;
 use crate::quorum::shared::ActiveController;
 
-/// The thread of the observer. One that is dropped is stopped and waited for: it writes files.
+/// The observer's thread. It writes files, so dropping this stops and joins it.
 #[derive(Debug)]
 pub(super) struct ObserverThread {
-    /// Both are gone when it has ended.
+    /// Both fields are `None` after the join.
     stop: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<Result<(), StoreError>>>,
 }
 
 impl ObserverThread {
-    /// Stops it, and waits until it has ended.
-    pub(super) fn end(mut self) -> Result<(), StoreError> {
+    /// Stops and joins the thread.
+    pub(super) fn shut_down(mut self) -> Result<(), StoreError> {
         match self.join() {
             None => Ok(()),
             Some(Ok(outcome)) => outcome,
@@ -37,26 +37,26 @@ impl ObserverThread {
 
 impl Drop for ObserverThread {
     fn drop(&mut self) {
-        // Who wants to know how it ended calls `end`.
+        // Only `shut_down` reports the result.
         let _ = self.join();
     }
 }
 
-/// What follows the metadata, and says who leads.
-pub(super) struct Following {
+/// A running observer, and the active controller that it reports.
+pub(super) struct MetadataSource {
     pub(super) active: watch::Receiver<Option<ActiveController>>,
     pub(super) observer: ObserverThread,
-    pub(super) observed: oneshot::Receiver<()>,
+    pub(super) observer_exit: oneshot::Receiver<()>,
 }
 
-impl Following {
-    /// Runs it on a thread of its own: it waits for the disk now and then, which would hold up others.
+impl MetadataSource {
+    /// Runs the observer on its own thread, because it blocks on the disk.
     pub(super) fn start<F: Future<Output = Result<(), StoreError>>>(
         active: watch::Receiver<Option<ActiveController>>,
         run: impl FnOnce(oneshot::Receiver<()>) -> F + Send + 'static,
     ) -> Result<Self, StartError> {
         let (stop, stopped) = oneshot::channel();
-        let (ended, observed) = oneshot::channel();
+        let (exited, observer_exit) = oneshot::channel();
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
@@ -64,8 +64,8 @@ impl Following {
         let thread = std::thread::Builder::new().name("klamm-observer".into());
         let thread = thread.spawn(move || {
             let outcome = runtime.block_on(run(stopped));
-            // The node may be gone already.
-            let _ = ended.send(());
+            // The node may already have been dropped.
+            let _ = exited.send(());
             outcome
         });
         let thread = thread.map_err(StartError::Thread)?;
@@ -75,7 +75,7 @@ impl Following {
                 stop: Some(stop),
                 thread: Some(thread),
             },
-            observed,
+            observer_exit,
         })
     }
 }

@@ -1,4 +1,4 @@
-//! How a broker is put together.
+//! Creates and connects the components of a broker.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,62 +13,60 @@ use klamm_protocol::messages::broker_registration::{
 use klamm_raft::Endpoint;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::observer_thread::{Following, ObserverThread};
+use super::observer_thread::{MetadataSource, ObserverThread};
 use crate::broker::combined::Combined;
 use crate::broker::feed::Feed;
 use crate::broker::lifecycle::{Keeper, LifecycleError, Signals};
 use crate::broker::observer::{Inputs, Observer, Outputs};
 use crate::broker::publisher::Publisher;
 use crate::broker::replicas::{LogDir, Opening, Question, Replicas};
-use crate::broker::{BrokerService, Controllers, Published, Serving, questions};
-use crate::node::setup::{
-    Home, Homes, PLAINTEXT, bind, endpoints, open_store, raft_settings, static_voters,
-};
+use crate::broker::{ApiContext, BrokerService, Controllers, Published, questions};
+use crate::node::dirs::{LockedDir, LockedDirs};
+use crate::node::setup::{PLAINTEXT, bind, endpoints, open_store, raft_settings, static_voters};
 use crate::node::{StartError, Workers};
 use crate::os::{Clock, Descriptors, joined, random_id};
-use crate::quorum::shared::{ActiveController, Shared};
+use crate::quorum::shared::{ActiveController, LocalLog};
 use crate::quorum::{Durability, LastErrors, Quorum, Transport};
-use crate::rpc::{Bound, Tallies};
+use crate::rpc::{BoundListener, ListenerRegistry};
 use crate::settings::{BrokerSettings, broker_features};
 
-/// How many questions of the replicas wait for the controller at a time.
-const MAX_QUESTIONS: usize = 100;
+/// The capacity of the queue of requests from the replicas to the controller.
+const MAX_CONTROLLER_REQUESTS: usize = 100;
 /// How long connecting to another node may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What is left to hold of a broker that runs.
+/// Handles to a running broker.
 #[derive(Debug)]
-pub(super) struct Parts {
+pub(super) struct Components {
     pub(super) addresses: Vec<SocketAddr>,
     pub(super) signals: Arc<Signals>,
     pub(super) replicas: Replicas,
     pub(super) published: watch::Receiver<Published>,
     pub(super) closing: watch::Sender<bool>,
-    pub(super) keeper: KeeperThread,
-    /// That the observer has ended.
-    pub(super) observed: oneshot::Receiver<()>,
+    pub(super) lifecycle: LifecycleThread,
+    /// Completes when the observer exits.
+    pub(super) observer_exit: oneshot::Receiver<()>,
     pub(super) observer: Option<ObserverThread>,
-    _homes: Arc<Homes>,
+    _locked_dirs: Arc<LockedDirs>,
 }
 
-/// The thread of the keeper, which ends when the node closes.
+/// The thread of the lifecycle manager, which exits when the node shuts down.
 #[derive(Debug)]
-pub(super) struct KeeperThread {
-    /// How the keeper ended.
-    pub(super) ended: oneshot::Receiver<Result<(), LifecycleError>>,
+pub(super) struct LifecycleThread {
+    pub(super) exited: oneshot::Receiver<Result<(), LifecycleError>>,
     pub(super) thread: Option<JoinHandle<()>>,
 }
 
-/// How a broker reaches other nodes, and whether it hears those who reach it.
+/// A broker's network access, which an embedded cluster replaces to inject faults.
 #[derive(Clone)]
 pub(crate) struct Network {
     pub(crate) connector: Arc<dyn Connector>,
-    /// While it is paused it neither reads requests nor writes answers.
+    /// While true, the broker neither handles requests nor writes responses.
     pub(crate) is_paused: Option<watch::Receiver<bool>>,
 }
 
 impl Network {
-    /// TCP, as brokers use it.
+    /// The connector for other nodes.
     pub(crate) const TCP: TcpConnector = TcpConnector {
         timeout: CONNECT_TIMEOUT,
     };
@@ -83,67 +81,65 @@ impl Default for Network {
     }
 }
 
-/// What a broker has of its node.
-pub(crate) struct Surroundings {
-    pub(crate) homes: Homes,
+/// The resources that a node gives its broker.
+pub(crate) struct BrokerContext {
+    pub(crate) locked_dirs: LockedDirs,
     pub(crate) network: Network,
     pub(crate) workers: Workers,
     pub(crate) signals: Arc<Signals>,
-    /// Where its connections are counted.
-    pub(crate) tallies: Tallies,
-    /// The metadata log of the controller that the node is as well; a broker that is alone has a copy of
-    /// its own.
-    pub(crate) shared: Option<Shared>,
+    pub(crate) listener_registry: ListenerRegistry,
+    /// The controller's metadata log in a combined node. Other brokers keep their own copy.
+    pub(crate) shared: Option<LocalLog>,
 }
 
-/// Starts a broker within the runtime that is to run it.
+/// Starts a broker on the current runtime.
 pub(super) async fn start(
     settings: BrokerSettings,
-    surroundings: Surroundings,
-) -> Result<Parts, StartError> {
-    let Surroundings {
-        homes,
+    context: BrokerContext,
+) -> Result<Components, StartError> {
+    let BrokerContext {
+        locked_dirs,
         network,
         workers: _,
         signals,
-        tallies,
+        listener_registry,
         shared,
-    } = surroundings;
+    } = context;
     let listeners = &settings.node.broker_listeners;
     let bound = bind(listeners, settings.connections.listen_backlog).await?;
     let bound = bound.into_iter();
-    let bound = bound.map(|bound| bound.pausing(network.is_paused.clone()));
-    let bound: Vec<Bound> = bound.collect();
-    let addresses = bound.iter().map(Bound::address).collect();
+    let bound = bound.map(|bound| bound.with_pause_signal(network.is_paused.clone()));
+    let bound: Vec<BoundListener> = bound.collect();
+    let addresses = bound.iter().map(BoundListener::address).collect();
     let endpoints = endpoints(listeners, &bound);
-    let starting = Starting {
+    let startup = Startup {
         clock: Clock::start(),
         connector: network.connector,
         last_errors: LastErrors::default(),
         settings,
-        homes: Arc::new(homes),
+        locked_dirs: Arc::new(locked_dirs),
     };
-    let (questions, asked) = mpsc::channel(MAX_QUESTIONS);
-    let replicas = starting.open_replicas(questions).await?;
+    let (questions, queued) = mpsc::channel(MAX_CONTROLLER_REQUESTS);
+    let replicas = startup.open_replicas(questions).await?;
     let feed = Feed::default();
-    let Following {
+    let MetadataSource {
         active,
         observer,
-        observed,
+        observer_exit,
     } = match shared {
-        None => starting.observe(feed.clone())?,
+        None => startup.observe(feed.clone())?,
         Some(shared) => follow(shared, feed.clone())?,
     };
-    let controllers = starting.controllers(active);
-    tokio::spawn(questions::ask(asked, controllers.clone()));
+    let controllers = startup.controllers(active);
+    tokio::spawn(questions::ask(queued, controllers.clone()));
     let published = watch::Sender::new(Published::default());
-    let settings = &starting.settings;
-    let keeper = Keeper {
+    let settings = &startup.settings;
+    let lifecycle = Keeper {
         channel: controllers.channel(),
         signals: Arc::clone(&signals),
         published: published.subscribe(),
         offline_dirs: replicas.offline_dirs(),
-        registration: starting.registration(&endpoints, &replicas),
+        registration: startup.registration(&endpoints, &replicas),
         supported: broker_features(),
         heartbeat_interval: settings.heartbeat_interval,
         session_timeout: settings.session_timeout,
@@ -151,13 +147,13 @@ pub(super) async fn start(
     };
     let known = published.subscribe();
     let (closing, is_closing) = watch::channel(false);
-    let keeper = keep(keeper, closing.clone())?;
+    let lifecycle = spawn_lifecycle(lifecycle, closing.clone())?;
     let publisher = Publisher {
         feed,
         signals: Arc::clone(&signals),
-        service: BrokerService(Arc::new(Serving {
+        service: BrokerService(Arc::new(ApiContext {
             id: settings.node.id,
-            cluster_id: starting.home().meta.cluster_id.clone(),
+            cluster_id: startup.metadata_dir().meta.cluster_id.clone(),
             settings: settings.clone(),
             published: published.subscribe(),
             replicas: replicas.clone(),
@@ -165,78 +161,81 @@ pub(super) async fn start(
         })),
         published,
         listeners: bound,
-        tallies,
+        listener_registry,
         closing: is_closing,
     };
     tokio::spawn(publisher.run());
-    Ok(Parts {
+    Ok(Components {
         addresses,
         signals,
         replicas,
         published: known,
         closing,
-        keeper,
-        observed,
+        lifecycle,
+        observer_exit,
         observer: Some(observer),
-        _homes: starting.homes,
+        _locked_dirs: startup.locked_dirs,
     })
 }
 
-/// Runs the keeper on a thread of its own: tasks of the node's runtime wait for the disk now and then,
-/// and a broker whose disk is slow is alive all the same.
-fn keep(keeper: Keeper, closing: watch::Sender<bool>) -> Result<KeeperThread, StartError> {
+/// Runs the lifecycle manager on its own thread, so that heartbeats continue while a slow disk blocks
+/// the broker's runtime.
+fn spawn_lifecycle(
+    lifecycle: Keeper,
+    closing: watch::Sender<bool>,
+) -> Result<LifecycleThread, StartError> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .map_err(StartError::Thread)?;
-    let (told, ended) = oneshot::channel();
+    let (result_sender, exited) = oneshot::channel();
     let mut is_closing = closing.subscribe();
-    let thread = std::thread::Builder::new().name("klamm-keeper".into());
+    let thread = std::thread::Builder::new().name("klamm-lifecycle".into());
     let thread = thread.spawn(move || {
         runtime.block_on(async {
             tokio::select! {
-                kept = keeper.run() => {
-                    if kept.is_err() {
-                        // It serves nobody any more, whoever looks after it.
+                result = lifecycle.run() => {
+                    if result.is_err() {
+                        // Close the listeners even if the owner never checks for the failure.
                         let _ = closing.send(true);
                     }
-                    // Nobody may want to know any more.
-                    let _ = told.send(kept);
+                    // The node may already have been dropped.
+                    let _ = result_sender.send(result);
                 }
                 _ = is_closing.wait_for(|closing| *closing) => {}
             }
         });
     });
     let thread = Some(thread.map_err(StartError::Thread)?);
-    Ok(KeeperThread { ended, thread })
+    Ok(LifecycleThread { exited, thread })
 }
 
 /// Follows the metadata log of the node's own controller.
-fn follow(shared: Shared, feed: Feed) -> Result<Following, StartError> {
+fn follow(shared: LocalLog, feed: Feed) -> Result<MetadataSource, StartError> {
     let active = shared.active.clone();
-    Following::start(active, |stop| Combined::new(shared, feed).run(stop))
+    MetadataSource::start(active, |stop| Combined::new(shared, feed).run(stop))
 }
 
-/// What the parts of a broker are made of.
-struct Starting {
+/// The inputs that several components need.
+struct Startup {
     clock: Clock,
     connector: Arc<dyn Connector>,
     last_errors: LastErrors,
     settings: BrokerSettings,
-    homes: Arc<Homes>,
+    locked_dirs: Arc<LockedDirs>,
 }
 
-impl Starting {
+impl Startup {
     /// The directory of the metadata log.
-    fn home(&self) -> &Home {
-        &self.homes.metadata
+    fn metadata_dir(&self) -> &LockedDir {
+        &self.locked_dirs.metadata
     }
 
-    /// The directories that logs of partitions are in.
-    fn log_homes(&self) -> impl Iterator<Item = &Home> {
+    /// The directories that hold partitions.
+    fn log_dirs(&self) -> impl Iterator<Item = &LockedDir> {
         let dirs = &self.settings.node.log_dirs;
-        let homes = self.homes.usable();
-        homes.filter(|home| dirs.contains(&home.path))
+        let locked_dirs = self.locked_dirs.usable();
+        locked_dirs.filter(|locked| dirs.contains(&locked.path))
     }
 
     fn options(&self) -> ConnectionOptions {
@@ -250,15 +249,15 @@ impl Starting {
         &self,
         questions: mpsc::Sender<Question>,
     ) -> Result<Replicas, StartError> {
-        let dirs = self.log_homes();
-        let dirs = dirs.map(|home| LogDir::open(&home.path, home.directory));
+        let dirs = self.log_dirs();
+        let dirs = dirs.map(|locked| LogDir::open(&locked.path, locked.directory));
         let opening = Opening {
             broker: self.settings.node.id,
             settings: self.settings.replicas.clone(),
             inter_broker_listener: self.settings.inter_broker_listener.clone(),
             dirs: dirs.collect::<Result<_, _>>()?,
-            homes: Some(self.homes.clone()),
-            unusable: self.homes.unusable.clone(),
+            locked_dirs: Some(self.locked_dirs.clone()),
+            unusable: self.locked_dirs.unusable.clone(),
             clock: self.clock,
             questions,
             connector: Arc::clone(&self.connector),
@@ -279,13 +278,13 @@ impl Starting {
     }
 
     /// Follows the metadata quorum, with a copy of its log.
-    fn observe(&self, feed: Feed) -> Result<Following, StartError> {
+    fn observe(&self, feed: Feed) -> Result<MetadataSource, StartError> {
         let settings = &self.settings;
-        let (store, mut start) = open_store(self.home(), settings.metadata_log.options)?;
-        let raft = raft_settings(&settings.node, self.home());
+        let (store, mut start) = open_store(self.metadata_dir(), settings.metadata_log.options)?;
+        let raft = raft_settings(&settings.node, self.metadata_dir());
         start.static_voters = static_voters(&settings.node, &raft.listener);
         let (disk_events, disk) = mpsc::unbounded_channel();
-        let (outcomes, answers) = mpsc::unbounded_channel();
+        let (outcomes, responses) = mpsc::unbounded_channel();
         let timeout = raft.request_timeout;
         let now = self.clock.now();
         let store = Arc::new(store);
@@ -305,10 +304,10 @@ impl Starting {
             ),
             Outputs { active, feed },
         )?;
-        Following::start(is_active, |stop| {
+        MetadataSource::start(is_active, |stop| {
             observer.run(Inputs {
                 disk,
-                outcomes: answers,
+                outcomes: responses,
                 stop,
             })
         })
@@ -333,11 +332,11 @@ impl Starting {
             max_supported_version: range.max,
             ..Feature::default()
         });
-        let mut log_dirs: Vec<Uuid> = self.log_homes().map(|home| home.directory).collect();
+        let mut log_dirs: Vec<Uuid> = self.log_dirs().map(|locked| locked.directory).collect();
         log_dirs.sort_unstable();
         BrokerRegistrationRequest {
             broker_id: self.settings.node.id.0,
-            cluster_id: self.home().meta.cluster_id.as_str().into(),
+            cluster_id: self.metadata_dir().meta.cluster_id.as_str().into(),
             incarnation_id: random_id(),
             listeners: endpoints.iter().map(listener).collect(),
             features: features.collect(),

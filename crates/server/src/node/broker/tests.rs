@@ -5,7 +5,7 @@ use super::*;
 use crate::format::{InitialQuorum, Plan, Request};
 use crate::settings::NodeSettings;
 
-/// A broker without a controller, which it would wait for.
+/// Formats a broker whose controller is unreachable.
 fn formatted(dir: &std::path::Path) -> BrokerSettings {
     let text = format!(
         "node.id=1\n\
@@ -32,11 +32,11 @@ fn formatted(dir: &std::path::Path) -> BrokerSettings {
 
 /// Threads that wait for a slow disk may outlive a broker that is dropped.
 #[tokio::test(flavor = "multi_thread")]
-async fn directories_are_taken_while_something_may_write_there() {
+async fn directories_stay_locked_while_a_writer_remains() {
     let dir = tempfile::tempdir().unwrap();
     let settings = formatted(dir.path());
     let node = BrokerNode::start(settings.clone()).await.unwrap();
-    let writes = node.parts.replicas.clone();
+    let writes = node.components.replicas.clone();
     drop(node);
     let refused = BrokerNode::start(settings.clone()).await.err();
     assert!(

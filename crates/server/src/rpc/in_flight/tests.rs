@@ -4,77 +4,91 @@ use tokio::sync::oneshot;
 
 use super::*;
 
-/// Requests that write down when they begin, and are answered when they are told to.
+/// Requests that record their start and complete on a signal.
 #[derive(Default)]
 struct Requests {
-    begun: RefCell<Vec<usize>>,
+    started: RefCell<Vec<usize>>,
 }
 
 impl Requests {
-    async fn answer(&self, number: usize, told: oneshot::Receiver<()>) -> usize {
-        self.begun.borrow_mut().push(number);
-        told.await.unwrap();
+    async fn response(&self, number: usize, completion: oneshot::Receiver<()>) -> usize {
+        self.started.borrow_mut().push(number);
+        completion.await.unwrap();
         number
     }
 }
 
 #[tokio::test]
-async fn answers_are_in_the_order_of_the_requests() {
+async fn responses_are_in_request_order() {
     let requests = Requests::default();
-    let mut due = Due::new();
-    let mut tell = Vec::new();
-    for number in 0..MOST {
-        assert!(due.admits(Order::Begun));
-        let (sender, told) = oneshot::channel();
-        tell.push(sender);
-        due.begin(Order::Begun, requests.answer(number, told)).await;
+    let mut in_flight = InFlight::new();
+    let mut completions = Vec::new();
+    for number in 0..MAX_IN_FLIGHT {
+        assert!(in_flight.admits(Pipelining::Overlapping));
+        let (sender, completion) = oneshot::channel();
+        completions.push(sender);
+        in_flight
+            .start(
+                Pipelining::Overlapping,
+                requests.response(number, completion),
+            )
+            .await;
     }
-    assert!(!due.admits(Order::Begun), "there is a limit");
-    assert_eq!(*requests.begun.borrow(), [0, 1, 2, 3, 4]);
-    for told in tell.drain(1..) {
-        told.send(()).unwrap();
+    assert!(
+        !in_flight.admits(Pipelining::Overlapping),
+        "there is a limit"
+    );
+    assert_eq!(*requests.started.borrow(), [0, 1, 2, 3, 4]);
+    for completion in completions.drain(1..) {
+        completion.send(()).unwrap();
     }
     let early = poll_fn(|context| {
-        let oldest = std::pin::pin!(due.oldest());
+        let oldest = std::pin::pin!(in_flight.oldest());
         Poll::Ready(oldest.poll(context).is_ready())
     });
-    assert!(!early.await, "the first has no answer yet");
-    tell.remove(0).send(()).unwrap();
-    for number in 0..MOST {
-        assert_eq!(due.oldest().await, number);
+    assert!(!early.await, "the first request is still pending");
+    completions.remove(0).send(()).unwrap();
+    for number in 0..MAX_IN_FLIGHT {
+        assert_eq!(in_flight.oldest().await, number);
     }
-    assert!(due.is_empty());
+    assert!(in_flight.is_empty());
 }
 
 #[tokio::test]
-async fn others_wait_until_all_before_them_are_answered() {
+async fn exclusive_requests_never_overlap() {
     let requests = Requests::default();
     for (first, second) in [
-        (Order::Begun, Order::Whole),
-        (Order::Whole, Order::Begun),
-        (Order::Whole, Order::Whole),
+        (Pipelining::Overlapping, Pipelining::Exclusive),
+        (Pipelining::Exclusive, Pipelining::Overlapping),
+        (Pipelining::Exclusive, Pipelining::Exclusive),
     ] {
-        let mut due = Due::new();
-        let (sender, told) = oneshot::channel();
-        assert!(due.admits(first));
-        due.begin(first, requests.answer(0, told)).await;
-        assert!(!due.admits(second));
+        let mut in_flight = InFlight::new();
+        let (sender, completion) = oneshot::channel();
+        assert!(in_flight.admits(first));
+        in_flight
+            .start(first, requests.response(0, completion))
+            .await;
+        assert!(!in_flight.admits(second));
         sender.send(()).unwrap();
-        due.oldest().await;
-        assert!(due.admits(second));
+        in_flight.oldest().await;
+        assert!(in_flight.admits(second));
     }
 }
 
 #[tokio::test]
-async fn one_that_is_answered_at_once_waits_for_its_turn() {
+async fn immediate_response_waits_for_earlier_ones() {
     let requests = Requests::default();
-    let mut due = Due::new();
-    let (sender, told) = oneshot::channel();
-    due.begin(Order::Begun, requests.answer(0, told)).await;
+    let mut in_flight = InFlight::new();
+    let (sender, completion) = oneshot::channel();
+    in_flight
+        .start(Pipelining::Overlapping, requests.response(0, completion))
+        .await;
     let (now, at_once) = oneshot::channel();
     now.send(()).unwrap();
-    due.begin(Order::Begun, requests.answer(1, at_once)).await;
-    assert!(due.admits(Order::Begun));
+    in_flight
+        .start(Pipelining::Overlapping, requests.response(1, at_once))
+        .await;
+    assert!(in_flight.admits(Pipelining::Overlapping));
     sender.send(()).unwrap();
-    assert_eq!([due.oldest().await, due.oldest().await], [0, 1]);
+    assert_eq!([in_flight.oldest().await, in_flight.oldest().await], [0, 1]);
 }

@@ -7,17 +7,16 @@ use tokio::net::{TcpListener, TcpSocket};
 
 use super::*;
 
-/// What comes of an attempt to send from the file.
+/// The result of a `sendfile` call.
 #[derive(Clone, Copy, Debug)]
 enum Attempt {
-    /// So many bytes go, if the socket takes them.
+    /// Sends up to this many bytes.
     Sends(usize),
     Fails(io::ErrorKind),
-    /// The file ends there.
-    Ends,
+    Eof,
 }
 
-/// Bytes that are sent as a script says. What comes after it goes well.
+/// A region whose `sendfile` calls follow a script and succeed afterwards.
 #[derive(Debug)]
 struct Scripted {
     bytes: Bytes,
@@ -25,7 +24,7 @@ struct Scripted {
     can_be_read: bool,
 }
 
-impl Run for Scripted {
+impl FileRegion for Scripted {
     fn len(&self) -> usize {
         self.bytes.len()
     }
@@ -38,7 +37,7 @@ impl Run for Scripted {
                 Ok(rustix::io::write(socket, &rest[..rest.len().min(max)])?)
             }
             Attempt::Fails(kind) => Err(kind.into()),
-            Attempt::Ends => Ok(0),
+            Attempt::Eof => Ok(0),
         }
     }
 
@@ -50,7 +49,7 @@ impl Run for Scripted {
     }
 }
 
-fn run(len: usize, attempts: &[Attempt]) -> Scripted {
+fn region(len: usize, attempts: &[Attempt]) -> Scripted {
     Scripted {
         bytes: (0..len).map(|at| (at / 3) as u8).collect(),
         attempts: Mutex::new(attempts.iter().copied().collect()),
@@ -66,33 +65,36 @@ fn segments(bytes: &'static [u8]) -> Segments {
     segments.unwrap()
 }
 
-/// An answer with runs, and its bytes. There is nothing before the second run.
-fn answer(runs: Vec<Scripted>) -> (Answer, Vec<u8>) {
+/// Returns a response and its expected bytes. The first two regions are adjacent.
+fn response(regions: Vec<Scripted>) -> (Response, Vec<u8>) {
     let mut gaps = Vec::new();
     let mut whole = Vec::new();
-    for (place, run) in runs.iter().enumerate() {
-        let before: &[u8] = if place == 1 { b"" } else { b"before" };
-        gaps.push((segments(before), run.len()));
+    for (index, region) in regions.iter().enumerate() {
+        let before: &[u8] = if index == 1 { b"" } else { b"before" };
+        gaps.push((segments(before), region.len()));
         whole.extend_from_slice(before);
-        whole.extend_from_slice(&run.bytes);
+        whole.extend_from_slice(&region.bytes);
     }
     let last = segments(b"after");
     whole.extend_from_slice(b"after");
-    let boxed = |run| Box::new(run) as Box<dyn Run>;
-    let runs = runs.into_iter().map(boxed).collect();
-    (Answer::filled(Gapped { gaps, last }, runs), whole)
+    let boxed = |region| Box::new(region) as Box<dyn FileRegion>;
+    let regions = regions.into_iter().map(boxed).collect();
+    (
+        Response::with_regions(Gapped { gaps, last }, regions),
+        whole,
+    )
 }
 
-/// Writes an answer to a socket, and what came out of it.
-async fn written(answer: Answer) -> (Result<(), Unwritten>, Vec<u8>) {
+/// Writes a response to a socket and returns what the peer received.
+async fn written(response: Response) -> (Result<(), WriteError>, Vec<u8>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let connecting = TcpStream::connect(listener.local_addr().unwrap());
     let (connected, accepted) = tokio::join!(connecting, listener.accept());
     let mut from = connected.unwrap();
     let (_read, to) = accepted.unwrap().0.into_split();
-    let mut to = Patient::new(to, None);
+    let mut to = WriteTimeout::new(to, None);
     let write = async move {
-        let written = answer.write(&mut to).await;
+        let written = response.write(&mut to).await;
         drop(to);
         written
     };
@@ -103,13 +105,13 @@ async fn written(answer: Answer) -> (Result<(), Unwritten>, Vec<u8>) {
 }
 
 #[tokio::test]
-async fn runs_come_where_they_belong_however_they_are_sent() {
+async fn regions_are_sent_in_order_despite_sendfile_errors() {
     use Attempt::{Fails, Sends};
     let long = 5 << 20;
     let scripts: [&[Attempt]; 4] = [
         &[],
         &[Sends(1), Sends(70_000), Fails(io::ErrorKind::Interrupted)],
-        // What the system does not send is read.
+        // A failed `sendfile` falls back to reading.
         &[
             Fails(io::ErrorKind::InvalidInput),
             Sends(10),
@@ -118,25 +120,25 @@ async fn runs_come_where_they_belong_however_they_are_sent() {
         &[Fails(io::ErrorKind::Unsupported); 100],
     ];
     for attempts in scripts {
-        let runs = vec![
-            run(long, attempts),
-            run(1, attempts),
-            run(100_000, attempts),
+        let regions = vec![
+            region(long, attempts),
+            region(1, attempts),
+            region(100_000, attempts),
         ];
-        let (answer, whole) = answer(runs);
-        let (written, got) = written(answer).await;
+        let (response, whole) = response(regions);
+        let (written, got) = written(response).await;
         written.unwrap();
         assert!(got == whole, "{attempts:?}");
     }
 }
 
 #[tokio::test]
-async fn a_run_that_ends_early_ends_the_answer() {
+async fn truncated_region_aborts_the_response() {
     let sent = 1000;
-    let cut = run(5000, &[Attempt::Sends(sent), Attempt::Ends]);
-    let (answer, whole) = answer(vec![cut, run(10, &[])]);
-    let (written, got) = written(answer).await;
-    let Err(Unwritten::Unreadable(error)) = written else {
+    let cut = region(5000, &[Attempt::Sends(sent), Attempt::Eof]);
+    let (response, whole) = response(vec![cut, region(10, &[])]);
+    let (written, got) = written(response).await;
+    let Err(WriteError::Unreadable(error)) = written else {
         panic!("{written:?}");
     };
     assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof);
@@ -144,23 +146,23 @@ async fn a_run_that_ends_early_ends_the_answer() {
 }
 
 #[tokio::test]
-async fn a_run_that_cannot_be_read_ends_the_answer() {
+async fn unreadable_region_aborts_the_response() {
     let sent = 1000;
     let fails = Attempt::Fails(io::ErrorKind::Other);
-    let mut lost = run(5000, &[Attempt::Sends(sent), fails]);
+    let mut lost = region(5000, &[Attempt::Sends(sent), fails]);
     lost.can_be_read = false;
-    let (answer, whole) = answer(vec![run(10, &[]), lost]);
-    let (written, got) = written(answer).await;
+    let (response, whole) = response(vec![region(10, &[]), lost]);
+    let (written, got) = written(response).await;
     assert!(
-        matches!(written, Err(Unwritten::Unreadable(_))),
+        matches!(written, Err(WriteError::Unreadable(_))),
         "{written:?}"
     );
     assert_eq!(got, whole[..b"before".len() + 10 + sent]);
 }
 
-/// As each run is the system's to send, and as it is read first.
+/// Covers both `sendfile` and the fallback.
 #[tokio::test(start_paused = true)]
-async fn a_reader_that_takes_nothing_ends_the_answer() {
+async fn stalled_reader_times_out() {
     let scripts: [&[Attempt]; 2] = [&[], &[Attempt::Fails(io::ErrorKind::Unsupported); 1000]];
     for attempts in scripts {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -170,29 +172,29 @@ async fn a_reader_that_takes_nothing_ends_the_answer() {
         let (connected, accepted) = tokio::join!(connecting, listener.accept());
         let _reader = connected.unwrap();
         let (_read, to) = accepted.unwrap().0.into_split();
-        let mut to = Patient::new(to, Some(Duration::from_secs(600)));
-        let mut long = run(0, attempts);
+        let mut to = WriteTimeout::new(to, Some(Duration::from_secs(600)));
+        let mut long = region(0, attempts);
         long.bytes = vec![0; 16 << 20].into();
-        let (answer, _) = answer(vec![long]);
-        let written = answer.write(&mut to).await;
-        assert!(matches!(written, Err(Unwritten::Idle)), "{written:?}");
+        let (response, _) = response(vec![long]);
+        let written = response.write(&mut to).await;
+        assert!(matches!(written, Err(WriteError::Idle)), "{written:?}");
     }
 }
 
 #[test]
-#[should_panic(expected = "a gap is as long as what comes there")]
-fn a_gap_takes_no_other_run() {
+#[should_panic(expected = "each region must match the length of its gap")]
+fn region_must_match_its_gap() {
     let gaps = vec![(segments(b"before"), 11)];
     let last = segments(b"after");
-    Answer::filled(Gapped { gaps, last }, vec![Box::new(run(10, &[]))]);
+    Response::with_regions(Gapped { gaps, last }, vec![Box::new(region(10, &[]))]);
 }
 
 #[tokio::test]
 async fn other_transports_do_not_use_sendfile() {
-    let (answer, whole) = answer(vec![run(2 * READ_BYTES + 1, &[Attempt::Ends])]);
+    let (response, whole) = response(vec![region(2 * READ_BYTES + 1, &[Attempt::Eof])]);
     let (mut client, server) = tokio::io::duplex(whole.len());
-    let mut sink = Patient::new(tokio::io::split(server).1, None);
-    answer.write(&mut sink).await.unwrap();
+    let mut sink = WriteTimeout::new(tokio::io::split(server).1, None);
+    response.write(&mut sink).await.unwrap();
     drop(sink);
     let mut received = Vec::new();
     client.read_to_end(&mut received).await.unwrap();

@@ -17,7 +17,7 @@ use super::is_error;
 use super::look::{Found, Looked};
 use super::run::FileRun;
 use super::session::{Session, TopicKey};
-use crate::rpc::{Answer, RequestError, Run, encode, encode_around};
+use crate::rpc::{FileRegion, RequestError, Response, encode, encode_around};
 
 /// The first version that tells where logs part, and who leads where another is asked.
 const WITH_DIVERGING: i16 = 12;
@@ -56,7 +56,7 @@ impl Fetched {
     }
 
     /// Encodes it as the answer to the request with this header.
-    pub(crate) fn encode(self, header: &RequestHeader) -> Result<Answer, RequestError> {
+    pub(crate) fn encode(self, header: &RequestHeader) -> Result<Response, RequestError> {
         if self.runs.iter().all(Option::is_none) {
             return Ok(encode::<FetchRequest>(header, &self.response)?.into());
         }
@@ -64,8 +64,8 @@ impl Fetched {
         let lens: Vec<Option<usize>> = lens.collect();
         let gapped = encode_around::<FetchRequest>(header, &self.response, &lens)?;
         let runs = self.runs.into_iter().flatten();
-        let runs = runs.map(|run| run as Box<dyn Run>).collect();
-        Ok(Answer::filled(gapped, runs))
+        let runs = runs.map(|run| run as Box<dyn FileRegion>).collect();
+        Ok(Response::with_regions(gapped, runs))
     }
 
     /// The response without what is in files.

@@ -12,7 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::super::Shared;
 use super::super::hosted::Hosted;
 use crate::os::Descriptors;
-use crate::rpc::Run;
+use crate::rpc::FileRegion;
 
 /// The fewest bytes that go from file to socket. Below it, to read them and to write them together with
 /// what is around them costs no more than the system calls that they take of their own.
@@ -35,8 +35,8 @@ pub(in crate::broker::replicas) struct Runs {
 impl Runs {
     pub(in crate::broker::replicas) fn new(descriptors: &Descriptors) -> Self {
         Self {
-            places: Arc::clone(&descriptors.runs),
-            max: descriptors.max_runs,
+            places: Arc::clone(&descriptors.file_regions),
+            max: descriptors.max_file_regions,
             sent: AtomicU64::new(0),
         }
     }
@@ -98,7 +98,7 @@ impl FileRun {
     }
 }
 
-impl Run for FileRun {
+impl FileRegion for FileRun {
     fn len(&self) -> usize {
         self.slice.len()
     }

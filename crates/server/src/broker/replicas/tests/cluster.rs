@@ -20,7 +20,7 @@ use super::serving::{Leaders, Serving};
 use crate::broker::Touched;
 use crate::broker::replicas::{LogDir, OpenError, Opening, Question, Replicas};
 use crate::os::{Clock, Descriptors};
-use crate::rpc::{Bound, Limits, RequestMemory};
+use crate::rpc::{BoundListener, Limits, RequestMemory};
 use crate::settings::BrokerSettings;
 
 /// How long a condition is waited for. It is there after milliseconds, or never.
@@ -146,7 +146,7 @@ impl Cluster {
     }
 
     pub(super) async fn start_broker(&mut self, id: i32) {
-        let bound = Bound::bind(LISTENER, Some("127.0.0.1"), 0, 50);
+        let bound = BoundListener::bind(LISTENER, Some("127.0.0.1"), 0, 50);
         let bound = bound.await.unwrap();
         let (settings, opening, asked) = self.opening(id);
         let replicas = Replicas::open(opening).unwrap();
@@ -218,7 +218,7 @@ impl Cluster {
             broker: BrokerId(id),
             settings: settings.replicas.clone(),
             inter_broker_listener: LISTENER.to_owned(),
-            homes: None,
+            locked_dirs: None,
             dirs: vec![LogDir::open(self.dir(id), Uuid::from_bytes([id as u8; 16])).unwrap()],
             unusable: Vec::new(),
             clock: Clock::start(),

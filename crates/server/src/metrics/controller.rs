@@ -1,3 +1,5 @@
+//! The counters and timers of a controller.
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -8,29 +10,29 @@ use super::window::{Idle, Summary, Window};
 
 /// The controller's counters and timers. Its task owns them, so they need no synchronization.
 #[derive(Debug)]
-pub(crate) struct Meters {
+pub(crate) struct MetricsRecorder {
     /// From submission until handling starts.
     queue_time: Window,
     /// From the start of handling until the outputs are dispatched.
     processing_time: Window,
-    /// From when records are appended until they are committed.
+    /// From append to commit.
     commit_latency: Window,
     idle: Idle,
-    /// By the name of the reason.
+    /// Keyed by reason.
     leader_changes: BTreeMap<&'static str, u64>,
     pub(crate) unclean_elections: u64,
     pub(crate) eligible_elections: u64,
     pub(crate) new_active_controllers: u64,
     pub(crate) metadata_errors: u64,
-    /// The end of an append that is not committed yet, and when it was made.
+    /// The end offset and time of the append whose commit latency is being measured.
     uncommitted: Option<(Offset, Duration)>,
     last_append_ms: i64,
     snapshot_bytes: u64,
-    /// When the last snapshot was made, or the node started.
+    /// When the last snapshot was written, or the node started.
     snapshot_at: Duration,
 }
 
-impl Meters {
+impl MetricsRecorder {
     pub(crate) fn new(now: Duration) -> Self {
         Self {
             queue_time: Window::new(now),
@@ -50,14 +52,15 @@ impl Meters {
     }
 
     /// Records idle time.
-    pub(crate) fn waited(&mut self, since: Duration, now: Duration) {
+    pub(crate) fn record_idle(&mut self, since: Duration, now: Duration) {
         self.idle.waited(now.saturating_sub(since), now);
     }
 
     /// Records the queue time and processing time of one request.
-    pub(crate) fn worked(&mut self, queued: Duration, begun: Duration, now: Duration) {
-        self.queue_time.record(begun.saturating_sub(queued), now);
-        self.processing_time.record(now.saturating_sub(begun), now);
+    pub(crate) fn record_event(&mut self, queued: Duration, started: Duration, now: Duration) {
+        self.queue_time.record(started.saturating_sub(queued), now);
+        self.processing_time
+            .record(now.saturating_sub(started), now);
     }
 
     pub(crate) fn leader_changed(&mut self, change: &LeaderChange) {
@@ -85,11 +88,11 @@ impl Meters {
     }
 
     /// Abandons the commit latency sample, because its records may never commit.
-    pub(crate) fn stopped_leading(&mut self) {
+    pub(crate) fn stepped_down(&mut self) {
         self.uncommitted = None;
     }
 
-    pub(crate) fn made_snapshot(&mut self, bytes: u64, now: Duration) {
+    pub(crate) fn record_snapshot(&mut self, bytes: u64, now: Duration) {
         self.snapshot_bytes = bytes;
         self.snapshot_at = now;
     }
@@ -118,7 +121,7 @@ impl Meters {
         self.last_append_ms
     }
 
-    /// The length of the last snapshot, and how long ago it was made.
+    /// The size and age of the last snapshot.
     pub(crate) fn snapshot(&self, now: Duration) -> (u64, Duration) {
         (self.snapshot_bytes, now.saturating_sub(self.snapshot_at))
     }

@@ -1,0 +1,126 @@
+//! Locks a node's directories and checks that they belong to it.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use klamm_log::{DirLock, MetaProperties, OsDir};
+use klamm_protocol::{BrokerId, Uuid};
+
+use super::StartError;
+use crate::os::random_uuid;
+use crate::settings::NodeSettings;
+
+/// A directory that is formatted for this node and locked against other processes.
+#[derive(Debug)]
+pub(crate) struct LockedDir {
+    pub(crate) path: PathBuf,
+    /// The `directory.id`.
+    pub(crate) directory: Uuid,
+    pub(crate) meta: MetaProperties,
+    _lock: DirLock,
+}
+
+impl LockedDir {
+    /// Locks a directory and checks its node ID.
+    pub(crate) fn open(path: &Path, node_id: BrokerId) -> Result<Self, StartError> {
+        Self::open_in_cluster(path, node_id, None)
+    }
+
+    /// Also checks the cluster id, if one is given. A directory formatted before Kafka 3.7 gets its
+    /// `directory.id` here, once it is known to belong to this node.
+    fn open_in_cluster(
+        path: &Path,
+        node_id: BrokerId,
+        cluster_id: Option<&str>,
+    ) -> Result<Self, StartError> {
+        let path = path.to_owned();
+        let dir = match OsDir::open(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                return Err(StartError::NotFormatted(path));
+            }
+            Err(source) => return Err(StartError::Dir { path, source }),
+            Ok(dir) => dir,
+        };
+        let lock = DirLock::acquire(&path)?;
+        let Some(mut meta) = MetaProperties::read(&*dir)? else {
+            return Err(StartError::NotFormatted(path));
+        };
+        if meta.node_id != node_id {
+            return Err(StartError::OtherNode {
+                path,
+                found: meta.node_id,
+                node_id,
+            });
+        }
+        if let Some(expected) = cluster_id.filter(|id| *id != meta.cluster_id) {
+            return Err(StartError::OtherCluster {
+                path,
+                found: meta.cluster_id,
+                expected: expected.to_owned(),
+            });
+        }
+        let directory = match meta.directory_id {
+            Some(id) => id,
+            None => {
+                let id = random_uuid().map_err(|source| StartError::Dir {
+                    path: path.clone(),
+                    source,
+                })?;
+                meta.directory_id = Some(id);
+                meta.write(&*dir)?;
+                tracing::info!(dir = %path.display(), directory = %id, "added directory.id to meta.properties");
+                id
+            }
+        };
+        Ok(Self {
+            path,
+            directory,
+            meta,
+            _lock: lock,
+        })
+    }
+}
+
+/// The directories of a node.
+#[derive(Debug)]
+pub(crate) struct LockedDirs {
+    /// The directory of the metadata log.
+    pub(crate) metadata: Arc<LockedDir>,
+    /// Directories that hold only partitions.
+    pub(crate) others: Vec<LockedDir>,
+    /// Directories that failed with an I/O error. A failed metadata directory is fatal instead.
+    pub(crate) unusable: Vec<PathBuf>,
+}
+
+impl LockedDirs {
+    /// Locks all directories of a broker or combined node.
+    pub(crate) fn open(node: &NodeSettings) -> Result<Self, StartError> {
+        let own = &node.metadata_log_dir;
+        let metadata = LockedDir::open(own, node.id)?;
+        let (mut others, mut unusable) = (Vec::new(), Vec::new());
+        for path in node.log_dirs.iter().filter(|dir| *dir != own) {
+            let locked =
+                match LockedDir::open_in_cluster(path, node.id, Some(&metadata.meta.cluster_id)) {
+                    Err(error) if error.is_io_error() => {
+                        tracing::error!(dir = %path.display(), %error,
+                        "log directory is offline; repair it and restart the broker");
+                        unusable.push(path.clone());
+                        continue;
+                    }
+                    locked => locked?,
+                };
+            others.push(locked);
+        }
+        Ok(Self {
+            metadata: Arc::new(metadata),
+            others,
+            unusable,
+        })
+    }
+
+    /// The usable directories, starting with the metadata directory.
+    pub(crate) fn usable(&self) -> impl Iterator<Item = &LockedDir> {
+        std::iter::once(&*self.metadata).chain(&self.others)
+    }
+}
