@@ -128,7 +128,8 @@ impl Properties {
     }
 
     /// The entries that a predicate keeps.
-    pub(crate) fn filtered(&self, keep: impl Fn(&Property) -> bool) -> Self {
+    #[must_use]
+    pub fn filtered(&self, keep: impl Fn(&Property) -> bool) -> Self {
         let entries = self
             .entries
             .iter()

@@ -70,10 +70,18 @@ impl Properties {
     }
 
     /// The value of `key` as written, if a provider supplied part of it.
-    pub(crate) fn template(&self, key: &str) -> Option<&str> {
+    pub fn template(&self, key: &str) -> Option<&str> {
         match self.resolutions.get(key)? {
             Resolution::Resolved { template } => Some(template),
             Resolution::Failed(_) => None,
+        }
+    }
+
+    /// Why a reference in the value of `key` could not be resolved, if one could not.
+    pub fn resolution_error(&self, key: &str) -> Option<&str> {
+        match self.resolutions.get(key)? {
+            Resolution::Resolved { .. } => None,
+            Resolution::Failed(cause) => Some(cause),
         }
     }
 

@@ -17,7 +17,9 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("klamm-log", &["klamm-protocol", "klamm-config"]),
     ("klamm-explain", &["klamm-metadata"]),
     ("klamm-plan", &["klamm-metadata"]),
-    ("klamm-net", &["klamm-protocol"]),
+    ("klamm-gssapi", &[]),
+    ("klamm-security", &["klamm-config", "klamm-gssapi"]),
+    ("klamm-net", &["klamm-protocol", "klamm-security"]),
     ("klamm-client", &["klamm-net", "klamm-config"]),
     (
         "klamm-server",
@@ -89,7 +91,9 @@ pub(super) fn check(metadata: &Value, sources: &[Source], findings: &mut Vec<Fin
     {
         let is_package = source.text.contains("[package]");
         let has_lints = source.text.contains("[lints]\nworkspace = true")
-            || source.text.contains("unsafe_code = \"forbid\"");
+            || source.text.contains("unsafe_code = \"forbid\"")
+// The only crate that calls a C library directly.
+|| source.path == manifest("klamm-gssapi");
         if is_package && !has_lints {
             findings.push(Finding {
                 path: source.path.clone(),

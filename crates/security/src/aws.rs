@@ -1,0 +1,36 @@
+//! AWS credentials and request signing, as far as Amazon MSK needs them.
+
+mod profiles;
+mod provider;
+mod signer;
+
+pub(crate) use provider::Provider;
+pub use signer::Signer;
+
+/// An AWS access key.
+#[derive(Clone)]
+pub struct Credentials {
+    /// The access key ID.
+    pub key_id: String,
+    /// The secret access key.
+    pub secret: String,
+    /// The session token of temporary credentials.
+    pub session_token: Option<String>,
+}
+
+impl Credentials {
+    /// Looks up the key ID, the secret and the session token under a source's names for them.
+    fn read<'a>(
+        [key_id, secret, token]: [&str; 3],
+        lookup: impl Fn(&str) -> Option<&'a str>,
+    ) -> Option<Self> {
+        Some(Self {
+            key_id: lookup(key_id)?.to_owned(),
+            secret: lookup(secret)?.to_owned(),
+            session_token: lookup(token).map(str::to_owned),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,122 @@
+//! Presigned GET requests with AWS Signature Version 4.
+
+use std::collections::BTreeMap;
+
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
+use sha2::{Digest, Sha256};
+
+use super::Credentials;
+use crate::http::encode_form;
+use crate::sasl::scram::hmac;
+
+const ALGORITHM: &str = "AWS4-HMAC-SHA256";
+const MSK_SERVICE: &str = "kafka-cluster";
+const MSK_CONNECT: &[(&str, &str)] = &[("Action", "kafka-cluster:Connect")];
+
+/// Signs requests, which are valid for 15 minutes.
+pub struct Signer<'a> {
+    /// The signing key.
+    pub credentials: &'a Credentials,
+    /// The region of the service.
+    pub region: &'a str,
+    /// The signing time, in seconds.
+    pub unix_time: u64,
+}
+
+impl Signer<'_> {
+    /// The AWS_MSK_IAM message for a broker.
+    pub fn msk_payload(&self, host: &str) -> String {
+        self.presign(MSK_SERVICE, host, MSK_CONNECT, |query| {
+            let fixed = [
+                ("version", "2020_10_22"),
+                ("host", host),
+                ("user-agent", "klamm"),
+            ];
+            let payload: BTreeMap<_, _> = fixed
+                .iter()
+                .chain(query)
+                .map(|&(name, value)| (name.to_ascii_lowercase(), value))
+                .collect();
+            miniserde::json::to_string(&payload)
+        })
+    }
+
+    /// The OAUTHBEARER token for any broker in the region.
+    pub fn msk_token(&self) -> String {
+        let host = format!("kafka.{}.amazonaws.com", self.region);
+        let query = self.presign(MSK_SERVICE, &host, MSK_CONNECT, encode_form);
+        BASE64_URL_SAFE_NO_PAD.encode(format!("https://{host}/?{query}&User-Agent=klamm"))
+    }
+
+    /// Signs `GET /` with `parameters`, and passes the complete query to `encode`.
+    pub(super) fn presign(
+        &self,
+        service: &str,
+        host: &str,
+        parameters: &[(&str, &str)],
+        encode: impl FnOnce(&[(&str, &str)]) -> String,
+    ) -> String {
+        let Credentials {
+            key_id,
+            secret,
+            session_token,
+        } = self.credentials;
+        let timestamp = timestamp(self.unix_time);
+        let scope_parts = [&timestamp[..8], self.region, service, "aws4_request"];
+        let scope = scope_parts.join("/");
+        let credential = format!("{key_id}/{scope}");
+        let mut query = vec![
+            ("X-Amz-Algorithm", ALGORITHM),
+            ("X-Amz-Credential", &credential),
+            ("X-Amz-Date", &timestamp),
+            ("X-Amz-Expires", "900"),
+            ("X-Amz-SignedHeaders", "host"),
+        ];
+        query.extend(
+            session_token
+                .as_deref()
+                .map(|token| ("X-Amz-Security-Token", token)),
+        );
+        query.extend(parameters);
+        query.sort_unstable();
+
+        let digest = |text: &str| hex(&Sha256::digest(text));
+        let request = format!(
+            "GET\n/\n{}\nhost:{host}\n\nhost\n{}",
+            encode_form(&query),
+            digest("")
+        );
+        let to_sign = format!("{ALGORITHM}\n{timestamp}\n{scope}\n{}", digest(&request));
+        let key = scope_parts
+            .iter()
+            .fold(format!("AWS4{secret}").into_bytes(), |key, part| {
+                hmac::<Sha256>(&key, part)
+            });
+        let signature = hex(&hmac::<Sha256>(&key, &to_sign));
+        query.push(("X-Amz-Signature", &signature));
+        encode(&query)
+    }
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Formats a time as `20240229T235959Z`.
+pub(super) fn timestamp(unix_time: u64) -> String {
+    let (mut year, mut month, mut day) = (1970_u64, 1, unix_time / 86_400 + 1);
+    loop {
+        let days_in_month = match month {
+            2 if year.is_multiple_of(if year.is_multiple_of(100) { 400 } else { 4 }) => 29,
+            2 => 28,
+            4 | 6 | 9 | 11 => 30,
+            _ => 31,
+        };
+        if day <= days_in_month {
+            break;
+        }
+        (year, month, day) = (year + month / 12, month % 12 + 1, day - days_in_month);
+    }
+    let (hour, minute, second) = (unix_time / 3600 % 24, unix_time / 60 % 60, unix_time % 60);
+    format!("{year}{month:02}{day:02}T{hour:02}{minute:02}{second:02}Z")
+}

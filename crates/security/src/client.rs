@@ -1,0 +1,149 @@
+//! A client's security settings.
+
+use klamm_config::{ConfigError, Problem, Properties, Property, Warning, is_secret};
+
+use crate::environment::Environment;
+use crate::error::Invalid;
+use crate::options::Options;
+use crate::{SaslClient, TlsClient, jaas};
+
+const PROTOCOL: &str = "security.protocol";
+
+/// How a client encrypts and authenticates its connections. The default is `PLAINTEXT`.
+///
+/// Clones share the TLS context and cached tokens. `Debug` output contains no secrets.
+#[derive(Clone, Debug, Default)]
+pub struct ClientSecurity {
+    tls: Option<TlsClient>,
+    sasl: Option<SaslClient>,
+}
+
+impl ClientSecurity {
+    /// Whether [`ClientSecurity::from_properties`] is responsible for a key.
+    pub fn reads_key(key: &str) -> bool {
+        key == PROTOCOL || key.starts_with("ssl.") || key.starts_with("sasl.")
+    }
+
+    /// Reads `security.protocol`, `ssl.*` and `sasl.*`, and loads the files that they and
+    /// `KAFKA_OPTS` name. Also returns a warning for each of these settings that has no effect.
+    pub fn from_properties(properties: &Properties) -> Result<(Self, Vec<Warning>), ConfigError> {
+        Self::load(properties, &Environment::of_process())
+    }
+
+    /// The TLS settings, for `SSL` and `SASL_SSL`.
+    pub fn tls(&self) -> Option<&TlsClient> {
+        self.tls.as_ref()
+    }
+
+    /// The SASL settings, for `SASL_PLAINTEXT` and `SASL_SSL`.
+    pub fn sasl(&self) -> Option<&SaslClient> {
+        self.sasl.as_ref()
+    }
+
+    /// The value of `security.protocol`.
+    pub fn protocol(&self) -> &'static str {
+        match (&self.sasl, &self.tls) {
+            (None, None) => "PLAINTEXT",
+            (None, Some(_)) => "SSL",
+            (Some(_), None) => "SASL_PLAINTEXT",
+            (Some(_), Some(_)) => "SASL_SSL",
+        }
+    }
+
+    pub(crate) fn load(
+        properties: &Properties,
+        env: &Environment,
+    ) -> Result<(Self, Vec<Warning>), ConfigError> {
+        let entries = || {
+            properties
+                .effective()
+                .filter(|entry| Self::reads_key(&entry.key))
+        };
+        let options: Options = entries()
+            .map(|entry| (&entry.key, entry.value.trim()))
+            .collect();
+        let built = Self::build(&options, env);
+        // An unresolved reference is the real cause of whatever its literal text led to.
+        for entry in entries().filter(|entry| options.is_used(&entry.key)) {
+            if let Some(cause) = properties.resolution_error(&entry.key) {
+                return Err(config_error(
+                    properties,
+                    &entry.key,
+                    format!("cannot be resolved: {cause}"),
+                ));
+            }
+        }
+        let (security, unused_jaas_options) =
+            built.map_err(|invalid| config_error(properties, invalid.key, invalid.message))?;
+
+        let warning = |entry: &Property, what| Warning {
+            file: properties.file().to_owned(),
+            line: entry.line,
+            key: entry.key.clone(),
+            what,
+        };
+        let mut warnings: Vec<_> = entries()
+            .filter(|entry| !options.is_used(&entry.key))
+            .map(|entry| warning(entry, security.ignored(&entry.key)))
+            .collect();
+        if !unused_jaas_options.is_empty()
+            && let Some(entry) = properties.get(jaas::KEY).or(properties.get(PROTOCOL))
+        {
+            let names = unused_jaas_options.join(", ");
+            warnings.push(warning(
+                entry,
+                format!("uses JAAS options that are ignored: {names}"),
+            ));
+        }
+        Ok((security, warnings))
+    }
+
+    /// Also returns the names of the JAAS options that were not read.
+    fn build(options: &Options, env: &Environment) -> Result<(Self, Vec<String>), Invalid> {
+        let protocols = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
+        let protocol = options.one_of(PROTOCOL, &protocols)?.unwrap_or("PLAINTEXT");
+        let tls = protocol
+            .ends_with("SSL")
+            .then(|| TlsClient::new(options, env))
+            .transpose()?;
+        if !protocol.starts_with("SASL") {
+            return Ok((Self { tls, sasl: None }, Vec::new()));
+        }
+        let module = jaas::load(options, env, "KafkaClient")?;
+        let sasl = Some(SaslClient::new(options, &module, env)?);
+        Ok((
+            Self { tls, sasl },
+            module.options.unused().map(str::to_owned).collect(),
+        ))
+    }
+
+    fn ignored(&self, key: &str) -> String {
+        let layer_is_enabled = if key.starts_with("ssl.") {
+            self.tls.is_some()
+        } else {
+            self.sasl.is_some()
+        };
+        if layer_is_enabled {
+            "is ignored: it is unknown, or has no effect with the other settings".to_owned()
+        } else {
+            format!("is ignored: connections are {}", self.protocol())
+        }
+    }
+}
+
+fn config_error(properties: &Properties, key: &str, what: String) -> ConfigError {
+    let entry = properties.get(key);
+    // Inline PEM is too long to show, and may contain a private key.
+    let is_shown = |entry: &&Property| !is_secret(key) && !entry.value.contains("-----");
+    let as_written = |entry: &Property| properties.template(key).unwrap_or(&entry.value).to_owned();
+    ConfigError::Problems(vec![Problem {
+        file: properties.file().to_owned(),
+        line: entry.map(|entry| entry.line),
+        key: key.to_owned(),
+        value: entry.filter(is_shown).map(as_written),
+        what,
+    }])
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

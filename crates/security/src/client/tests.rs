@@ -1,0 +1,109 @@
+use super::*;
+
+const PLAIN: &str = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n\
+    sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required \
+    username=alice password=hunter2;\n";
+
+pub(crate) fn load(text: &str) -> Result<(ClientSecurity, Vec<Warning>), String> {
+    let properties = Properties::parse("f", text).expect("valid syntax");
+    ClientSecurity::load(&properties, &Environment::for_test(&[]))
+        .map_err(|error| error.to_string())
+}
+
+#[test]
+fn debug_output_contains_no_secret() {
+    let loaded = format!("{:?}", load(PLAIN).expect("valid"));
+    assert!(
+        loaded.contains("PLAIN") && !loaded.contains("hunter2"),
+        "{loaded}"
+    );
+}
+
+#[test]
+fn every_unused_setting_gets_a_warning() {
+    let text = PLAIN.replace(';', " debug=true;") + "ssl.key.password=hunter2\nsasl.mechanisms=x";
+    let (_, warnings) = load(&text).expect("valid");
+    assert_eq!(
+        Vec::from_iter(warnings.iter().map(ToString::to_string)),
+        [
+            "f:4: ssl.key.password is ignored: connections are SASL_PLAINTEXT",
+            "f:5: sasl.mechanisms is ignored: it is unknown, or has no effect with the other settings",
+            "f:3: sasl.jaas.config uses JAAS options that are ignored: debug",
+        ]
+    );
+}
+
+#[test]
+fn invalid_settings_are_rejected_by_name() {
+    for line in [
+        "security.protocol=",
+        "security.protocol=SASL",
+        "sasl.mechanism=plain",
+        "sasl.mechanism=GSSAPI",
+        "sasl.login.class=com.example.Login",
+        "sasl.login.callback.handler.class=com.example.Handler",
+        "sasl.client.callback.handler.class=com.example.Handler",
+    ] {
+        let error = load(&format!("{PLAIN}{line}")).expect_err(line);
+        assert!(error.starts_with(&format!("f:4: {line}: ")), "{error}");
+    }
+}
+
+/// The first SASL message to an MSK broker, for PLAIN overridden by `text`.
+fn first_message(text: &str) -> String {
+    let properties = Properties::parse("f", &format!("{PLAIN}{text}")).expect("valid syntax");
+    let env =
+        Environment::for_test(&[("AWS_ACCESS_KEY_ID", "KEY"), ("AWS_SECRET_ACCESS_KEY", "s")]);
+    let (security, warnings) = ClientSecurity::load(&properties, &env).expect("valid");
+    assert!(warnings.is_empty(), "{warnings:?}");
+    let exchange = security
+        .sasl()
+        .expect("SASL")
+        .start("b-1.kafka.eu-west-1.amazonaws.com");
+    let message = exchange
+        .and_then(|mut exchange| exchange.step(b""))
+        .expect("a login");
+    String::from_utf8(message.expect("a message")).expect("UTF-8")
+}
+
+const OAUTH: &str = "sasl.mechanism=OAUTHBEARER\n\
+    sasl.jaas.config=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required";
+
+#[test]
+fn both_msk_configurations_send_a_signed_request() {
+    let payload = first_message(
+        "sasl.mechanism=AWS_MSK_IAM\n\
+         sasl.jaas.config=software.amazon.msk.auth.iam.IAMLoginModule required;\n\
+         sasl.client.callback.handler.class=software.amazon.msk.auth.iam.IAMClientCallbackHandler",
+    );
+    assert!(
+        payload.contains(r#""x-amz-credential":"KEY/"#) && payload.contains("/eu-west-1/"),
+        "{payload}"
+    );
+
+    let handler =
+        "callback.handler.class=software.amazon.msk.auth.iam.IAMOAuthBearerLoginCallbackHandler";
+    let message = first_message(&format!(
+        "{OAUTH};\nsasl.login.{handler}\nsasl.client.{handler}"
+    ));
+    // The base64 form of "https://kafka.eu-west-1."
+    assert!(
+        message.contains("auth=Bearer aHR0cHM6Ly9rYWZrYS5ldS13ZXN0LTEu"),
+        "{message}"
+    );
+}
+
+#[test]
+fn oauth_extensions_follow_the_token() {
+    let message = first_message(&format!(
+        "{OAUTH} oauth.access.token=t oauth.sasl.extension.pool=p-1;\n\
+         sasl.login.callback.handler.class=io.strimzi.kafka.oauth.client.JaasClientOauthLoginCallbackHandler"
+    ));
+    assert_eq!(message, "n,,\x01auth=Bearer t\x01pool=p-1\x01\x01");
+}
+
+#[cfg(not(feature = "tls"))]
+#[test]
+fn tls_is_rejected_without_the_feature() {
+    assert!(load("security.protocol=SSL").is_err_and(|error| error.contains("no TLS support")));
+}

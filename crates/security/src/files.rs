@@ -1,0 +1,28 @@
+//! Size-limited reads.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+/// The limit for key stores, JAAS files, tokens and HTTP responses.
+pub(crate) const MAX_BYTES: usize = 8 << 20;
+
+pub(crate) fn read(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    File::open(path)?
+        .take(MAX_BYTES as u64 + 1)
+        .read_to_end(&mut bytes)?;
+    if bytes.len() > MAX_BYTES {
+        return Err(io::Error::other(format!(
+            "larger than {} MiB",
+            MAX_BYTES >> 20
+        )));
+    }
+    Ok(bytes)
+}
+
+/// Reads a text file without its trailing whitespace. The error names the path.
+pub(crate) fn read_text(path: &str) -> Result<String, String> {
+    let bytes = read(path).map_err(|error| format!("failed to read {path}: {error}"))?;
+    Ok(klamm_config::decode(&bytes).trim_end().to_owned())
+}

@@ -1,0 +1,227 @@
+//! SASL mechanisms, and their selection from Kafka's properties.
+//!
+//! Java class names act as switches: a known class selects the equivalent built-in behavior, and
+//! any other is rejected.
+
+pub(crate) mod gssapi;
+mod iam;
+pub(crate) mod oauth;
+mod plain;
+pub(crate) mod scram;
+
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
+
+use sha2::{Sha256, Sha512};
+
+use crate::SecurityError;
+use crate::environment::Environment;
+use crate::error::Invalid;
+use crate::jaas::LoginModule;
+use crate::options::Options;
+
+const MECHANISM: &str = "sasl.mechanism";
+const LOGIN_HANDLER: &str = "sasl.login.callback.handler.class";
+const CLIENT_HANDLER: &str = "sasl.client.callback.handler.class";
+const UNKNOWN_CLASS: &str =
+    "klamm cannot load Java classes, and has no built-in equivalent of this one for the mechanism";
+
+/// Each login module, with the mechanisms that can use its credentials.
+const LOGIN_MODULES: &[(&str, &[&str])] = &[
+    (
+        "org.apache.kafka.common.security.plain.PlainLoginModule",
+        PASSWORD_MECHANISMS,
+    ),
+    (
+        "org.apache.kafka.common.security.scram.ScramLoginModule",
+        PASSWORD_MECHANISMS,
+    ),
+    (
+        "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule",
+        &["OAUTHBEARER"],
+    ),
+    ("com.sun.security.auth.module.Krb5LoginModule", &["GSSAPI"]),
+    (
+        "software.amazon.msk.auth.iam.IAMLoginModule",
+        &["AWS_MSK_IAM"],
+    ),
+];
+const PASSWORD_MECHANISMS: &[&str] = &["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"];
+
+/// One authentication, as a sequence of messages.
+pub trait SaslExchange: Send {
+    /// Takes the server's last message, which is empty in the first call. Returns the next message
+    /// to send, or `None` once authentication is complete. May block.
+    fn step(&mut self, challenge: &[u8]) -> Result<Option<Vec<u8>>, SecurityError>;
+}
+
+/// A mechanism with its credentials.
+trait Mechanism: Send + Sync {
+    fn start(&self, host: &str) -> Result<Box<dyn SaslExchange>, SecurityError>;
+
+    /// The settings to check when the server rejects the credentials.
+    fn advice(&self) -> &'static str {
+        "check the username and password in sasl.jaas.config"
+    }
+}
+
+/// A client's SASL mechanism and credentials. Clones share cached tokens.
+#[derive(Clone)]
+pub struct SaslClient {
+    name: &'static str,
+    mechanism: Arc<dyn Mechanism>,
+}
+
+impl SaslClient {
+    pub(crate) fn new(
+        options: &Options,
+        module: &LoginModule,
+        env: &Environment,
+    ) -> Result<Self, Invalid> {
+        let name = mechanism_name(options, module)?;
+        let mechanism: Arc<dyn Mechanism> = match name {
+            "PLAIN" => Arc::new(module.read(plain::Plain::new)?),
+            "SCRAM-SHA-256" => Arc::new(module.read(scram::Scram::new::<Sha256>)?),
+            "SCRAM-SHA-512" => Arc::new(module.read(scram::Scram::new::<Sha512>)?),
+            "GSSAPI" => Arc::new(gssapi::Kerberos::new(options, module, env)?),
+            "OAUTHBEARER" if options.get(LOGIN_HANDLER) != Some(iam::OAUTH_HANDLER) => {
+                Arc::new(oauth::OAuth::new(options, module, env)?)
+            }
+            _ => Arc::new(iam::Iam::new(name, options, module, env)?),
+        };
+        // A mechanism reads the class settings for which it knows a class.
+        for key in [LOGIN_HANDLER, CLIENT_HANDLER, "sasl.login.class"] {
+            if !options.is_used(key) {
+                options.reject(&[key], UNKNOWN_CLASS)?;
+            }
+        }
+        Ok(Self { name, mechanism })
+    }
+
+    /// The value of `sasl.mechanism`.
+    pub fn mechanism(&self) -> &'static str {
+        self.name
+    }
+
+    /// Starts an authentication with `host`. Blocks if it has to fetch a token or credentials.
+    pub fn start(&self, host: &str) -> Result<Box<dyn SaslExchange>, SecurityError> {
+        self.mechanism.start(host)
+    }
+
+    /// The error for a server's rejection with `message`.
+    pub fn rejection(&self, message: &str) -> SecurityError {
+        let report = format!(
+            "the server rejected the {} credentials ({message:?})",
+            self.name
+        );
+        // Amazon MSK reports its connection rate limit as an authentication failure.
+        if message.contains("Too many connects") {
+            return SecurityError::Unavailable(report);
+        }
+        SecurityError::Authentication(format!("{report}; {}", self.mechanism.advice()))
+    }
+}
+
+impl fmt::Debug for SaslClient {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SaslClient")
+            .field("mechanism", &self.name)
+            .finish_non_exhaustive()
+    }
+}
+
+fn mechanism_name(options: &Options, module: &LoginModule) -> Result<&'static str, Invalid> {
+    let class = &module.class;
+    let Some((_, mechanisms)) = LOGIN_MODULES.iter().find(|(known, _)| known == class) else {
+        return Err(module.invalid(format!(
+            "unsupported login module {class}: klamm cannot load Java classes"
+        )));
+    };
+    let name = options.raw(MECHANISM).unwrap_or("GSSAPI");
+    mechanisms
+        .iter()
+        .copied()
+        .find(|&known| known == name)
+        .ok_or_else(|| {
+            Invalid::new(
+                MECHANISM,
+                format!("the value must be {} for {class}", mechanisms.join(" or ")),
+            )
+        })
+}
+
+/// Fails if `key` names a class that is not in `known`.
+fn check_class(options: &Options, key: &'static str, known: &[&str]) -> Result<(), Invalid> {
+    match options.get(key) {
+        Some(class) if !known.contains(&class) => Err(Invalid::new(key, UNKNOWN_CLASS)),
+        _ => Ok(()),
+    }
+}
+
+/// An exchange of one message, which the server accepts or rejects with an error code.
+struct SingleMessage(Option<Vec<u8>>);
+
+impl SaslExchange for SingleMessage {
+    fn step(&mut self, _: &[u8]) -> Result<Option<Vec<u8>>, SecurityError> {
+        Ok(self.0.take())
+    }
+}
+
+/// A fetched credential that connections share until it is due for a refresh.
+struct Cache<T>(Mutex<Option<(T, Instant)>>);
+
+impl<T: Clone> Cache<T> {
+    fn new() -> Self {
+        Self(Mutex::new(None))
+    }
+
+    /// `fetch` returns a value and how long to reuse it. Concurrent callers wait for one fetch.
+    fn fresh(
+        &self,
+        fetch: impl FnOnce() -> Result<(T, Duration), SecurityError>,
+    ) -> Result<T, SecurityError> {
+        let mut cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = Instant::now();
+        if let Some((value, _)) = cached.as_ref().filter(|(_, refresh_at)| now < *refresh_at) {
+            return Ok(value.clone());
+        }
+        let (value, reuse) = fetch()?;
+        *cached = now
+            .checked_add(reuse)
+            .map(|refresh_at| (value.clone(), refresh_at));
+        Ok(value)
+    }
+}
+
+pub(crate) fn unix_time() -> u64 {
+    SystemTime::UNIX_EPOCH
+        .elapsed()
+        .unwrap_or_default()
+        .as_secs()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credential_is_fetched_again_only_when_due() {
+        let cache = Cache::new();
+        let fetch = |value: u8, seconds| cache.fresh(|| Ok((value, Duration::from_secs(seconds))));
+        assert_eq!(
+            [fetch(1, 0), fetch(2, 86_400), fetch(3, 0)],
+            [Ok(1), Ok(2), Ok(2)]
+        );
+    }
+
+    #[test]
+    fn token_lifetime_is_the_shorter_of_exp_and_expires_in() {
+        // The claims are {"exp":100}.
+        let body = br#"{"access_token":"e30.eyJleHAiOjEwMH0.","expires_in":60}"#;
+        for (now, seconds) in [(0, 60), (90, 10), (200, 0)] {
+            let (_, lifetime) = oauth::parse_token_response(200, body, now).expect("a token");
+            assert_eq!(lifetime.as_secs(), seconds);
+        }
+    }
+}

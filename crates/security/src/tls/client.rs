@@ -1,0 +1,202 @@
+//! The client side of TLS: server verification, and the diagnosis of failed handshakes.
+
+use std::io::{self, Read, Write};
+use std::net::IpAddr;
+
+use openssl::asn1::Asn1Time;
+use openssl::error::ErrorStack;
+use openssl::ssl::{self, Ssl, SslContext, SslMethod, SslRef, SslStream, SslVerifyMode};
+use openssl::x509::verify::X509CheckFlags;
+use openssl::x509::{X509Ref, X509VerifyResult};
+
+use super::{context, reason};
+use crate::SecurityError;
+use crate::environment::Environment;
+use crate::error::Invalid;
+use crate::options::Options;
+
+const IDENTIFICATION: &str = "ssl.endpoint.identification.algorithm";
+
+/// A client's TLS settings, with its stores loaded.
+#[derive(Clone, Debug)]
+pub struct TlsClient {
+    context: SslContext,
+    verify_host: bool,
+}
+
+impl TlsClient {
+    pub(crate) fn new(options: &Options, env: &Environment) -> Result<Self, Invalid> {
+        let algorithm = options
+            .one_of(IDENTIFICATION, &["https", ""])
+            .map_err(|_| {
+                Invalid::new(
+                    IDENTIFICATION,
+                    "the value must be https, or empty to skip the host name check",
+                )
+            })?;
+        let mut context = context::builder(SslMethod::tls_client(), options, env)?;
+        context.set_verify(SslVerifyMode::PEER);
+        Ok(Self {
+            context: context.build(),
+            verify_host: algorithm != Some(""),
+        })
+    }
+
+    /// Creates the state of one connection to `host`. Hidden, like the other methods for `klamm-net`,
+    /// to keep the `openssl` crate out of the stable API.
+    #[doc(hidden)]
+    pub fn session(&self, host: &str) -> Result<Ssl, SecurityError> {
+        let host = host.trim_end_matches('.');
+        // OpenSSL would skip the check for an empty name, and match any subdomain for a leading dot.
+        if host.is_empty() || host.starts_with('.') || host.contains('\0') {
+            return Err(SecurityError::Tls(format!("invalid host name {host:?}")));
+        }
+        self.configure(host)
+            .map_err(|error| SecurityError::Tls(reason(&error).to_owned()))
+    }
+
+    fn configure(&self, host: &str) -> Result<Ssl, ErrorStack> {
+        let mut ssl = Ssl::new(&self.context)?;
+        if let Ok(address) = host.parse::<IpAddr>() {
+            if self.verify_host {
+                ssl.param_mut().set_ip(address)?;
+            }
+            return Ok(ssl);
+        }
+        ssl.set_hostname(host)?;
+        if self.verify_host {
+            // OpenSSL 4 ignores the common name without this flag. With it, the common name also
+            // overrules DNS names that do not match, so the callback rejects that case.
+            ssl.param_mut()
+                .set_hostflags(X509CheckFlags::ALWAYS_CHECK_SUBJECT);
+            ssl.param_mut().set_host(host)?;
+            let host = host.to_ascii_lowercase();
+            ssl.set_verify_callback(SslVerifyMode::PEER, move |verified, chain| {
+                if verified
+                    && chain.error_depth() == 0
+                    && !chain
+                        .current_cert()
+                        .is_some_and(|leaf| dns_names_allow(leaf, &host))
+                {
+                    chain.set_error(X509VerifyResult::APPLICATION_VERIFICATION);
+                    return false;
+                }
+                verified
+            });
+        }
+        Ok(ssl)
+    }
+
+    pub(crate) fn connect_blocking<S: Read + Write>(
+        &self,
+        host: &str,
+        stream: S,
+    ) -> Result<SslStream<S>, SecurityError> {
+        let mut stream = SslStream::new(self.session(host)?, stream)
+            .map_err(|error| SecurityError::Tls(reason(&error).to_owned()))?;
+        match stream.connect() {
+            Ok(()) => Ok(stream),
+            Err(error) => Err(self.handshake_error(host, stream.ssl(), &error)),
+        }
+    }
+
+    /// Explains a failed handshake.
+    #[doc(hidden)]
+    pub fn handshake_error(&self, host: &str, ssl: &SslRef, error: &ssl::Error) -> SecurityError {
+        if ssl.verify_result() != X509VerifyResult::OK {
+            return SecurityError::Tls(verification_failure(host, ssl.verify_result()));
+        }
+        self.protocol_error(error).unwrap_or_else(|| {
+            // A server that has sent its certificate does use TLS.
+            let advice = match ssl.peer_cert_chain() {
+                Some(_) => "it may require another client certificate: check ssl.keystore.location",
+                None => "the listener may not use TLS: check security.protocol and the port",
+            };
+            SecurityError::Unavailable(format!(
+                "the server closed the connection during the TLS handshake; {advice}"
+            ))
+        })
+    }
+
+    /// Explains a failure of the first read, which is when a TLS 1.3 client learns that its
+    /// certificate was rejected. Returns `None` for ordinary I/O errors.
+    #[doc(hidden)]
+    pub fn first_read_error(&self, error: &io::Error) -> Option<SecurityError> {
+        self.protocol_error(error.get_ref()?.downcast_ref()?)
+    }
+
+    fn protocol_error(&self, error: &ssl::Error) -> Option<SecurityError> {
+        let reason = reason(error.ssl_error()?);
+        let message = match reason.split_once("alert ") {
+            Some((_, alert)) if alert.contains("certificate") || alert == "unknown ca" => {
+                self.client_certificate_failure(alert)
+            }
+            Some((_, "protocol version")) => {
+                "no TLS version in common with the server; check ssl.enabled.protocols".to_owned()
+            }
+            Some((_, alert)) => format!(
+                "the server sent the alert \"{alert}\"; check ssl.cipher.suites, ssl.enabled.protocols and ssl.keystore.location"
+            ),
+            None if reason.contains("unexpected eof") => return None,
+            None => {
+                format!("{reason}; check security.protocol, ssl.enabled.protocols and the port")
+            }
+        };
+        Some(SecurityError::Tls(message))
+    }
+
+    fn client_certificate_failure(&self, alert: &str) -> String {
+        match self.context.certificate().map(X509Ref::not_after) {
+            None => "the server requires a client certificate; set ssl.keystore.location to a store with a private key".to_owned(),
+            Some(expiry) if Asn1Time::days_from_now(0).is_ok_and(|now| expiry < now) => {
+                format!("the client certificate expired on {expiry}; renew the one in ssl.keystore.location")
+            }
+            Some(_) => format!(
+                "the server rejected the client certificate ({alert}); check ssl.keystore.location and the server's trust store"
+            ),
+        }
+    }
+}
+
+fn verification_failure(host: &str, result: X509VerifyResult) -> String {
+    // OpenSSL's X509_V_ERR codes.
+    const NOT_YET_VALID: i32 = 9;
+    const EXPIRED: i32 = 10;
+    const REJECTED_BY_CALLBACK: i32 = 50;
+    const HOSTNAME_MISMATCH: i32 = 62;
+    const IP_ADDRESS_MISMATCH: i32 = 64;
+    match result.as_raw() {
+        NOT_YET_VALID => "the server's certificate is not valid yet; check this machine's clock".to_owned(),
+        EXPIRED => "the server's certificate or its issuer has expired; renew it in the server's ssl.keystore.location, \
+                    or check this machine's clock".to_owned(),
+        REJECTED_BY_CALLBACK | HOSTNAME_MISMATCH | IP_ADDRESS_MISMATCH => format!(
+            "the server's certificate is not valid for {host}; connect with a name that it lists, \
+             or leave {IDENTIFICATION} empty to skip this check"
+        ),
+        _ => format!("the server's certificate is not trusted ({result}); check that ssl.truststore.location contains its CA"),
+    }
+}
+
+/// Whether a certificate has no DNS names, or one that matches the lower-case `host`.
+fn dns_names_allow(certificate: &X509Ref, host: &str) -> bool {
+    let alternatives = certificate.subject_alt_names();
+    let mut names = alternatives
+        .iter()
+        .flatten()
+        .filter_map(|name| name.dnsname())
+        .peekable();
+    names.peek().is_none() || names.any(|name| name_matches(&name.to_ascii_lowercase(), host))
+}
+
+fn name_matches(pattern: &str, host: &str) -> bool {
+    let Some((prefix, suffix)) = pattern.split_once('*') else {
+        return pattern == host;
+    };
+    let wildcard = host
+        .strip_prefix(prefix)
+        .and_then(|rest| rest.strip_suffix(suffix));
+    wildcard.is_some_and(|label| !label.contains('.'))
+}
+
+#[cfg(test)]
+mod tests;
