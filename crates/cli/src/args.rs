@@ -88,7 +88,8 @@ pub(crate) struct ManArgs {
 pub(crate) struct ConnectionArgs {
     /// Brokers to connect to first.
     ///
-    /// One reachable broker is enough. Overrides bootstrap.servers in --command-config.
+    /// One reachable broker is enough. Overrides bootstrap.servers in --command-config. Defaults to
+    /// $KLAMM_BOOTSTRAP_SERVER, except for drill.
     #[arg(long, value_name = "HOST:PORT,...")]
     pub(crate) bootstrap_server: Option<String>,
 
@@ -104,6 +105,8 @@ pub(crate) struct ConnectionArgs {
     pub(crate) bootstrap_controller: Option<String>,
 
     /// Client properties file, in the format of Apache Kafka's tools.
+    ///
+    /// Holds the TLS and SASL settings (docs/security.md). Defaults to $KLAMM_COMMAND_CONFIG.
     #[arg(long, value_name = "FILE")]
     pub(crate) command_config: Option<PathBuf>,
 
@@ -120,6 +123,10 @@ pub(crate) struct ConnectionArgs {
     /// Overrides default.api.timeout.ms in --command-config. The default is 30s.
     #[arg(long, value_name = "DURATION", value_parser = duration::parse_positive)]
     pub(crate) timeout: Option<Duration>,
+
+    /// Trace each step of connecting, including TLS and SASL, on standard error.
+    #[arg(long)]
+    pub(crate) verbose: bool,
 }
 
 /// The output format.

@@ -1,107 +1,118 @@
+//! Turns the connection flags, the environment and the client properties file into a client.
+
+use std::path::Path;
 use std::time::Duration;
 
-use klamm_client::{Admin, Bootstrap, ClientConfig, ClientError, ServerAddress};
-use klamm_config::{ClientSettings, Properties, Values};
+use klamm_client::{Admin, Bootstrap, BuildError, ClientBuilder, ClientError, ServerAddress};
+use klamm_config::Properties;
 
 use crate::args::ConnectionArgs;
 use crate::errors::Problem;
 use crate::output::Output;
 use crate::properties;
 
-/// What Apache's tool waits where neither a flag nor the file says it.
+const BOOTSTRAP_VARIABLE: &str = "KLAMM_BOOTSTRAP_SERVER";
+const CONFIG_VARIABLE: &str = "KLAMM_COMMAND_CONFIG";
+
+/// The default timeout of Apache's tool.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What Apache's tool gives one request of it, so that a lost one can be sent again in time.
+/// The default request timeout of Apache's tool, which leaves time to retry a lost request.
 const DEFAULT_REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The cluster that a command is about, not yet connected to.
+/// The cluster that a command operates on, before connecting.
 #[derive(Clone, Debug)]
 pub(crate) struct Target {
-    config: ClientConfig,
+    client: ClientBuilder,
 }
 
 impl Target {
-    /// Reads the properties file, if there is one, and joins it with the flags. Warnings are said
-    /// at once.
+    /// Loads the properties file, if any, applies the flags, and prints the warnings.
     pub(crate) fn new(args: &ConnectionArgs, out: &Output) -> Result<Self, Problem> {
+        Self::load(args, out, true)
+    }
+
+    /// Like [`Target::new`], but the environment cannot select the cluster.
+    pub(crate) fn without_default_cluster(
+        args: &ConnectionArgs,
+        out: &Output,
+    ) -> Result<Self, Problem> {
+        Self::load(args, out, args.bootstrap_server.is_some())
+    }
+
+    fn load(args: &ConnectionArgs, out: &Output, use_environment: bool) -> Result<Self, Problem> {
+        if args.verbose {
+            trace_connections();
+        }
         if args.admin_config.is_some() {
             out.warn("--admin.config is deprecated: use --command-config");
         }
-        let properties = match args.command_config.as_ref().or(args.admin_config.as_ref()) {
-            Some(path) => properties::read(path, "--command-config")?,
-            None => Properties::empty(),
+        let variable =
+            |name| std::env::var_os(name).filter(|value| use_environment && !value.is_empty());
+        let properties = match (config_flag(args), variable(CONFIG_VARIABLE)) {
+            (Some(path), _) => properties::read(path, "--command-config")?,
+            (None, Some(path)) => properties::read(path.as_ref(), CONFIG_VARIABLE)?,
+            (None, None) => Properties::empty(),
         };
-        let (target, warnings) = Self::join(args, &properties)?;
-        for warning in &warnings {
-            out.warn(warning);
+        let default_servers = variable(BOOTSTRAP_VARIABLE).map(|list| list.display().to_string());
+        let target = Self::merge(args, &properties, default_servers.as_deref())?;
+        for warning in &target.client.warnings {
+            out.warn(&warning.to_string());
         }
         Ok(target)
     }
 
-    /// Flags win over the file; the second part is what a person should know about the file.
-    fn join(
+    /// Flags take precedence over the file.
+    fn merge(
         args: &ConnectionArgs,
         properties: &Properties,
-    ) -> Result<(Self, Vec<String>), Problem> {
-        let (settings, values) = ClientSettings::read(properties).map_err(|error| {
-            Problem::misuse("the client's properties file cannot be used")
-                .because(error.to_string())
-        })?;
-        let bootstrap = bootstrap(args, &settings, &values, properties)?;
-        let timeout = match args.timeout {
-            Some(timeout) => timeout,
-            None if settings.api_timeout_is_given => settings.default_api_timeout,
-            None if settings.request_timeout_is_given => {
-                DEFAULT_TIMEOUT.max(settings.request_timeout)
-            }
-            None => DEFAULT_TIMEOUT,
-        };
-        let request_timeout = if settings.request_timeout_is_given {
-            settings.request_timeout
-        } else {
-            DEFAULT_REQUEST_TIMEOUT
-        };
-        let config = ClientConfig {
-            client_id: settings.client_id,
-            request_timeout,
-            default_api_timeout: timeout,
-            retries: settings.retries,
-            retry_backoff: settings.retry_backoff,
-            retry_backoff_max: settings.retry_backoff_max,
-            reconnect_backoff: settings.reconnect_backoff,
-            reconnect_backoff_max: settings.reconnect_backoff_max,
-            connect_timeout: settings.connection_setup_timeout,
-            ..ClientConfig::new(bootstrap)
-        };
-        let warnings = values.warnings().iter().map(ToString::to_string).collect();
-        Ok((Self { config }, warnings))
+        default_servers: Option<&str>,
+    ) -> Result<Self, Problem> {
+        let bootstrap = bootstrap_override(args, properties, default_servers)?;
+        let mut client =
+            ClientBuilder::from_properties(properties, bootstrap).map_err(|error| match error {
+                BuildError::NoBootstrap => Problem::misuse("no server is named").next(
+                    "name a broker with --bootstrap-server host:port, or in --command-config",
+                ),
+                BuildError::InvalidBootstrap(message) => Problem::misuse(message),
+                error => Problem::misuse("the client's properties file cannot be used")
+                    .because(error.to_string()),
+            })?;
+        let config = &mut client.config;
+        if properties.get("request.timeout.ms").is_none() {
+            config.request_timeout = DEFAULT_REQUEST_TIMEOUT;
+        }
+        if let Some(timeout) = args.timeout {
+            config.default_api_timeout = timeout;
+        } else if properties.get("default.api.timeout.ms").is_none() {
+            config.default_api_timeout = DEFAULT_TIMEOUT.max(config.request_timeout);
+        }
+        Ok(Self { client })
     }
 
-    /// Whether it is reached through its controllers, which serve no metadata.
+    /// Whether the bootstrap servers are controllers, which serve no metadata.
     pub(crate) fn is_controllers(&self) -> bool {
-        matches!(self.config.bootstrap, Bootstrap::Controllers(_))
+        matches!(self.client.config.bootstrap, Bootstrap::Controllers(_))
     }
 
-    /// How long a call may take.
+    /// The timeout of one call, including its retries.
     pub(crate) fn timeout(&self) -> Duration {
-        self.config.default_api_timeout
+        self.client.config.default_api_timeout
     }
 
-    /// What a client of it needs to know.
-    pub(crate) fn config(&self) -> &ClientConfig {
-        &self.config
+    /// The builder for further clients with the same security settings.
+    pub(crate) fn client(&self) -> &ClientBuilder {
+        &self.client
     }
 
-    /// Connects to the first server that answers.
+    /// Connects to the first server that responds.
     pub(crate) async fn connect(&self) -> Result<Admin, Problem> {
-        Admin::connect(self.config.clone())
-            .await
-            .map_err(|error| client_problem("the cluster could not be reached", &error))
+        let admin = self.client.admin().await;
+        admin.map_err(|error| client_problem("the cluster could not be reached", &error))
     }
 }
 
-/// What a client's error is to a person. Its text names the server, the cause and mostly a next
-/// step.
+/// Reports a client error, whose text names the server, the cause and usually the next step.
 pub(crate) fn client_problem(what: &str, error: &ClientError) -> Problem {
     let problem = Problem::failure(what).because(error.to_string());
     match error {
@@ -116,34 +127,70 @@ pub(crate) fn client_problem(what: &str, error: &ClientError) -> Problem {
     }
 }
 
-fn bootstrap(
-    args: &ConnectionArgs,
-    settings: &ClientSettings,
-    values: &Values,
-    properties: &Properties,
-) -> Result<Bootstrap, Problem> {
-    let flag = |name: &str, list: &str| {
-        ServerAddress::parse_list(list).map_err(|error| Problem::misuse(format!("{name}: {error}")))
-    };
-    let key = |name: &str, list: &[String]| {
-        let line = values.line(name).unwrap_or(0);
-        ServerAddress::parse_list(&list.join(",")).map_err(|error| {
-            let error = properties.redact(name, &error.to_string());
-            Problem::misuse(format!("{}:{line}: {name}: {error}", properties.file()))
-        })
-    };
-    if let Some(list) = &args.bootstrap_server {
-        flag("--bootstrap-server", list).map(Bootstrap::Brokers)
-    } else if let Some(list) = &args.bootstrap_controller {
-        flag("--bootstrap-controller", list).map(Bootstrap::Controllers)
-    } else if values.is_given("bootstrap.servers") {
-        key("bootstrap.servers", &settings.bootstrap_servers).map(Bootstrap::Brokers)
-    } else if values.is_given("bootstrap.controllers") {
-        key("bootstrap.controllers", &settings.bootstrap_controllers).map(Bootstrap::Controllers)
-    } else {
-        Err(Problem::misuse("no server is named")
-            .next("name a broker with --bootstrap-server host:port, or in --command-config"))
+/// Re-executes klamm with `KRB5_CONFIG` set, if `KAFKA_OPTS` names a different `krb5.conf`. Must be
+/// called before any input is read.
+pub(crate) fn apply_krb5_config() {
+    use std::os::unix::process::CommandExt;
+
+    if let Some(path) = klamm_security::required_krb5_config()
+        && let Ok(program) = std::env::current_exe()
+    {
+        // If this fails, a Kerberos login reports that KRB5_CONFIG must be set.
+        let _ = std::process::Command::new(program)
+            .args(std::env::args_os().skip(1))
+            .env("KRB5_CONFIG", path)
+            .exec();
     }
+}
+
+fn trace_connections() {
+    // Fails only if the command has set up its own logging.
+    let _ = tracing_subscriber::fmt()
+        .with_max_level(tracing::Level::DEBUG)
+        .with_timer(tracing_subscriber::fmt::time::uptime())
+        .with_target(false)
+        .with_ansi(false)
+        .log_internal_errors(false)
+        .with_writer(std::io::stderr)
+        .try_init();
+}
+
+fn config_flag(args: &ConnectionArgs) -> Option<&Path> {
+    args.command_config
+        .as_deref()
+        .or(args.admin_config.as_deref())
+}
+
+/// The bootstrap list that takes precedence over the file's, if any.
+fn bootstrap_override(
+    args: &ConnectionArgs,
+    properties: &Properties,
+    default_servers: Option<&str>,
+) -> Result<Option<Bootstrap>, Problem> {
+    let parse = |origin: &str, list: &str| {
+        ServerAddress::parse_list(list)
+            .map_err(|error| Problem::misuse(format!("{origin}: {error}")))
+    };
+    // A leftover variable must not redirect a command whose file, given by flag, names its cluster.
+    let file_names_cluster = config_flag(args).is_some()
+        && properties
+            .get("bootstrap.servers")
+            .or(properties.get("bootstrap.controllers"))
+            .is_some();
+    Ok(Some(
+        match (
+            &args.bootstrap_server,
+            &args.bootstrap_controller,
+            default_servers,
+        ) {
+            (Some(list), ..) => Bootstrap::Brokers(parse("--bootstrap-server", list)?),
+            (_, Some(list), _) => Bootstrap::Controllers(parse("--bootstrap-controller", list)?),
+            (.., Some(list)) if !file_names_cluster => {
+                Bootstrap::Brokers(parse(BOOTSTRAP_VARIABLE, list)?)
+            }
+            _ => return Ok(None),
+        },
+    ))
 }
 
 #[cfg(test)]

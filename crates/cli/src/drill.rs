@@ -41,12 +41,17 @@ struct Drilled {
 
 pub(crate) fn run(args: &DrillArgs, out: &Output) -> Result<Exit, Problem> {
     args.check()?;
+    let level = if args.connection.verbose {
+        node::LogLevel::Debug
+    } else {
+        args.log_level
+    };
+    crate::logging::init(level.into())?;
     let target = match args.is_elsewhere() {
         true => Some(target(args, out)?),
         false => None,
     };
     let page = args.html.as_deref().map(PageFile::open).transpose()?;
-    crate::logging::init(args.log_level.into())?;
     let drilled = match &target {
         Some(target) => node::run(elsewhere::told(args, target, out))?,
         None => node::run(story::told(args, out))?,
@@ -79,7 +84,8 @@ pub(crate) fn run(args: &DrillArgs, out: &Output) -> Result<Exit, Problem> {
 }
 
 fn target(args: &DrillArgs, out: &Output) -> Result<Target, Problem> {
-    let target = Target::new(&args.connection, out)?;
+    // A drill writes to its cluster, so the command line must name that cluster.
+    let target = Target::without_default_cluster(&args.connection, out)?;
     if target.is_controllers() {
         return Err(
             Problem::misuse("klamm drill does not work with controllers")

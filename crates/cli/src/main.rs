@@ -55,6 +55,7 @@ fn main() -> ExitCode {
             .into();
         }
     };
+    connect::apply_krb5_config();
     let out = Output::detect();
     let result = match &cli.command {
         Command::Elect(args) => elect::run(args, &out),

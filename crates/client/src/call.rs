@@ -186,11 +186,14 @@ impl Call {
         let pause = move |response: &_| R::pause(version, response);
         let server = peer.connection.server().clone();
         match peer.connection.call(version, &request, at, pause).await {
-            Ok(response) => Ok(Answer {
-                response,
-                version,
-                server,
-            }),
+            Ok(response) => {
+                client.pool().record_response();
+                Ok(Answer {
+                    response,
+                    version,
+                    server,
+                })
+            }
             Err(error) => {
                 // A server that does not answer one request holds back the answers behind it. One
                 // that asked for a pause gets it: a new connection would go around it.

@@ -83,7 +83,7 @@ impl Client {
                 Ok(()) => return Ok(client),
                 Err(failed) => failures.extend(failed),
             }
-            if deadline.is_over() || !failures.values().any(ClientError::is_retriable) {
+            if deadline.is_over() || !ClientError::are_retriable(failures.values()) {
                 break;
             }
         }
@@ -263,6 +263,7 @@ impl Client {
         let at = deadline.within(self.config().request_timeout);
         let asked = Cluster::ask(&peer, &self.config().bootstrap, at).await;
         let cluster = asked.inspect_err(|_| self.0.pool.retire(&peer))?;
+        self.0.pool.record_response();
         Ok(self.learned(cluster))
     }
 

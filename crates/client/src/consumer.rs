@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_net::{Connector, TcpConnector};
+use klamm_net::Connector;
 use klamm_protocol::{BrokerId, Offset};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
@@ -21,7 +21,7 @@ use crate::client::Client;
 use crate::errand::Errand;
 use crate::leaders::{Leaders, METADATA_MAX_AGE, ask};
 use crate::retry::{Backoff, Deadline};
-use crate::{ClientConfig, TopicPartition};
+use crate::{ClientBuilder, ClientConfig, TopicPartition};
 use position::Position;
 use requests::{Done, Kind};
 use session::Session;
@@ -86,10 +86,7 @@ impl Consumer {
         config: ClientConfig,
         options: ConsumerOptions,
     ) -> Result<Self, ConsumeError> {
-        let connector = TcpConnector {
-            timeout: config.connect_timeout,
-        };
-        Self::connect_with(config, options, Arc::new(connector)).await
+        ClientBuilder::from(config).consumer(options).await
     }
 
     /// Like [`Consumer::connect`], with another way to reach servers.

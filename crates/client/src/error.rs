@@ -1,7 +1,7 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use klamm_net::{NetError, ServerAddress, VersionsError, seconds};
+use klamm_net::{Cause, NetError, ServerAddress, VersionsError, seconds};
 use klamm_protocol::{ApiKey, BrokerId, ErrorCode, Listener, Request, SmallString, VersionRange};
 use thiserror::Error;
 
@@ -157,9 +157,16 @@ impl ClientError {
             Self::Net(error) => error.cause.is_retriable(),
             Self::Server { code, .. } => code.is_retriable(),
             Self::NoController { .. } => true,
-            Self::NoServer { failures } => failures.iter().any(Self::is_retriable),
+            Self::NoServer { failures } => Self::are_retriable(failures.iter()),
             _ => false,
         }
+    }
+
+    /// Whether to try a set of servers again. Rejected credentials are final even if another server
+    /// was only unreachable, because repeated attempts can lock an account.
+    pub(crate) fn are_retriable<'a>(mut failures: impl Iterator<Item = &'a Self> + Clone) -> bool {
+        let is_rejection = |error: &Self| matches!(error, Self::Net(NetError { cause: Cause::Security(cause), .. }) if !cause.is_retriable());
+        !failures.clone().any(is_rejection) && failures.any(Self::is_retriable)
     }
 
     /// The error code, where a server answered with one.

@@ -34,6 +34,7 @@
 
 mod admin;
 mod api;
+mod builder;
 mod call;
 mod client;
 mod config;
@@ -58,6 +59,7 @@ pub use admin::{
     ListReassignmentsOptions, MAX_ELECTIONS_PER_REQUEST, NewPartitions, NewTopic,
     OngoingReassignment, PartitionDescription, Placement, TopicDescription, TopicSelection,
 };
+pub use builder::{BuildError, ClientBuilder};
 pub use config::{Bootstrap, ClientConfig};
 pub use consumer::{
     ConsumeError, Consumer, ConsumerOptions, IsolationLevel, OffsetReset, PartitionRecords, SeekTo,
@@ -72,6 +74,7 @@ pub use klamm_protocol::{
     ApiKey, BrokerId, Bytes, ErrorCode, LeaderEpoch, Offset, PartitionIndex, SmallString, Uuid,
     VersionRange,
 };
+pub use klamm_security::{ClientSecurity, SecurityError};
 pub use producer::{
     Acks, Delivery, ProduceError, Producer, ProducerOptions, ProducerRecord, RecordMetadata,
 };

@@ -1,4 +1,5 @@
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -45,6 +46,9 @@ pub(crate) struct Pool {
     options: ConnectionOptions,
     request_timeout: Duration,
     backoff: Backoff,
+    /// Whether missing authentication could explain a closed connection: SASL is not configured, and
+    /// no server has yet responded to anything but ApiVersions.
+    may_need_sasl: AtomicBool,
     peers: Mutex<HashMap<ServerAddress, Arc<Peer>>>,
     gates: Mutex<HashMap<ServerAddress, Arc<tokio::sync::Mutex<Gate>>>>,
 }
@@ -52,6 +56,7 @@ pub(crate) struct Pool {
 /// Held while a server is connected to, so that calls at the same time share a connection.
 #[derive(Debug, Default)]
 struct Gate {
+    has_connected: bool,
     failures: u32,
     not_before: Option<Instant>,
 }
@@ -60,6 +65,10 @@ impl Pool {
     pub(crate) fn new(config: &ClientConfig, connector: Arc<dyn Connector>) -> Self {
         let client_id = config.client_id.as_deref().unwrap_or("klamm");
         Self {
+            may_need_sasl: connector
+                .security()
+                .is_none_or(|security| security.sasl().is_none())
+                .into(),
             connector,
             options: ConnectionOptions {
                 client_id: Some(SmallString::from(client_id)),
@@ -117,16 +126,24 @@ impl Pool {
             sleep_until(not_before.min(deadline.at)).await;
         }
         let connected = self
-            .connect(server, deadline.within(self.request_timeout))
+            .connect(
+                server,
+                gate.has_connected,
+                deadline.within(self.request_timeout),
+            )
             .await;
         match connected {
             Ok(peer) => {
-                *gate = Gate::default();
+                *gate = Gate {
+                    has_connected: true,
+                    ..Gate::default()
+                };
                 let peer = Arc::new(peer);
                 lock(&self.peers).insert(server.clone(), peer.clone());
                 Ok(peer)
             }
             Err(error) => {
+                tracing::debug!(%error, "connection attempt failed");
                 gate.failures = gate.failures.saturating_add(1);
                 gate.not_before = Some(Instant::now() + self.backoff.after(gate.failures));
                 Err(match error {
@@ -149,6 +166,11 @@ impl Pool {
         }
     }
 
+    /// Records that a server has served a request, so the listener accepts this client.
+    pub(crate) fn record_response(&self) {
+        self.may_need_sasl.store(false, Ordering::Relaxed);
+    }
+
     fn working(&self, server: &ServerAddress) -> Option<Arc<Peer>> {
         lock(&self.peers)
             .get(server)
@@ -156,10 +178,28 @@ impl Pool {
             .cloned()
     }
 
-    async fn connect(&self, server: &ServerAddress, at: Instant) -> Result<Peer, ClientError> {
+    async fn connect(
+        &self,
+        server: &ServerAddress,
+        is_reconnect: bool,
+        at: Instant,
+    ) -> Result<Peer, ClientError> {
         let connector = &*self.connector;
         let opened = Connection::open_negotiated(connector, server, &self.options, at).await;
         let (connection, versions) = opened?;
+        if is_reconnect && self.may_need_sasl.load(Ordering::Relaxed) {
+            let checked = connection.check_sasl_is_not_required(&versions, at).await;
+            // An inconclusive check is not repeated, in case the server drops every SaslHandshake.
+            let is_required = matches!(
+                checked,
+                Err(NetError {
+                    cause: Cause::Security(_),
+                    ..
+                })
+            );
+            self.may_need_sasl.fetch_and(is_required, Ordering::Relaxed);
+            checked?;
+        }
         Ok(Peer {
             connection,
             versions,

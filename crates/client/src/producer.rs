@@ -11,7 +11,7 @@ mod state;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use klamm_net::{Connector, TcpConnector};
+use klamm_net::Connector;
 use klamm_protocol::SmallString;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::timeout_at;
@@ -20,9 +20,9 @@ pub use error::ProduceError;
 pub use options::{Acks, ProducerOptions};
 pub use record::{Delivery, ProducerRecord, RecordMetadata};
 
-use crate::ClientConfig;
 use crate::client::Client;
 use crate::retry::Deadline;
+use crate::{ClientBuilder, ClientConfig};
 use state::{Readiness, State};
 
 /// Sends records to partitions' leaders, in batches. Clones are the same producer.
@@ -86,10 +86,7 @@ impl Producer {
         config: ClientConfig,
         options: ProducerOptions,
     ) -> Result<Self, ProduceError> {
-        let connector = TcpConnector {
-            timeout: config.connect_timeout,
-        };
-        Self::connect_with(config, options, Arc::new(connector)).await
+        ClientBuilder::from(config).producer(options).await
     }
 
     /// Like [`Producer::connect`], with another way to reach servers.

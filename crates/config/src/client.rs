@@ -20,7 +20,7 @@ const fn millis(name: &'static str, default: &'static str, doc: &'static str) ->
     }
 }
 
-/// Kafka's protocol names. Only the first can be used yet.
+/// Kafka's protocol names. [`ClientSettings`] can express only the first.
 const SECURITY_PROTOCOLS: &[&str] = &["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
 
 static CLIENT_KEYS: KeyTable = KeyTable {
@@ -91,7 +91,7 @@ static CLIENT_KEYS: KeyTable = KeyTable {
             name: "security.protocol",
             kind: Kind::Enum(SECURITY_PROTOCOLS),
             default: Some("PLAINTEXT"),
-            doc: "How connections are secured; only PLAINTEXT can be used yet.",
+            doc: "Whether connections use TLS, SASL, both or neither.",
         },
     ],
     unused: &[
@@ -241,8 +241,7 @@ fn check(reading: &mut Reading<'_>) {
     if values.word("security.protocol") != Some("PLAINTEXT") {
         reading.wrong(
             "security.protocol",
-            "this release of klamm speaks PLAINTEXT only, SSL and SASL come in a later one; \
-             until then use a PLAINTEXT listener of the cluster",
+            "ClientSettings supports only PLAINTEXT; use klamm_client::ClientBuilder",
         );
     }
     for (key, than) in less {

@@ -1,3 +1,7 @@
+//! A client connection with pipelined requests.
+
+mod sasl;
+
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicI32, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -9,6 +13,7 @@ use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf, split};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
+use self::sasl::Authenticator;
 use crate::frame::write_segments;
 use crate::{
     Cause, Connector, DEFAULT_MAX_FRAME_BYTES, FrameError, FrameReader, NetError, ServerAddress,
@@ -19,7 +24,7 @@ use crate::{
 pub const MAX_IN_FLIGHT_REQUESTS: usize = 64;
 
 /// How long the answer of a server that reads no more is waited for.
-const LAST_WORDS: Duration = Duration::from_millis(200);
+const READ_GRACE: Duration = Duration::from_millis(200);
 
 /// What a connection needs to know besides the server.
 #[derive(Clone, Debug)]
@@ -138,15 +143,15 @@ impl Connection {
         decode: impl FnOnce(&Bytes) -> Result<(T, Duration), DecodeError> + Send + 'static,
     ) -> Result<T, NetError> {
         let api = R::api_version(version);
-        let correlation_id = self.shared.next_correlation_id();
-        let client_id = self.shared.options.client_id.as_ref();
-        let segments = frame::encode_request(correlation_id, client_id, version, request)
-            .map_err(|error| self.error(Cause::Encode { api, error }, false))?;
+        let (correlation_id, segments) = self
+            .shared
+            .encode(version, request)
+            .map_err(|cause| self.error(cause, false))?;
         let (sender, answer) = oneshot::channel();
         let deliver = move |bytes: &Bytes| {
             let (value, outcome) = match decode(bytes) {
                 Ok((value, pause)) => (Ok(value), Ok(pause)),
-                Err(error) => (Err(error), Err(error)),
+                Err(error) => (Err(error), Err(Cause::Decode { api, error })),
             };
             // The caller may have given up.
             let _ = sender.send(value);
@@ -159,14 +164,14 @@ impl Connection {
             deliver: Box::new(deliver),
             _slot: None,
         };
-        let command = Command {
+        let outgoing = Outgoing {
             segments,
             pending,
             ticket: ticket.0.clone(),
         };
 
         let start = Instant::now();
-        match timeout_at(deadline, self.submit(command, answer)).await {
+        match timeout_at(deadline, self.submit(outgoing, answer)).await {
             Ok(Some(Ok(value))) => Ok(value),
             Ok(Some(Err(error))) => Err(self.error(Cause::Decode { api, error }, true)),
             Ok(None) => Err(self.closed_error(api, ticket.take_back().is_err())),
@@ -174,9 +179,9 @@ impl Connection {
         }
     }
 
-    async fn submit<T>(&self, mut command: Command, answer: oneshot::Receiver<T>) -> Option<T> {
-        command.pending._slot = Some(self.shared.slots.clone().acquire_owned().await.ok()?);
-        self.commands.send(command).ok()?;
+    async fn submit<T>(&self, mut outgoing: Outgoing, answer: oneshot::Receiver<T>) -> Option<T> {
+        outgoing.pending._slot = Some(self.shared.slots.clone().acquire_owned().await.ok()?);
+        self.commands.send(Command::Send(outgoing)).ok()?;
         answer.await.ok()
     }
 
@@ -227,9 +232,13 @@ struct Shared {
 }
 
 impl Shared {
-    fn next_correlation_id(&self) -> i32 {
+    /// Assigns a correlation ID and encodes the request.
+    fn encode<R: Request>(&self, version: i16, request: &R) -> Result<(i32, Segments), Cause> {
         // Kafka's ids wrap around to 0, and so are never negative.
-        self.next_correlation_id.fetch_add(1, Ordering::Relaxed) & i32::MAX
+        let id = self.next_correlation_id.fetch_add(1, Ordering::Relaxed) & i32::MAX;
+        let api = R::api_version(version);
+        let segments = frame::encode_request(id, self.options.client_id.as_ref(), version, request);
+        Ok((id, segments.map_err(|error| Cause::Encode { api, error })?))
     }
 
     /// Keeps the first reason. It must be there before any waiting call is dropped.
@@ -238,7 +247,19 @@ impl Shared {
     }
 }
 
-struct Command {
+enum Command {
+    Send(Outgoing),
+    Authenticate {
+        authenticator: Authenticator,
+        deadline: Instant,
+        done: oneshot::Sender<()>,
+    },
+}
+
+/// Passes a response to its caller, and returns the throttle time. An error closes the connection.
+type Deliver = Box<dyn FnOnce(&Bytes) -> Result<Duration, Cause> + Send>;
+
+struct Outgoing {
     segments: Segments,
     pending: Pending,
     ticket: Arc<AtomicU8>,
@@ -269,12 +290,7 @@ impl Drop for Ticket {
 struct Pending {
     correlation_id: i32,
     api: ApiVersion,
-    #[expect(
-        clippy::type_complexity,
-        reason = "a name for it would hide what it is"
-    )]
-    /// Hands the answer to the caller, if it still waits, and says how long to send nothing.
-    deliver: Box<dyn FnOnce(&Bytes) -> Result<Duration, DecodeError> + Send>,
+    deliver: Deliver,
     _slot: Option<OwnedSemaphorePermit>,
 }
 
@@ -297,9 +313,14 @@ async fn drive(
     mut queue: mpsc::UnboundedReceiver<Command>,
 ) {
     let (reads, writes) = split(stream);
+    let writer = Writer {
+        stream: writes,
+        shared: &shared,
+        reauthentication: None,
+    };
     tokio::select! {
         () = read_answers(reads, &shared) => {}
-        () = write_requests(writes, &shared, &mut queue) => {}
+        () = writer.run(&mut queue) => {}
     }
     // Drops what waits; its callers find the reason.
     lock(&shared.pending).clear();
@@ -341,7 +362,7 @@ fn take_answer(bytes: &Bytes, shared: &Shared) -> Result<(), Cause> {
         Ok(got) if got != expected => return Err(fail(Cause::Correlation { expected, got })),
         Ok(_) => {}
     }
-    let pause = deliver(bytes).map_err(|error| Cause::Decode { api, error })?;
+    let pause = deliver(bytes)?;
     if !pause.is_zero() {
         let until = Instant::now() + pause;
         let mut muted_until = lock(&shared.muted_until);
@@ -350,35 +371,60 @@ fn take_answer(bytes: &Bytes, shared: &Shared) -> Result<(), Cause> {
     Ok(())
 }
 
-async fn write_requests(
-    mut stream: WriteHalf<Box<dyn Transport>>,
-    shared: &Shared,
-    queue: &mut mpsc::UnboundedReceiver<Command>,
-) {
-    while let Some(Command {
-        segments,
-        pending,
-        ticket,
-    }) = queue.recv().await
-    {
-        unmuted(shared).await;
-        if ticket
-            .compare_exchange(QUEUED, SENT, Ordering::AcqRel, Ordering::Acquire)
-            .is_err()
-        {
-            continue;
+struct Writer<'a> {
+    stream: WriteHalf<Box<dyn Transport>>,
+    shared: &'a Shared,
+    /// How and when to renew the SASL session, if it expires.
+    reauthentication: Option<(Authenticator, Instant)>,
+}
+
+impl Writer<'_> {
+    async fn run(mut self, queue: &mut mpsc::UnboundedReceiver<Command>) {
+        // On failure, the cause must be recorded before the command is dropped and wakes its caller.
+        while let Some(command) = queue.recv().await {
+            match command {
+                Command::Authenticate {
+                    authenticator,
+                    deadline,
+                    done,
+                } => match self.authenticate(authenticator, deadline).await {
+                    Ok(()) => _ = done.send(()),
+                    Err(cause) => return self.shared.close(cause),
+                },
+                Command::Send(Outgoing {
+                    segments,
+                    pending,
+                    ticket,
+                }) => {
+                    unmuted(self.shared).await;
+                    if let Err(cause) = self.reauthenticate_if_due().await {
+                        return self.shared.close(cause);
+                    }
+                    let claimed =
+                        ticket.compare_exchange(QUEUED, SENT, Ordering::AcqRel, Ordering::Acquire);
+                    if claimed.is_ok()
+                        && let Err(cause) = self.send(&segments, pending).await
+                    {
+                        return self.shared.close(cause);
+                    }
+                }
+            }
         }
-        // The place in the order is taken before the first byte leaves: the answer may be faster.
-        lock(&shared.pending).push_back(pending);
-        if let Err(error) = write_segments(&mut stream, &segments).await {
-            // What the server said before it closed tells more, and is read at the same time.
-            sleep(LAST_WORDS).await;
-            return shared.close(Cause::from_io(Arc::new(error)));
-        }
+        self.shared.close(Cause::ClosedHere);
+        // The stream is dropped either way.
+        let _ = self.stream.shutdown().await;
     }
-    shared.close(Cause::ClosedHere);
-    // The stream is dropped either way.
-    let _ = stream.shutdown().await;
+
+    async fn send(&mut self, segments: &Segments, pending: Pending) -> Result<(), Cause> {
+        // The response can arrive before the write returns.
+        lock(&self.shared.pending).push_back(pending);
+        let Err(error) = write_segments(&mut self.stream, segments).await else {
+            return Ok(());
+        };
+        // The reader may still receive something that explains the failure better.
+        sleep(READ_GRACE).await;
+        Err(Cause::from_io(Arc::new(error)))
+    }
 }
 
 async fn unmuted(shared: &Shared) {

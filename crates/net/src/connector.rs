@@ -9,6 +9,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use klamm_security::ClientSecurity;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
@@ -33,6 +34,12 @@ pub trait Connector: Send + Sync + 'static {
         &'a self,
         server: &'a ServerAddress,
     ) -> Pin<Box<dyn Future<Output = Result<Box<dyn Transport>, Cause>> + Send + 'a>>;
+
+    /// The security settings of the streams. A connector that wraps a
+    /// [`SecureConnector`](crate::SecureConnector) must forward this method.
+    fn security(&self) -> Option<&ClientSecurity> {
+        None
+    }
 }
 
 /// Connects over TCP with keepalive, without TLS. A host's addresses are tried in the resolver's

@@ -3,6 +3,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_protocol::{ApiKey, ApiVersion, DecodeError, EncodeError};
+use klamm_security::SecurityError;
 use thiserror::Error;
 
 use crate::{FrameError, ServerAddress};
@@ -112,6 +113,9 @@ pub enum Cause {
     /// This side has closed the connection.
     #[error("the connection was closed on this side")]
     ClosedHere,
+    /// TLS or SASL failed.
+    #[error(transparent)]
+    Security(SecurityError),
 }
 
 impl Cause {
@@ -128,6 +132,7 @@ impl Cause {
             | Self::Io(_)
             | Self::ClosedHere => true,
             Self::Frame(error) => error.is_retriable(),
+            Self::Security(error) => error.is_retriable(),
             Self::Correlation { .. }
             | Self::Unrequested { .. }
             | Self::Decode { .. }

@@ -77,7 +77,7 @@ impl fmt::Display for OtherProtocol {
         f.write_str(match self {
             Self::Http => "this is an HTTP server, not a Kafka server; check the port",
             Self::Tls => {
-                "this listener speaks TLS, which is not supported yet; use a PLAINTEXT listener's port"
+                "this listener requires TLS; set security.protocol to SSL or SASL_SSL, or check the port"
             }
             Self::Ssh => "this is an SSH server, not a Kafka server; check the port",
         })

@@ -13,6 +13,7 @@ mod connection;
 mod connector;
 mod error;
 mod frame;
+mod secure;
 #[cfg(feature = "testing")]
 pub mod testing;
 mod versions;
@@ -22,4 +23,5 @@ pub use connection::{Connection, ConnectionOptions, MAX_IN_FLIGHT_REQUESTS};
 pub use connector::{Connector, TcpConnector, Transport};
 pub use error::{Cause, NetError, seconds};
 pub use frame::{DEFAULT_MAX_FRAME_BYTES, FrameError, FrameReader, OtherProtocol, write_segments};
+pub use secure::SecureConnector;
 pub use versions::{ServerVersions, VersionsError};

@@ -4,6 +4,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use klamm_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 use klamm_protocol::{ApiKey, DecodeError, ErrorCode, Request, SmallString, VersionRange, frame};
+use klamm_security::ClientSecurity;
 use thiserror::Error;
 use tokio::time::Instant;
 
@@ -98,11 +99,28 @@ impl Connection {
             let versions = negotiate(&connection, version, deadline).await?;
             Ok((connection, versions))
         };
-        match open(ApiVersionsRequest::STABLE.max).await {
+        let opened = match open(ApiVersionsRequest::STABLE.max).await {
             Err(error) if may_need_version_0(&error) => open(0).await,
             opened => opened,
+        };
+        let security = connector.security();
+        let (connection, versions) = opened.map_err(|error| explain_tls_alert(security, error))?;
+        tracing::debug!(%server, apis = versions.apis.len(), "negotiated API versions");
+        if let Some(sasl) = security.and_then(ClientSecurity::sasl) {
+            connection.authenticate(sasl, &versions, deadline).await?;
         }
+        Ok((connection, versions))
     }
+}
+
+fn explain_tls_alert(security: Option<&ClientSecurity>, mut error: VersionsError) -> VersionsError {
+    if let VersionsError::Net(NetError { cause, .. }) = &mut error
+        && let Cause::Io(io) = cause
+        && let Some(alert) = security.and_then(|security| security.tls()?.first_read_error(io))
+    {
+        *cause = Cause::Security(alert);
+    }
+    error
 }
 
 /// Whether a server that failed this way may be one that closes the connection on a version of

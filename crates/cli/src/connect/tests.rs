@@ -4,7 +4,14 @@ use super::*;
 
 fn join(args: &ConnectionArgs, text: &str) -> Result<(Target, Vec<String>), Problem> {
     let properties = Properties::parse("client.properties", text).expect("readable");
-    Target::join(args, &properties)
+    let target = Target::merge(args, &properties, None)?;
+    let warnings = target
+        .client
+        .warnings
+        .iter()
+        .map(ToString::to_string)
+        .collect();
+    Ok((target, warnings))
 }
 
 fn server(list: &str) -> ConnectionArgs {
@@ -27,9 +34,9 @@ fn flags_win_over_the_file() {
     let (target, warnings) = join(&server("flag:2"), text).expect("accepted");
     assert!(warnings.is_empty());
     let expected = Bootstrap::Brokers(vec![ServerAddress::new("flag", 2)]);
-    assert_eq!(target.config.bootstrap, expected);
+    assert_eq!(target.client.config.bootstrap, expected);
     assert_eq!(target.timeout(), Duration::from_secs(45));
-    assert_eq!(target.config.client_id.as_deref(), Some("ops"));
+    assert_eq!(target.client.config.client_id.as_deref(), Some("ops"));
 
     let args = ConnectionArgs {
         timeout: Some(Duration::from_secs(1)),
@@ -37,7 +44,7 @@ fn flags_win_over_the_file() {
     };
     let (target, _) = join(&args, text).expect("accepted");
     let expected = Bootstrap::Brokers(vec![ServerAddress::new("file", 1)]);
-    assert_eq!(target.config.bootstrap, expected);
+    assert_eq!(target.client.config.bootstrap, expected);
     assert_eq!(target.timeout(), Duration::from_secs(1));
 }
 
@@ -45,7 +52,10 @@ fn flags_win_over_the_file() {
 fn timeouts_are_apaches_where_nothing_is_said() {
     let (target, _) = join(&server("a:1"), "").expect("accepted");
     assert_eq!(target.timeout(), Duration::from_secs(30));
-    assert_eq!(target.config.request_timeout, Duration::from_secs(15));
+    assert_eq!(
+        target.client.config.request_timeout,
+        Duration::from_secs(15)
+    );
     let (target, _) = join(&server("a:1"), "request.timeout.ms=60000").expect("accepted");
     assert_eq!(target.timeout(), Duration::from_secs(60));
 }
@@ -64,6 +74,28 @@ fn controllers_come_from_flag_or_file() {
     );
     let file = join(&ConnectionArgs::default(), "bootstrap.controllers=c:1");
     assert!(file.expect("accepted").0.is_controllers());
+}
+
+#[test]
+fn bootstrap_variable_yields_to_the_command_line() {
+    let file_flag = ConnectionArgs {
+        command_config: Some("client.properties".into()),
+        ..ConnectionArgs::default()
+    };
+    for (args, text, host) in [
+        (&server("flag:1"), "", "flag"),
+        (&file_flag, "bootstrap.servers=file:1", "file"),
+        (&file_flag, "", "variable"),
+        (
+            &ConnectionArgs::default(),
+            "bootstrap.servers=file:1",
+            "variable",
+        ),
+    ] {
+        let properties = Properties::parse("client.properties", text).expect("valid");
+        let target = Target::merge(args, &properties, Some("variable:1")).expect("accepted");
+        assert_eq!(target.client.config.bootstrap.servers()[0].host(), host);
+    }
 }
 
 #[test]
@@ -116,10 +148,10 @@ fn refusals() {
     );
     refused(
         &server("a:1"),
-        "security.protocol=SSL",
+        "security.protocol=TLS",
         &expect![[r#"
         error: the client's properties file cannot be used
-          cause: client.properties:1: security.protocol=SSL: this release of klamm speaks PLAINTEXT only, SSL and SASL come in a later one; until then use a PLAINTEXT listener of the cluster"#]],
+          cause: client.properties:1: security.protocol=TLS: the value must be one of PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL"#]],
     );
     refused(
         &server("a:1"),

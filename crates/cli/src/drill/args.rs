@@ -103,6 +103,7 @@ impl DrillArgs {
             command_config,
             admin_config,
             timeout,
+            verbose: _,
         } = &self.connection;
         bootstrap_server.is_some()
             || bootstrap_controller.is_some()

@@ -6,7 +6,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_client::{Admin, BrokerId, ClientConfig};
+use klamm_client::{Admin, BrokerId, ClientBuilder};
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::{Instant, sleep};
@@ -78,7 +78,7 @@ pub(super) async fn told(
 
 /// What a drill is played with.
 struct Stage {
-    config: ClientConfig,
+    client: ClientBuilder,
     admin: Admin,
     topic: DrillTopic,
     began: Instant,
@@ -94,7 +94,7 @@ impl Stage {
         let topic = args.topic.as_deref();
         let topic = DrillTopic::plan(topic, args.partitions, cluster.brokers.len())?;
         Ok(Self {
-            config: target.config().clone(),
+            client: target.client().clone(),
             admin,
             topic,
             began,
@@ -149,7 +149,7 @@ impl Stage {
 
     /// Begins to look, and waits until the topic is led and in sync.
     async fn watch(&self, partitions: u16) -> Result<Watch, Problem> {
-        let watch = Watch::begin(self.config.clone(), self.topic.name.clone(), self.began).await;
+        let watch = Watch::begin(self.client.clone(), self.topic.name.clone(), self.began).await;
         let watch = watch.map_err(|error| client_problem("no broker says who leads", &error))?;
         let is_whole = |seen: &Seen| {
             seen.led.len() == usize::from(partitions) && seen.led.iter().all(Led::is_whole)
@@ -173,7 +173,7 @@ impl Stage {
             partitions: args.partitions,
             rate: args.rate,
         };
-        let load = Load::begin(self.config.clone(), steady, self.began).await;
+        let load = Load::begin(self.client.clone(), steady, self.began).await;
         load.map_err(|error| produce_problem(&error))
     }
 
@@ -197,7 +197,7 @@ impl Stage {
         play.talk
             .step("every record is read back; Ctrl-C leaves at once");
         let read = read_back(
-            self.config.clone(),
+            self.client.clone(),
             &self.topic.name,
             &sent,
             Patience::default(),

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use klamm_client::{
-    Bytes, ClientConfig, Delivery, PartitionIndex, ProduceError, Producer, ProducerOptions,
+    Bytes, ClientBuilder, Delivery, PartitionIndex, ProduceError, Producer, ProducerOptions,
     ProducerRecord, SmallString,
 };
 use tokio::sync::{mpsc, watch};
@@ -115,7 +115,7 @@ struct Waiting {
 impl Load {
     /// Begins to send. `began` is when the drill did.
     pub(super) async fn begin(
-        config: ClientConfig,
+        client: ClientBuilder,
         steady: Steady,
         began: Instant,
     ) -> Result<Self, ProduceError> {
@@ -124,7 +124,7 @@ impl Load {
             max_block: DELIVERY,
             ..ProducerOptions::default()
         };
-        let producer = Producer::connect(config, options).await?;
+        let producer = client.producer(options).await?;
         let counts = Arc::new(Counts::default());
         let (stop, stopped) = watch::channel(false);
         let mut queues = Vec::new();

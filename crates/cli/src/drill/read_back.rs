@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use klamm_client::{
-    ClientConfig, Consumer, ConsumerOptions, Offset, OffsetReset, PartitionIndex, SeekTo,
+    ClientBuilder, Consumer, ConsumerOptions, Offset, OffsetReset, PartitionIndex, SeekTo,
     SmallString, TopicPartition,
 };
 use tokio::time::{Instant, sleep};
@@ -45,13 +45,13 @@ pub(super) struct ReadBack {
 
 /// Reads every partition that acknowledged records.
 pub(super) async fn read_back(
-    config: ClientConfig,
+    client: ClientBuilder,
     topic: &SmallString,
     sent: &[Vec<Sent>],
     patience: Patience,
 ) -> ReadBack {
     let mut reader = Reader {
-        config,
+        client,
         patience,
         left: BTreeMap::new(),
         numbers: vec![None; sent.len()],
@@ -74,7 +74,7 @@ pub(super) async fn read_back(
 }
 
 struct Reader {
-    config: ClientConfig,
+    client: ClientBuilder,
     patience: Patience,
     /// What is to be read, and where it ends at the least: it has what was acknowledged.
     left: BTreeMap<TopicPartition, Offset>,
@@ -107,7 +107,7 @@ impl Reader {
             offset_reset: OffsetReset::None,
             ..ConsumerOptions::default()
         };
-        let consumer = Consumer::connect(self.config.clone(), options).await;
+        let consumer = self.client.consumer(options).await;
         let mut consumer = consumer.map_err(|error| error.to_string())?;
         let (mut ends, missing) = self.ends(&mut consumer).await?;
         ends.retain(|of, end| are_short_logs_read || *end >= self.left[of]);

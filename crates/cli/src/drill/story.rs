@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_client::{
-    Admin, Bootstrap, BrokerId, ClientConfig, ElectLeadersOptions, ElectionScope, ElectionType,
-    NewTopic, ServerAddress,
+    Admin, Bootstrap, BrokerId, ClientBuilder, ClientConfig, ElectLeadersOptions, ElectionScope,
+    ElectionType, NewTopic, ServerAddress,
 };
 use klamm_server::EmbeddedCluster;
 use tokio::time::{Instant, sleep};
@@ -66,8 +66,8 @@ async fn drill(args: &DrillArgs, talk: &Talk<'_>, began: Instant) -> Result<Dril
     let told = stage.play(args, &mut cluster, talk).await?;
     talk.say("the load has ended, and every record is read back");
     talk.step("every record is read back");
-    let config = stage.config.clone();
-    let there = read_back(config, &TOPIC.into(), &told.sent, Patience::default()).await;
+    let client = stage.client.clone();
+    let there = read_back(client, &TOPIC.into(), &told.sent, Patience::default()).await;
     let hit = told.sent.iter().zip(&told.hit).filter(|(_, hit)| **hit);
     let waits = hit.filter_map(|(sent, _)| longest_wait(sent, told.away));
     let leaders = MOMENTS.into_iter().zip(told.leaders);
@@ -105,7 +105,7 @@ async fn drill(args: &DrillArgs, talk: &Talk<'_>, began: Instant) -> Result<Dril
 
 /// What a drill is played with.
 struct Stage {
-    config: ClientConfig,
+    client: ClientBuilder,
     admin: Admin,
     watch: Watch,
     brokers: Vec<BrokerId>,
@@ -141,9 +141,9 @@ impl Stage {
         let servers = servers.map_err(|error| {
             Problem::failure("the cluster has no addresses").because(error.to_string())
         })?;
-        let mut config = ClientConfig::new(Bootstrap::Brokers(servers));
-        config.default_api_timeout = LIMIT;
-        let admin = Admin::connect(config.clone()).await;
+        let mut client = ClientBuilder::from(ClientConfig::new(Bootstrap::Brokers(servers)));
+        client.config.default_api_timeout = LIMIT;
+        let admin = client.admin().await;
         let admin = admin.map_err(|error| client_problem("no broker answers", &error))?;
         let mut topic = NewTopic::new(TOPIC, args.partitions.into(), REPLICATION);
         topic
@@ -156,10 +156,10 @@ impl Stage {
                 Problem::failure("no topic was made").because(error.to_string())
             })?;
         }
-        let watch = Watch::begin(config.clone(), TOPIC.into(), began).await;
+        let watch = Watch::begin(client.clone(), TOPIC.into(), began).await;
         let watch = watch.map_err(|error| client_problem("no broker says who leads", &error))?;
         let stage = Self {
-            config,
+            client,
             admin,
             watch,
             brokers: cluster.brokers().map(|(id, _)| id).collect(),
@@ -206,7 +206,7 @@ impl Stage {
             partitions: args.partitions,
             rate: args.rate,
         };
-        let load = Load::begin(self.config.clone(), steady, self.began).await;
+        let load = Load::begin(self.client.clone(), steady, self.began).await;
         let load = load.map_err(|error| produce_problem(&error))?;
         talk.say(&format!(
             "{} records a second to {}, acknowledged by all replicas in sync",

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use klamm_client::{Admin, BrokerId, ClientConfig, ClientError, SmallString};
+use klamm_client::{Admin, BrokerId, ClientBuilder, ClientError, SmallString};
 use tokio::sync::{broadcast, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
@@ -59,13 +59,13 @@ pub(super) enum News {
 impl Watch {
     /// Begins to look at a topic.
     pub(super) async fn begin(
-        mut config: ClientConfig,
+        mut client: ClientBuilder,
         topic: SmallString,
         began: Instant,
     ) -> Result<Self, ClientError> {
         // A broker that hangs must not be waited for while others know who leads.
-        config.request_timeout = config.request_timeout.min(ANSWER);
-        let admin = Admin::connect(config).await?;
+        client.config.request_timeout = client.config.request_timeout.min(ANSWER);
+        let admin = client.admin().await?;
         let shown = Arc::new(Shown::default());
         let looks = Looks {
             admin,

@@ -63,6 +63,8 @@ fn spawn(command: &mut Command, words: &str) -> Child {
     command
         .args(words.split_whitespace())
         .env_remove("NO_COLOR")
+        .env_remove("KLAMM_BOOTSTRAP_SERVER")
+        .env_remove("KLAMM_COMMAND_CONFIG")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())

@@ -17,5 +17,6 @@ mod negotiation;
 mod outcomes;
 mod producing;
 mod retries;
+mod sasl;
 mod support;
 mod trouble;

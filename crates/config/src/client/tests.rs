@@ -107,7 +107,7 @@ fn protocols_of_a_later_release() {
     error(
         "client.id=x\nsecurity.protocol=SASL_SSL",
         &expect![
-            "client.properties:2: security.protocol=SASL_SSL: this release of klamm speaks PLAINTEXT only, SSL and SASL come in a later one; until then use a PLAINTEXT listener of the cluster"
+            "client.properties:2: security.protocol=SASL_SSL: ClientSettings supports only PLAINTEXT; use klamm_client::ClientBuilder"
         ],
     );
     error(

@@ -1,5 +1,5 @@
 use klamm_client::{
-    Admin, Bootstrap, BrokerId, Bytes, NewTopic, Producer, ProducerOptions, ProducerRecord,
+    Admin, Bootstrap, BrokerId, Bytes, ClientConfig, NewTopic, ProducerOptions, ProducerRecord,
     ServerAddress, TopicSelection,
 };
 use klamm_server::EmbeddedCluster;
@@ -9,11 +9,13 @@ use super::*;
 const TOPIC: &str = "drill";
 
 /// A client that knows these brokers alone.
-fn clients_of(cluster: &EmbeddedCluster, ids: &[BrokerId]) -> ClientConfig {
+fn clients_of(cluster: &EmbeddedCluster, ids: &[BrokerId]) -> ClientBuilder {
     let brokers = cluster.brokers().filter(|(id, _)| ids.contains(id));
     let servers = brokers.filter_map(|(_, address)| Some(address?.to_string()));
     let servers = ServerAddress::parse_list(&servers.collect::<Vec<_>>().join(","));
-    ClientConfig::new(Bootstrap::Brokers(servers.expect("addresses")))
+    ClientBuilder::from(ClientConfig::new(Bootstrap::Brokers(
+        servers.expect("addresses"),
+    )))
 }
 
 async fn make(admin: &Admin, partitions: i32, replicas: i16) {
@@ -33,8 +35,8 @@ async fn leaders(admin: &Admin) -> Vec<Option<BrokerId>> {
 }
 
 /// Sends records with these numbers, and says that they were acknowledged.
-async fn send(config: ClientConfig, partition: i32, numbers: std::ops::Range<u64>) -> Vec<Sent> {
-    let producer = Producer::connect(config, ProducerOptions::default()).await;
+async fn send(client: ClientBuilder, partition: i32, numbers: std::ops::Range<u64>) -> Vec<Sent> {
+    let producer = client.producer(ProducerOptions::default()).await;
     let producer = producer.expect("a producer");
     let mut sent = Vec::new();
     for number in numbers {
@@ -56,14 +58,14 @@ async fn send(config: ClientConfig, partition: i32, numbers: std::ops::Range<u64
 ///
 /// The callers expect a timeout to expire, so it must be short, but no fixed timeout is long enough
 /// for the readable partition on a busy machine.
-async fn read_first_partition(config: &ClientConfig, sent: &[Vec<Sent>]) -> ReadBack {
+async fn read_first_partition(client: &ClientBuilder, sent: &[Vec<Sent>]) -> ReadBack {
     let mut timeout = Duration::from_millis(250);
     loop {
         let patience = Patience {
             still: timeout,
             whole: timeout,
         };
-        let read = read_back(config.clone(), &TOPIC.into(), sent, patience).await;
+        let read = read_back(client.clone(), &TOPIC.into(), sent, patience).await;
         if read.numbers[0].is_some() || timeout > Duration::from_secs(30) {
             return read;
         }
@@ -82,7 +84,7 @@ async fn a_leader_that_is_cut_off_is_not_believed() {
     let mut cluster = started.expect("a cluster");
     let ids: Vec<BrokerId> = cluster.brokers().map(|(id, _)| id).collect();
     let all = clients_of(&cluster, &ids);
-    let admin = Admin::connect(all.clone()).await.expect("a broker");
+    let admin = all.admin().await.expect("a broker");
     make(&admin, 1, 3).await;
     let mut sent = send(all.clone(), 0, 0..10).await;
     let first = leaders(&admin).await[0].expect("a leader");
@@ -94,7 +96,7 @@ async fn a_leader_that_is_cut_off_is_not_believed() {
         cluster.part(first, *other).expect("two nodes");
     }
     let others = clients_of(&cluster, &others);
-    let admin = Admin::connect(others.clone()).await.expect("a broker");
+    let admin = others.admin().await.expect("a broker");
     while leaders(&admin).await[0].is_none_or(|leader| leader == first) {
         sleep(LOOK).await;
     }
@@ -114,21 +116,21 @@ async fn a_partition_without_a_leader_is_unread_and_the_others_are_read() {
     let started = EmbeddedCluster::builder().brokers(2).start().await;
     let mut cluster = started.expect("a cluster");
     let ids: Vec<BrokerId> = cluster.brokers().map(|(id, _)| id).collect();
-    let config = clients_of(&cluster, &ids);
-    let admin = Admin::connect(config.clone()).await.expect("a broker");
+    let client = clients_of(&cluster, &ids);
+    let admin = client.admin().await.expect("a broker");
     make(&admin, 2, 1).await;
     let mut sent = Vec::new();
     for partition in 0..2 {
-        sent.push(send(config.clone(), partition, 0..5).await);
+        sent.push(send(client.clone(), partition, 0..5).await);
     }
     let gone = leaders(&admin).await[1].expect("a leader");
     cluster.kill_broker(gone).await.expect("it runs");
-    let config = clients_of(&cluster, &ids);
-    let admin = Admin::connect(config.clone()).await.expect("a broker");
+    let client = clients_of(&cluster, &ids);
+    let admin = client.admin().await.expect("a broker");
     while leaders(&admin).await[1].is_some() {
         sleep(LOOK).await;
     }
-    let read = read_first_partition(&config, &sent).await;
+    let read = read_first_partition(&client, &sent).await;
     assert_eq!(read.numbers, [Some((0..5).collect()), None], "{read:?}");
     assert_eq!(
         read.trouble.as_deref(),
@@ -137,7 +139,7 @@ async fn a_partition_without_a_leader_is_unread_and_the_others_are_read() {
     // Records that are not there are missing at the end of all patience, too.
     sent.truncate(1);
     sent[0].extend_from_within(..);
-    let read = read_first_partition(&config, &sent).await;
+    let read = read_first_partition(&client, &sent).await;
     assert_eq!(read.numbers, [Some((0..5).collect())], "{read:?}");
     cluster.stop().await.expect("a clean end");
 }

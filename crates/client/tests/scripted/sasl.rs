@@ -1,0 +1,126 @@
+//! SASL authentication and re-authentication.
+
+use std::sync::Arc;
+
+use klamm_client::properties::Properties;
+use klamm_client::{Admin, ApiKey, ClientBuilder, ClientError, ErrorCode, TopicSelection};
+use klamm_net::SecureConnector;
+use klamm_net::testing::Reply;
+use klamm_protocol::messages::metadata::MetadataRequest;
+use klamm_protocol::messages::sasl_authenticate::{
+    SaslAuthenticateRequest, SaslAuthenticateResponse,
+};
+use klamm_protocol::messages::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::support::{Cluster, SECOND};
+
+/// One broker whose sessions last 100 s, and which accepts the first `logins` authentications.
+fn cluster(mut logins: i32) -> Cluster {
+    let cluster = Cluster::new(1);
+    cluster.broker(1).on(|_, request: SaslHandshakeRequest| {
+        let code = if request.mechanism == "PLAIN" {
+            ErrorCode::NONE
+        } else {
+            ErrorCode::UNSUPPORTED_SASL_MECHANISM
+        };
+        Reply::Answer(SaslHandshakeResponse {
+            error_code: code.0,
+            mechanisms: vec!["PLAIN".into()],
+            ..Default::default()
+        })
+    });
+    cluster
+        .broker(1)
+        .on(move |_, request: SaslAuthenticateRequest| {
+            assert_eq!(request.auth_bytes, "\0alice\0secret");
+            logins -= 1;
+            let code = if logins >= 0 {
+                ErrorCode::NONE
+            } else {
+                ErrorCode::SASL_AUTHENTICATION_FAILED
+            };
+            Reply::After(
+                SECOND,
+                SaslAuthenticateResponse {
+                    error_code: code.0,
+                    session_lifetime_ms: 100_000,
+                    ..Default::default()
+                },
+            )
+        });
+    cluster
+}
+
+async fn connect(cluster: &Cluster) -> Result<Admin, ClientError> {
+    let text = "bootstrap.servers=broker-1:9092,down:9092\nsecurity.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n\
+        sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required \
+        username=alice password=secret;";
+    let builder =
+        ClientBuilder::from_properties(&Properties::parse("f", text).unwrap(), None).unwrap();
+    let connector = SecureConnector::new(cluster.network.clone(), builder.security);
+    Admin::connect_with(builder.config, Arc::new(connector)).await
+}
+
+async fn describe(admin: &Admin) -> Result<(), ClientError> {
+    admin
+        .describe_topics(&TopicSelection::named(["t"]), Default::default())
+        .await
+        .map(drop)
+}
+
+#[tokio::test(start_paused = true)]
+async fn session_is_renewed_once_even_if_the_triggering_call_is_cancelled() {
+    let cluster = cluster(2);
+    let admin = connect(&cluster).await.unwrap();
+    sleep(80 * SECOND).await;
+    describe(&admin).await.unwrap();
+    sleep(10 * SECOND).await;
+    timeout(SECOND / 2, describe(&admin)).await.unwrap_err();
+    tokio::try_join!(describe(&admin), describe(&admin)).unwrap();
+
+    let login = [ApiKey::SASL_HANDSHAKE, ApiKey::SASL_AUTHENTICATE];
+    let expected = [
+        &[ApiKey::API_VERSIONS][..],
+        &login,
+        &[ApiKey::METADATA],
+        &login,
+        &[ApiKey::METADATA; 2],
+    ]
+    .concat();
+    assert_eq!(
+        Vec::from_iter(cluster.broker(1).requests().iter().map(|api| api.key)),
+        expected
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn rejected_credentials_are_not_retried() {
+    for logins in [0, 1] {
+        let cluster = cluster(logins);
+        let session = async {
+            let admin = connect(&cluster).await?;
+            sleep(100 * SECOND).await;
+            describe(&admin).await
+        };
+        let error = session.await.unwrap_err().to_string();
+        assert!(error.contains("rejected the PLAIN credentials"), "{error}");
+        assert_eq!(cluster.broker(1).connections(), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn listener_that_requires_sasl_is_recognized_quickly() {
+    let cluster = cluster(0);
+    cluster.broker(1).on(|_, _: MetadataRequest| Reply::Close);
+    let start = Instant::now();
+    let error = describe(&cluster.admin().await)
+        .await
+        .unwrap_err()
+        .to_string();
+    assert!(
+        error.contains("requires SASL") && error.ends_with("PLAIN"),
+        "{error}"
+    );
+    assert!(start.elapsed() < SECOND);
+}
