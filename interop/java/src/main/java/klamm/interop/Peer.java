@@ -48,6 +48,7 @@ public final class Peer {
         new Transacting().register(ops);
         new Quotas().register(ops);
         new Gauges().register(ops);
+        new Security().register(ops);
         new Descriptions().register(ops);
     }
 

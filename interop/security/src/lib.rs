@@ -1,0 +1,1 @@
+//! Client security against Apache Kafka. The suite is in `tests/`.
