@@ -4,6 +4,7 @@
 
 mod cluster;
 mod process;
+mod secured;
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -25,6 +26,12 @@ Usage: bench-elect [--samples N] [--partitions N] [--check] --klamm FILE
 const SPEED_TARGET: f64 = 100.0;
 /// The most memory that klamm may hold, in MiB.
 const MEMORY_TARGET_MIB: f64 = 20.0;
+/// The same two targets over SASL_SSL. The memory limit is 25 MB.
+const SECURED_SPEED_TARGET: f64 = 30.0;
+const SECURED_MEMORY_TARGET_MIB: f64 = 23.8;
+
+/// Connections made before measuring, so that the broker has compiled its TLS code.
+const SECURED_WARM_UP: usize = 200;
 
 struct Options {
     klamm: String,
@@ -59,7 +66,12 @@ fn main() -> ExitCode {
 }
 
 fn run(options: &Options) -> Result<bool, String> {
-    let apache = process::apache_tool();
+    println!(
+        "| elections | klamm | the least | Apache's tool | ratio | klamm's memory | Apache's memory |"
+    );
+    println!("| --- | --- | --- | --- | --- | --- | --- |");
+    let mut is_met = run_secured(options)?;
+
     eprintln!("starting three Apache Kafka brokers");
     let cluster = Spec::combined(3).heap_mib(512).start();
     let one = Topic::create(&cluster, "one", 1)?;
@@ -67,12 +79,7 @@ fn run(options: &Options) -> Result<bool, String> {
     eprintln!("creating {} partitions", options.partitions);
     let many = Topic::create(&cluster, "many", options.partitions)?;
 
-    println!(
-        "| elections | klamm | the least | Apache's tool | ratio | klamm's memory | Apache's memory |"
-    );
-    println!("| --- | --- | --- | --- | --- | --- | --- |");
     let bootstrap = cluster.bootstrap();
-    let mut is_met = true;
     let part = &["--topic", "one", "--partition", "0"][..];
     let all = &["--all-topic-partitions"][..];
     let rows = [
@@ -102,33 +109,15 @@ fn run(options: &Options) -> Result<bool, String> {
         .into_iter()
         .chain(scope.iter().copied())
         .collect();
-        let mut klamm = Vec::new();
-        let mut theirs = Vec::new();
-        for _ in 0..samples {
+        let name = format!("{name} ({})", topic.partitions());
+        let before_each = || {
             if is_elected {
-                prepare(topic, &probe)?;
+                prepare(topic, &probe)
+            } else {
+                Ok(())
             }
-            klamm.push(process::sample(
-                &[options.klamm.as_str(), "elect"],
-                &arguments,
-            )?);
-            if is_elected {
-                prepare(topic, &probe)?;
-            }
-            let apache: Vec<&str> = apache.iter().map(String::as_str).collect();
-            theirs.push(process::sample(&apache, &arguments)?);
-        }
-        let least = Sample::least(&klamm);
-        let (klamm, theirs) = (Sample::median(klamm), Sample::median(theirs));
-        let speed = theirs.milliseconds / klamm.milliseconds;
-        println!(
-            "| {name} ({}) | {:.1} ms | {least:.1} ms | {:.0} ms | {speed:.0}x | {:.1} MiB | {:.0} MiB |",
-            topic.partitions(),
-            klamm.milliseconds,
-            theirs.milliseconds,
-            klamm.mebibytes,
-            theirs.mebibytes,
-        );
+        };
+        let (speed, klamm) = compare(options, &name, &arguments, samples, before_each)?;
         is_met &= klamm.mebibytes < MEMORY_TARGET_MIB;
         is_met &= topic.partitions() > 1 || speed >= SPEED_TARGET;
     }
@@ -150,9 +139,51 @@ fn run(options: &Options) -> Result<bool, String> {
     }
     let outcome = if is_met { "met" } else { "missed" };
     println!(
-        "\ntarget: {SPEED_TARGET}x for one partition, less than {MEMORY_TARGET_MIB} MiB: {outcome}"
+        "\ntarget: {SPEED_TARGET}x for one partition, less than {MEMORY_TARGET_MIB} MiB; over SASL_SSL \
+         {SECURED_SPEED_TARGET}x, less than {SECURED_MEMORY_TARGET_MIB} MiB: {outcome}"
     );
     Ok(is_met)
+}
+
+/// Prints the SASL_SSL row, and returns whether it meets its targets.
+fn run_secured(options: &Options) -> Result<bool, String> {
+    let (cluster, file) = secured::start().map_err(|error| error.to_string())?;
+    let server = cluster.sasl(1);
+    let mut arguments = vec!["--bootstrap-server", &server, "--command-config", &file];
+    arguments.extend("--election-type preferred --topic one --partition 0".split(' '));
+    for _ in 0..SECURED_WARM_UP {
+        process::sample(&[&options.klamm, "elect"], &arguments)?;
+    }
+    let name = "SASL_SSL with SCRAM, nothing to elect (1)";
+    let (speed, klamm) = compare(options, name, &arguments, options.samples, || Ok(()))?;
+    Ok(speed >= SECURED_SPEED_TARGET && klamm.mebibytes < SECURED_MEMORY_TARGET_MIB)
+}
+
+/// Runs both tools alternately and prints a row. Returns the speedup and klamm's median.
+fn compare(
+    options: &Options,
+    name: &str,
+    arguments: &[&str],
+    samples: usize,
+    before_each: impl Fn() -> Result<(), String>,
+) -> Result<(f64, Sample), String> {
+    let apache = process::apache_tool();
+    let apache: Vec<&str> = apache.iter().map(String::as_str).collect();
+    let (mut klamm, mut theirs) = (Vec::new(), Vec::new());
+    for _ in 0..samples {
+        before_each()?;
+        klamm.push(process::sample(&[&options.klamm, "elect"], arguments)?);
+        before_each()?;
+        theirs.push(process::sample(&apache, arguments)?);
+    }
+    let least = Sample::least(&klamm);
+    let (klamm, theirs) = (Sample::median(klamm), Sample::median(theirs));
+    let speed = theirs.milliseconds / klamm.milliseconds;
+    println!(
+        "| {name} | {:.1} ms | {least:.1} ms | {:.0} ms | {speed:.0}x | {:.1} MiB | {:.0} MiB |",
+        klamm.milliseconds, theirs.milliseconds, klamm.mebibytes, theirs.mebibytes,
+    );
+    Ok((speed, klamm))
 }
 
 /// Makes every partition of a topic need an election, and waits until the brokers are done with it.

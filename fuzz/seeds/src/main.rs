@@ -4,6 +4,7 @@
 //! the same files.
 
 mod explained;
+mod security;
 
 use std::error::Error;
 use std::fs;
@@ -26,6 +27,9 @@ fn main() -> Result<(), Box<dyn Error>> {
         ("message", messages(&schemas)?),
         ("frames", frames(&schemas)?),
         ("records", records()?),
+        ("jaas", security::jaas()),
+        ("jks", security::jks()),
+        ("sasl", security::sasl()),
         ("explain", explained::seeds(frames(&schemas)?, records()?)?),
         (
             "capture",
