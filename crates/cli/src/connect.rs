@@ -71,11 +71,11 @@ impl Target {
         let bootstrap = bootstrap_override(args, properties, default_servers)?;
         let mut client =
             ClientBuilder::from_properties(properties, bootstrap).map_err(|error| match error {
-                BuildError::NoBootstrap => Problem::misuse("no server is named").next(
-                    "name a broker with --bootstrap-server host:port, or in --command-config",
+                BuildError::NoBootstrap => Problem::misuse("no bootstrap server specified").next(
+                    "use --bootstrap-server host:port, or set bootstrap.servers in --command-config",
                 ),
                 BuildError::InvalidBootstrap(message) => Problem::misuse(message),
-                error => Problem::misuse("the client's properties file cannot be used")
+                error => Problem::misuse("invalid client configuration")
                     .because(error.to_string()),
             })?;
         let config = &mut client.config;
@@ -108,7 +108,7 @@ impl Target {
     /// Connects to the first server that responds.
     pub(crate) async fn connect(&self) -> Result<Admin, Problem> {
         let admin = self.client.admin().await;
-        admin.map_err(|error| client_problem("the cluster could not be reached", &error))
+        admin.map_err(|error| client_problem("failed to connect to the cluster", &error))
     }
 }
 
@@ -121,7 +121,7 @@ pub(crate) fn client_problem(what: &str, error: &ClientError) -> Problem {
             ..
         } => problem.next("if the cluster is only slow, give it more time with --timeout"),
         ClientError::Unsupported { .. } => {
-            problem.next("point klamm at a Kafka broker, 2.4 or later for all that it does")
+            problem.next("connect to a Kafka broker, version 2.4 or later")
         }
         _ => problem,
     }

@@ -276,6 +276,6 @@ async fn clusters_that_cannot_be_drilled() {
     cluster.stop().await.expect("a clean end");
     let finished = klamm("drill --bootstrap-server 127.0.0.1:1").await;
     assert_eq!(finished.code, Some(1), "{finished}");
-    let said = "error: the cluster could not be reached\n  cause: 127.0.0.1:1: connection refused";
+    let said = "error: failed to connect to the cluster\n  cause: 127.0.0.1:1: connection refused";
     assert!(finished.stderr.contains(said), "{finished}");
 }

@@ -65,8 +65,8 @@ async fn nothing_is_sent_and_the_status_is_2() {
         For more information, try '--help'.
 
         $ klamm elect --election-type preferred --all-topic-partitions
-        error: no server is named
-          next step: name a broker with --bootstrap-server host:port, or in --command-config
+        error: no bootstrap server specified
+          next step: use --bootstrap-server host:port, or set bootstrap.servers in --command-config
 
         $ klamm elect --bootstrap-server 127.0.0.1:1 --all-topic-partitions
         error: the following required arguments were not provided:
@@ -158,8 +158,8 @@ async fn nothing_is_sent_and_the_status_is_2() {
         For more information, try '--help'.
 
         $ klamm drill --timeout 10s
-        error: no server is named
-          next step: name a broker with --bootstrap-server host:port, or in --command-config
+        error: no bootstrap server specified
+          next step: use --bootstrap-server host:port, or set bootstrap.servers in --command-config
 
         $ klamm drill --bootstrap-controller 127.0.0.1:1
         error: klamm drill does not work with controllers
@@ -239,10 +239,10 @@ async fn files_are_blamed_by_name_and_line() {
     expect![[r#"
         error: DIR/list.json:2:15: missing field `partition`
           next step: use the format {"partitions": [{"topic": "orders", "partition": 0}]}
-        error: the client's properties file cannot be used
+        error: invalid client configuration
           cause: DIR/client.properties:3: request.timeout.ms=soon: the value must be a whole number from 0 to 2147483647 (milliseconds)
         warning: --admin.config is deprecated: use --command-config
-        error: the client's properties file cannot be used
+        error: invalid client configuration
           cause: DIR/client.properties:3: request.timeout.ms=soon: the value must be a whole number from 0 to 2147483647 (milliseconds)
     "#]].assert_eq(&shown);
 }

@@ -39,14 +39,14 @@ async fn connection_is_refused() {
     let line = format!("elect --bootstrap-server 127.0.0.1:{port} {PREFERRED}");
     expect![[r#"
         --- stderr
-        error: the cluster could not be reached
+        error: failed to connect to the cluster
           cause: 127.0.0.1:PORT: connection refused; check the address, and that a Kafka server listens there
         --- exit 1
     "#]].assert_eq(&klamm(&line).await.shown(port));
     let line = format!("leaders --bootstrap-server 127.0.0.1:{port}");
     expect![[r#"
         --- stderr
-        error: the cluster could not be reached
+        error: failed to connect to the cluster
           cause: 127.0.0.1:PORT: connection refused; check the address, and that a Kafka server listens there
         --- exit 1
     "#]].assert_eq(&klamm(&line).await.shown(port));
@@ -57,7 +57,7 @@ async fn every_server_refuses_connections() {
     let line = format!("elect --bootstrap-server 127.0.0.1:1,127.0.0.1:2 {PREFERRED}");
     expect![[r#"
         --- stderr
-        error: the cluster could not be reached
+        error: failed to connect to the cluster
           cause: none of the servers could be used:
             127.0.0.1:1: connection refused; check the address, and that a Kafka server listens there
             127.0.0.1:2: connection refused; check the address, and that a Kafka server listens there
@@ -71,8 +71,8 @@ async fn the_server_closes() {
     let line = format!("elect --bootstrap-server 127.0.0.1:{port} {PREFERRED}");
     expect![[r#"
         --- stderr
-        error: the cluster could not be reached
-          cause: 127.0.0.1:PORT: the server closed the connection while ApiVersions (18) version 0 waited for its answer; check that this is a PLAINTEXT listener of Kafka, and look at the server's log
+        error: failed to connect to the cluster
+          cause: 127.0.0.1:PORT: the server closed the connection while ApiVersions (18) version 0 was in flight; check the port, security.protocol and the server's log
         --- exit 1
     "#]].assert_eq(&klamm(&line).await.shown(port));
 }
@@ -83,7 +83,7 @@ async fn the_server_speaks_http() {
     let line = format!("elect --bootstrap-server 127.0.0.1:{port} {PREFERRED}");
     expect![[r#"
         --- stderr
-        error: the cluster could not be reached
+        error: failed to connect to the cluster
           cause: 127.0.0.1:PORT: this is an HTTP server, not a Kafka server; check the port
         --- exit 1
     "#]]
@@ -96,8 +96,8 @@ async fn the_server_answers_garbage() {
     let line = format!("elect --bootstrap-server 127.0.0.1:{port} {PREFERRED}");
     expect![[r#"
         --- stderr
-        error: the cluster could not be reached
-          cause: 127.0.0.1:PORT: the answer with correlation id 16909060 came where 0 was due; this may not be a Kafka server, or a proxy mixes answers up: check the address
+        error: failed to connect to the cluster
+          cause: 127.0.0.1:PORT: received correlation ID 16909060, expected 0; this may not be a Kafka server, or a proxy reorders responses: check the address
         --- exit 1
     "#]].assert_eq(&klamm(&line).await.shown(port));
 }
@@ -117,7 +117,7 @@ async fn election_timeout_names_the_controller() {
         "{finished}"
     );
     assert!(
-        finished.stderr.contains("was carried out is unknown"),
+        finished.stderr.contains("was applied is unknown"),
         "{finished}"
     );
     assert!(finished.stderr.contains("--timeout"), "{finished}");
@@ -172,7 +172,7 @@ async fn the_controller_does_not_decide_everything_in_time() {
           (--batch-size).
         preferred election: 1 elected, 0 not needed, 2 failed
         error: the election results are incomplete
-          cause: 127.0.0.1:PORT: ElectLeaders (43) was answered with REQUEST_TIMED_OUT (7); give it more time, or look at the controllers' logs
+          cause: 127.0.0.1:PORT: ElectLeaders (43) failed with REQUEST_TIMED_OUT (7); increase the timeout, or check the controllers' logs
         --- exit 1
     "#]].assert_eq(&klamm(&line).await.shown(cluster.port()));
 }
@@ -185,8 +185,8 @@ async fn elect_leaders_is_unsupported() {
     expect![[r#"
         --- stderr
         error: no leader was elected
-          cause: 127.0.0.1:PORT: this server does not offer ElectLeaders (43): it is too old for it, or no Kafka broker or controller
-          next step: point klamm at a Kafka broker, 2.4 or later for all that it does
+          cause: 127.0.0.1:PORT: this server does not support ElectLeaders (43): it is too old, or not a Kafka broker or controller
+          next step: connect to a Kafka broker, version 2.4 or later
         --- exit 1
     "#]].assert_eq(&klamm(&line).await.shown(cluster.port()));
 }
@@ -205,8 +205,8 @@ async fn old_servers_never_get_unclean_elections() {
         --- stderr
         warning: an unclean election may lose records permanently: the new leader may lack acknowledged records, and the other replicas truncate their logs to match it. Only leaderless partitions are affected.
         error: no leader was elected
-          cause: 127.0.0.1:PORT: this server offers ElectLeaders (43) in version 0, but version 1 or later is needed for an unclean election; upgrade the server
-          next step: point klamm at a Kafka broker, 2.4 or later for all that it does
+          cause: 127.0.0.1:PORT: this server supports ElectLeaders (43) in version 0, but version 1 or later is needed for an unclean election; upgrade the server
+          next step: connect to a Kafka broker, version 2.4 or later
         --- exit 1
     "#]].assert_eq(&klamm(&line).await.shown(cluster.port()));
     assert!(cluster.elections().is_empty());
@@ -241,7 +241,7 @@ async fn the_cluster_refuses_as_a_whole() {
     expect![[r#"
         --- stderr
         error: no leader was elected
-          cause: 127.0.0.1:PORT: ElectLeaders (43) was answered with POLICY_VIOLATION (44)
+          cause: 127.0.0.1:PORT: ElectLeaders (43) failed with POLICY_VIOLATION (44)
           next step: The request exceeds the cluster's limit on elections (Apache Kafka: 10,000). Use waves: --batch-size 1000.
         --- exit 1
     "#]].assert_eq(&refused);

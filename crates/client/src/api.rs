@@ -21,10 +21,10 @@ use klamm_protocol::messages::produce::ProduceRequest;
 
 /// A request that this client sends.
 pub(crate) trait ClientRequest: Request {
-    /// For how long an answer asks the client to send nothing on the connection it came from.
+    /// How long the client must not send on the connection that delivered this response.
     ///
-    /// A server that answers in an older version has made the pause itself before it answered
-    /// (KIP-219), so that the client adds none.
+    /// In versions before KIP-219 the server delays the response itself, so the client adds no
+    /// delay.
     fn pause(version: i16, response: &Self::Response) -> Duration;
 }
 
@@ -41,7 +41,7 @@ macro_rules! pauses {
     };
 }
 
-// The versions of KIP-219, and the first one of every later API.
+// The first version of each API in which the client applies the throttle time.
 pauses! {
     MetadataRequest: client since 6,
     ApiVersionsRequest: client since 2,

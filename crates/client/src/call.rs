@@ -7,18 +7,18 @@ use crate::api::ClientRequest;
 use crate::client::{Client, Route};
 use crate::retry::{Backoff, Deadline, server_timeout_ms};
 
-/// What a request does to the cluster, and so what a lost answer means.
+/// A request's side effect, which decides whether it is retried after a lost response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
-    /// Nothing: it may be sent again.
+    /// Read-only, and safe to retry.
     Read,
-    /// The same when it is done twice: it may be sent again.
+    /// Idempotent, and safe to retry.
     Repeatable,
-    /// Something else when it is done twice: it is not sent again once it may have arrived.
+    /// Not idempotent: never retried once it may have reached the server.
     Once,
 }
 
-/// A request to be made: where to, in which versions, and what may be done when it fails.
+/// The routing, version requirements and retry policy of a request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Call {
     pub(crate) route: Route,
@@ -28,17 +28,17 @@ pub(crate) struct Call {
     pub(crate) reason: Option<&'static str>,
 }
 
-/// What an answer means for the call.
+/// Whether a response completes the call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// It ends the call.
+    /// Return the response.
     Take,
-    /// The request is to be sent again, if there is time.
+    /// Retry if the deadline allows.
     Retry(ErrorCode),
 }
 
 impl Verdict {
-    /// Sends a request again that met no controller, or could not be decided for a passing reason.
+    /// Retries on any retriable error code.
     pub(crate) fn of(code: i16) -> Self {
         let code = ErrorCode(code);
         if code.is_retriable() {
@@ -48,7 +48,7 @@ impl Verdict {
         }
     }
 
-    /// Sends a request again that met no controller; every other error is for the caller.
+    /// Retries only on NOT_CONTROLLER. Other per-item errors are returned to the caller.
     pub(crate) fn of_items(codes: impl IntoIterator<Item = i16>) -> Self {
         let moved = codes
             .into_iter()
@@ -61,7 +61,7 @@ impl Verdict {
     }
 }
 
-/// An answer, and who gave it in which version.
+/// A response, with its version and the server that sent it.
 #[derive(Debug)]
 pub(crate) struct Answer<T> {
     pub(crate) response: T,
@@ -81,7 +81,7 @@ impl Call {
         }
     }
 
-    /// Needs a version from this one on, and says for what.
+    /// Requires at least `version`. `reason` names the feature that needs it.
     pub(crate) fn needing(mut self, version: i16, reason: &'static str) -> Self {
         if version > self.needed.min {
             self.needed.min = version;
@@ -90,9 +90,9 @@ impl Call {
         self
     }
 
-    /// Makes the call. `build` gets the version and the `timeout_ms` for the server each time;
-    /// `judge` says whether an answer ends the call. When the time is over, the last answer ends
-    /// it, whatever it says.
+    /// Runs the call with retries. `build` receives the version and the server-side `timeout_ms` of
+    /// each attempt, and `judge` decides whether to retry. At the deadline, the last response is
+    /// returned regardless.
     pub(crate) async fn make<R: ClientRequest>(
         &self,
         client: &Client,
@@ -135,7 +135,7 @@ impl Call {
                 Ok(answer) => match verdict {
                     Verdict::Retry(code) if !ends => {
                         if code.is_invalid_metadata() {
-                            client.distrust_cluster();
+                            client.invalidate_cluster();
                         }
                     }
                     _ => return Ok(answer),
@@ -144,7 +144,7 @@ impl Call {
                     let sent = matches!(&error, ClientError::Net(NetError { sent: true, .. }));
                     let is_final = !error.is_retriable();
                     match error {
-                        // An answer that cannot be read is a lost one as well.
+                        // An undecodable response counts as lost.
                         ClientError::Net(cause)
                             if sent
                                 && (self.effect == Effect::Once
@@ -171,7 +171,7 @@ impl Call {
         }
     }
 
-    /// Sends the request once, whatever its answer says. `failed` is as for [`Client::peer`].
+    /// Makes a single attempt. See [`Client::peer`] for `failed`.
     pub(crate) async fn once<R: ClientRequest>(
         &self,
         client: &Client,
@@ -195,20 +195,20 @@ impl Call {
                 })
             }
             Err(error) => {
-                // A server that does not answer one request holds back the answers behind it. One
-                // that asked for a pause gets it: a new connection would go around it.
+                // A stuck request blocks all later responses, so its connection is replaced. A
+                // throttled connection is kept, because reconnecting would evade the quota.
                 if error.sent || peer.connection.is_closed() {
                     client.pool().retire(&peer);
-                    client.distrust_cluster();
+                    client.invalidate_cluster();
                     failed.push(server);
                 }
-                Err(self.deadline.in_full(error).into())
+                Err(self.deadline.round_up_elapsed(error).into())
             }
         }
     }
 }
 
-/// What a lost answer to a handshake means: the call's own request was not sent yet.
+/// Marks an error during connection setup as unsent: the call's own request has not been written.
 fn before_sending(error: ClientError) -> ClientError {
     match error {
         ClientError::Net(error) => ClientError::Net(NetError {

@@ -13,29 +13,29 @@ use crate::pool::{Peer, Pool};
 use crate::retry::Deadline;
 use crate::{Bootstrap, ClientConfig, ClientError};
 
-/// How often the bootstrap list is gone through before a client that never was connected gives up,
-/// unless its time is over before. A person who mistyped an address should not wait for a minute.
+/// The maximum number of passes over the bootstrap list, so that a mistyped address fails quickly
+/// instead of at the timeout.
 const BOOTSTRAP_PASSES: u32 = 3;
 
-/// How long a server is waited for before the next one is asked, too: one that hangs must not use up
-/// the time that others would answer in.
+/// The delay before the next server is tried in parallel, so that a hung server cannot consume the
+/// whole timeout.
 const HEAD_START: Duration = Duration::from_secs(1);
 
 /// Which server a request goes to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Route {
-    /// Any, the least busy one first.
+    /// Any server, preferring the least busy.
     Any,
-    /// The same, for a request whose answer tells of the cluster's nodes: they need not be known.
-    Telling,
-    /// The active controller. Brokers pass a request on to it (KRaft), so that any broker will do,
-    /// until one answers that it is not the controller: then the node that metadata names.
+    /// Any server, without fetching metadata first, because the response itself lists the nodes.
+    Discovery,
+    /// The active controller. KRaft brokers forward such requests, so any broker is used until one
+    /// returns NOT_CONTROLLER. After that, the controller in the metadata is used.
     Controller,
     /// This node.
     Node(BrokerId),
 }
 
-/// Connections to a cluster and what is known of it. Clones are the same client.
+/// A connection pool and cached cluster metadata. Clones share both.
 #[derive(Clone)]
 pub(crate) struct Client(Arc<Inner>);
 
@@ -48,15 +48,15 @@ struct Inner {
 #[derive(Default)]
 struct Known {
     cluster: Option<Arc<Cluster>>,
-    /// Ask again before the cluster is used for a route.
+    /// Whether to refresh `cluster` before routing with it.
     stale: bool,
-    /// A broker passed a request for the controller not on, as before KRaft.
+    /// Whether a broker declined to forward a controller request, as brokers did before KRaft.
     brokers_refuse: bool,
 }
 
 impl Client {
-    /// Connects to the first server of the bootstrap list, in random order, that works. Where it
-    /// lists brokers, the other nodes are learned with the first call.
+    /// Connects to the first working bootstrap server, in random order. With brokers, the first
+    /// call discovers the other nodes.
     pub(crate) async fn connect(
         config: ClientConfig,
         connector: Arc<dyn Connector>,
@@ -73,7 +73,11 @@ impl Client {
         for _ in 0..BOOTSTRAP_PASSES {
             fastrand::shuffle(&mut servers);
             let connected = match client.config().bootstrap {
-                Bootstrap::Brokers(_) => client.first(&servers, deadline, Self::greet).await,
+                Bootstrap::Brokers(_) => {
+                    client
+                        .first(&servers, deadline, Self::connect_to_broker)
+                        .await
+                }
                 Bootstrap::Controllers(_) => client
                     .first(&servers, deadline, Self::learn_from)
                     .await
@@ -102,30 +106,30 @@ impl Client {
         &self.0.pool
     }
 
-    /// Asks for the cluster's nodes again before the next request that is for one of them.
-    pub(crate) fn distrust_cluster(&self) {
+    /// Forces a metadata refresh before the next request to a specific node.
+    pub(crate) fn invalidate_cluster(&self) {
         self.known().stale = true;
     }
 
-    /// Takes note that a server is not the controller. True where a request for it goes to another
-    /// server from now on, so that there is nothing to wait for.
+    /// Records a NOT_CONTROLLER response. Returns true if requests now go to another server, so no
+    /// backoff is needed.
     pub(crate) fn not_controller(&self, server: &ServerAddress) -> bool {
-        let passed_on = self.brokers_pass_on();
+        let forwarded = self.brokers_forward();
         let mut known = self.known();
         known.brokers_refuse = true;
         let named = known.cluster.as_ref().and_then(|known| known.controller());
-        let is_elsewhere = passed_on && named.is_some_and(|named| named != server);
+        let is_elsewhere = forwarded && named.is_some_and(|named| named != server);
         known.stale |= !is_elsewhere;
         is_elsewhere
     }
 
-    /// Whether any broker takes requests for the controller, as far as is known.
-    fn brokers_pass_on(&self) -> bool {
+    /// Whether brokers are assumed to forward controller requests.
+    fn brokers_forward(&self) -> bool {
         matches!(self.config().bootstrap, Bootstrap::Brokers(_)) && !self.known().brokers_refuse
     }
 
-    /// A connection to the server that a route leads to. `failed` are servers to avoid, since
-    /// they failed this call before; one that fails now is added.
+    /// Returns a connection for a route. Avoids the servers in `failed`, which have already failed
+    /// this call, and adds any that fails now.
     pub(crate) async fn peer(
         &self,
         route: Route,
@@ -133,12 +137,12 @@ impl Client {
         deadline: &Deadline,
     ) -> Result<Arc<Peer>, ClientError> {
         if matches!(route, Route::Any | Route::Controller) && self.known().cluster.is_none() {
-            // Where to go on when the connected server fails.
+            // Discover other nodes to fail over to.
             self.cluster(deadline).await?;
         }
         let server = match route {
-            Route::Any | Route::Telling => self.any_server(failed),
-            Route::Controller if self.brokers_pass_on() => self.any_server(failed),
+            Route::Any | Route::Discovery => self.any_server(failed),
+            Route::Controller if self.brokers_forward() => self.any_server(failed),
             Route::Controller => {
                 let cluster = self.cluster(deadline).await?;
                 let server = cluster.server.clone();
@@ -154,9 +158,9 @@ impl Client {
                 address.ok_or(ClientError::UnknownNode { node, server })
             }
         };
-        let server = server.inspect_err(|_| self.distrust_cluster())?;
+        let server = server.inspect_err(|_| self.invalidate_cluster())?;
         self.0.pool.peer(&server, deadline).await.inspect_err(|_| {
-            self.distrust_cluster();
+            self.invalidate_cluster();
             failed.push(server);
         })
     }
@@ -205,49 +209,53 @@ impl Client {
         })
     }
 
-    /// Asks servers for something, each when those before it have failed or had their head start.
-    /// The first answer counts. At least one server is asked, so that there is something to say
-    /// when the time is over.
+    /// Runs `attempt` on each server in turn, starting the next after a failure or a head start,
+    /// and returns the first success. At least one server is tried even after the deadline, so that
+    /// there is an error to report.
     async fn first<T, F>(
         &self,
         servers: &[ServerAddress],
         deadline: Deadline,
-        ask: impl Fn(Self, ServerAddress, Deadline) -> F,
+        attempt: impl Fn(Self, ServerAddress, Deadline) -> F,
     ) -> Result<T, Vec<(ServerAddress, ClientError)>>
     where
         T: Send + 'static,
         F: Future<Output = Result<T, ClientError>> + Send + 'static,
     {
         let mut servers = servers.iter();
-        let mut asked = JoinSet::new();
+        let mut attempts = JoinSet::new();
         let mut failures = Vec::new();
         loop {
-            let is_first = asked.is_empty() && failures.is_empty();
+            let is_first = attempts.is_empty() && failures.is_empty();
             if (is_first || !deadline.is_over())
                 && let Some(server) = servers.next()
             {
                 let server = server.clone();
-                let answer = ask(self.clone(), server.clone(), deadline);
-                asked.spawn(async move { (server, answer.await) });
+                let result = attempt(self.clone(), server.clone(), deadline);
+                attempts.spawn(async move { (server, result.await) });
             }
             let is_last = servers.len() == 0 || deadline.is_over();
             let ended = if is_last {
-                Ok(asked.join_next().await)
+                Ok(attempts.join_next().await)
             } else {
-                timeout(HEAD_START, asked.join_next()).await
+                timeout(HEAD_START, attempts.join_next()).await
             };
             match ended {
                 Ok(None) => return Err(failures),
-                Ok(Some(Ok((_, Ok(answer))))) => return Ok(answer),
+                Ok(Some(Ok((_, Ok(result))))) => return Ok(result),
                 Ok(Some(Ok((server, Err(error))))) => failures.push((server, error)),
-                // The head start is over; or a task panicked, which has said so itself.
+                // The head start elapsed, or a task panicked and the panic hook has reported it.
                 Err(_) | Ok(Some(Err(_))) => {}
             }
         }
     }
 
-    /// Connects to a server that tells of brokers.
-    async fn greet(self, server: ServerAddress, deadline: Deadline) -> Result<(), ClientError> {
+    /// Connects to a server and checks that it supports Metadata.
+    async fn connect_to_broker(
+        self,
+        server: ServerAddress,
+        deadline: Deadline,
+    ) -> Result<(), ClientError> {
         let peer = self.0.pool.peer(&server, &deadline).await?;
         peer.choose::<MetadataRequest>(NAMES_CONTROLLER, None)
             .inspect_err(|_| self.0.pool.retire(&peer))?;
@@ -261,13 +269,13 @@ impl Client {
     ) -> Result<Arc<Cluster>, ClientError> {
         let peer = self.0.pool.peer(&server, &deadline).await?;
         let at = deadline.within(self.config().request_timeout);
-        let asked = Cluster::ask(&peer, &self.config().bootstrap, at).await;
-        let cluster = asked.inspect_err(|_| self.0.pool.retire(&peer))?;
+        let fetched = Cluster::fetch(&peer, &self.config().bootstrap, at).await;
+        let cluster = fetched.inspect_err(|_| self.0.pool.retire(&peer))?;
         self.0.pool.record_response();
         Ok(self.learned(cluster))
     }
 
-    /// Takes note of what a server told of the cluster's nodes.
+    /// Caches the cluster's nodes.
     pub(crate) fn learned(&self, cluster: Cluster) -> Arc<Cluster> {
         let cluster = Arc::new(cluster);
         let mut known = self.known();
@@ -276,7 +284,7 @@ impl Client {
         cluster
     }
 
-    /// Takes note of where nodes are that an answer names as new leaders (KIP-951).
+    /// Caches the addresses of new leaders from a response (KIP-951).
     pub(crate) fn learned_nodes<'a>(&self, nodes: impl Iterator<Item = (i32, &'a str, i32)>) {
         let nodes: Vec<_> = nodes
             .filter_map(|(node, host, port)| address(node, host, port))

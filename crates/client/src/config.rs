@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use klamm_net::{DEFAULT_MAX_FRAME_BYTES, ServerAddress, TcpConnector};
 
-/// The servers to ask first for the members of the cluster.
+/// The initial servers, from which the client discovers the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Bootstrap {
     /// Brokers, Kafka's `bootstrap.servers`.
@@ -21,36 +21,37 @@ impl Bootstrap {
     }
 }
 
-/// What a client needs to know, with Kafka's names and defaults.
+/// Client settings, with Kafka's names and defaults. For TLS and SASL, see
+/// [`ClientBuilder`](crate::ClientBuilder).
 #[derive(Clone, Debug)]
 pub struct ClientConfig {
-    /// The servers to ask first.
+    /// The initial servers.
     pub bootstrap: Bootstrap,
-    /// `client.id`: who asks, for the servers' logs, metrics and quotas. `None` sends `klamm`.
+    /// `client.id`: identifies the client in server logs, metrics and quotas. `None` sends `klamm`.
     pub client_id: Option<String>,
-    /// `request.timeout.ms`: how long an answer is waited for before the connection is given up.
+    /// `request.timeout.ms`: how long to wait for a response before abandoning the connection.
     pub request_timeout: Duration,
-    /// `default.api.timeout.ms`: how long a call may take with its retries, unless its options say.
+    /// `default.api.timeout.ms`: the timeout of a call including retries, unless its options set
+    /// one.
     pub default_api_timeout: Duration,
-    /// `retries`: how often a request is sent again at most, within the call's deadline.
+    /// `retries`: the maximum number of retries within the call's deadline.
     pub retries: u32,
-    /// `retry.backoff.ms`: the first pause before a request is sent again; it doubles each time.
+    /// `retry.backoff.ms`: the initial retry backoff, which doubles with each attempt.
     pub retry_backoff: Duration,
-    /// `retry.backoff.max.ms`: the longest such pause.
+    /// `retry.backoff.max.ms`: the maximum retry backoff.
     pub retry_backoff_max: Duration,
-    /// `reconnect.backoff.ms`: the first pause before a failed connection is tried again; it
-    /// doubles each time.
+    /// `reconnect.backoff.ms`: the initial reconnect backoff, which doubles with each attempt.
     pub reconnect_backoff: Duration,
-    /// `reconnect.backoff.max.ms`: the longest such pause.
+    /// `reconnect.backoff.max.ms`: the maximum reconnect backoff.
     pub reconnect_backoff_max: Duration,
-    /// `socket.connection.setup.timeout.ms`: how long each address of a host is tried.
+    /// `socket.connection.setup.timeout.ms`: the connect timeout for each address of a host.
     pub connect_timeout: Duration,
-    /// The longest answer that is accepted, in bytes.
+    /// The maximum response size, in bytes.
     pub max_frame_bytes: usize,
 }
 
 impl ClientConfig {
-    /// Kafka's defaults, and 100 MiB as the longest answer.
+    /// Kafka's defaults, with a maximum response size of 100 MiB.
     pub fn new(bootstrap: Bootstrap) -> Self {
         Self {
             bootstrap,

@@ -18,9 +18,9 @@ pub use options::{ConsumeError, ConsumerOptions, IsolationLevel, OffsetReset, Se
 pub use records::PartitionRecords;
 
 use crate::client::Client;
-use crate::errand::Errand;
 use crate::leaders::{Leaders, METADATA_MAX_AGE, ask};
 use crate::retry::{Backoff, Deadline};
+use crate::single_flight::SingleFlight;
 use crate::{ClientBuilder, ClientConfig, TopicPartition};
 use position::Position;
 use requests::{Done, Kind};
@@ -53,35 +53,35 @@ use session::Session;
 /// # }
 /// ```
 ///
-/// A broker is asked for the next records when those before are handed over, so that they come
-/// while these are read. Leaders that move are followed, through what their answers say (KIP-951)
-/// or through metadata; a new leader's log is compared with what was read before (KIP-320).
+/// The consumer prefetches: it requests the next records when it returns the previous ones. It
+/// follows leader changes through response hints (KIP-951) or metadata, and checks a new leader's
+/// log for truncation (KIP-320).
 pub struct Consumer {
     client: Client,
     options: ConsumerOptions,
     leaders: Leaders,
     positions: BTreeMap<TopicPartition, Position>,
     brokers: HashMap<BrokerId, Broker>,
-    metadata: Errand,
+    metadata: SingleFlight,
     backoff: Backoff,
     tasks: JoinSet<Done>,
     ready: VecDeque<Result<Vec<PartitionRecords>, ConsumeError>>,
     next_seek: u64,
 }
 
-/// What is asked of a broker.
+/// The request state of one broker.
 #[derive(Debug, Default)]
 struct Broker {
     session: Session,
-    /// What is on its way, one of each kind.
+    /// The in-flight requests, at most one of each kind.
     asked: Vec<Kind>,
     failures: u32,
     not_before: Option<Instant>,
 }
 
 impl Consumer {
-    /// Connects over TCP to the first server of the bootstrap list, in random order, that works.
-    /// Must be called within a tokio runtime.
+    /// Connects in plaintext to the first working bootstrap server, in random order. Must be called
+    /// within a tokio runtime.
     pub async fn connect(
         config: ClientConfig,
         options: ConsumerOptions,
@@ -89,7 +89,7 @@ impl Consumer {
         ClientBuilder::from(config).consumer(options).await
     }
 
-    /// Like [`Consumer::connect`], with another way to reach servers.
+    /// Like [`Consumer::connect`], with a custom connector.
     pub async fn connect_with(
         config: ClientConfig,
         options: ConsumerOptions,
@@ -102,7 +102,7 @@ impl Consumer {
             leaders: Leaders::default(),
             positions: BTreeMap::new(),
             brokers: HashMap::new(),
-            metadata: Errand::due_after(METADATA_MAX_AGE),
+            metadata: SingleFlight::due_after(METADATA_MAX_AGE),
             backoff,
             tasks: JoinSet::new(),
             ready: VecDeque::new(),
@@ -110,15 +110,15 @@ impl Consumer {
         })
     }
 
-    /// Reads these partitions from now on, and no others. Those that were assigned before keep
-    /// their positions; the others begin where `auto.offset.reset` says, until they are sought.
+    /// Replaces the assignment. Partitions that remain assigned keep their positions. New ones
+    /// start at `auto.offset.reset` unless [`Consumer::seek`] is called.
     pub fn assign(&mut self, partitions: impl IntoIterator<Item = TopicPartition>) {
         let mut before = std::mem::take(&mut self.positions);
         for partition in partitions {
             let seek = self.next_seek();
             let position = before.remove(&partition);
             if position.is_none() {
-                self.leaders.distrust(&partition.topic);
+                self.leaders.invalidate(&partition.topic);
             }
             let begin = || Position::begin(self.options.offset_reset, seek);
             self.positions
@@ -130,8 +130,8 @@ impl Consumer {
         }
     }
 
-    /// Goes on somewhere else in a partition. Where that is not an offset, the leader is asked
-    /// with the next `poll`.
+    /// Sets the position in a partition. A target other than an offset is resolved by the next
+    /// `poll`.
     pub fn seek(&mut self, partition: &TopicPartition, to: SeekTo) -> Result<(), ConsumeError> {
         let seek = self.next_seek();
         let Some(position) = self.positions.get_mut(partition) else {
@@ -144,8 +144,8 @@ impl Consumer {
         Ok(())
     }
 
-    /// The offset of the next record that `poll` gives of a partition, if it is known: a consumer
-    /// that is to begin at the end learns it in `poll`.
+    /// The offset of the next record that `poll` returns for a partition, or `None` until `poll`
+    /// has resolved it.
     pub fn position(&self, partition: &TopicPartition) -> Option<Offset> {
         let waiting = self.ready.iter().flatten().flatten();
         let first = waiting
@@ -155,19 +155,19 @@ impl Consumer {
         first.or_else(|| self.positions.get(partition)?.offset())
     }
 
-    /// The next records, as soon as a broker has some; none where the timeout is over before.
+    /// Returns records as soon as any are available, or an empty list after `timeout`.
     ///
-    /// It may be dropped before it ends: what has come then is given by the next call.
+    /// Cancel safe: records that were already fetched are returned by the next call.
     pub async fn poll(&mut self, timeout: Duration) -> Result<Vec<PartitionRecords>, ConsumeError> {
         let deadline = Deadline::after(timeout);
         loop {
-            let next = self.ask_what_is_due();
+            let next = self.send_due_requests();
             while let Some(ready) = self.ready.pop_front() {
                 match ready {
                     Ok(records) if records.is_empty() => {}
                     ready => {
-                        // The next ones come while these are read.
-                        self.ask_what_is_due();
+                        // Prefetch while the caller processes these records.
+                        self.send_due_requests();
                         return ready;
                     }
                 }
@@ -193,13 +193,13 @@ impl Consumer {
         self.next_seek
     }
 
-    /// Starts what is to be asked and is not on its way yet; gives when to look again.
-    fn ask_what_is_due(&mut self) -> Instant {
+    /// Sends the requests that are due and not in flight. Returns when to check again.
+    fn send_due_requests(&mut self) -> Instant {
         let now = Instant::now();
         let mut next = now + METADATA_MAX_AGE;
         for (partition, position) in &self.positions {
             if self.leaders.of(partition).leader.is_none() {
-                self.leaders.distrust(&partition.topic);
+                self.leaders.invalidate(&partition.topic);
             }
             if let Some(at) = position.not_before().filter(|at| *at > now) {
                 next = at.min(next);
@@ -228,7 +228,7 @@ impl Consumer {
         next
     }
 
-    /// The brokers that lead what is assigned, and those that answer for nothing any more.
+    /// The leaders of the assigned partitions.
     fn led_by(&self) -> Vec<BrokerId> {
         let leaders = self.positions.keys();
         let mut leaders: Vec<_> = leaders

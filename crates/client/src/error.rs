@@ -5,101 +5,101 @@ use klamm_net::{Cause, NetError, ServerAddress, VersionsError, seconds};
 use klamm_protocol::{ApiKey, BrokerId, ErrorCode, Listener, Request, SmallString, VersionRange};
 use thiserror::Error;
 
-/// Why a call failed as a whole. Each text names the server, the cause and, where there is one, the
-/// next step.
+/// The failure of a whole call. Messages name the server, the cause and, if possible, the next
+/// step.
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum ClientError {
     /// No server of the bootstrap list could be used.
     #[error("{}", no_server_text(.failures))]
     NoServer {
-        /// What happened with each server last.
+        /// The last error from each server.
         failures: Vec<ClientError>,
     },
-    /// A connection could not be made or used, and trying again would not help.
+    /// A connection failed with an error that is not retriable.
     #[error(transparent)]
     Net(#[from] NetError),
     /// The call's deadline passed, or all retries were used.
     #[error("{}", gave_up_text(self))]
     GaveUp {
-        /// What was asked.
+        /// The request's API.
         api: ApiKey,
-        /// How long it was tried.
+        /// The elapsed time.
         after: Duration,
-        /// How often it was tried.
+        /// The number of attempts.
         attempts: u32,
         /// Whether the retries were used up before the deadline passed.
         out_of_retries: bool,
-        /// What went wrong last.
+        /// The last error.
         last: Option<Box<ClientError>>,
-        /// Whether a request that changes something may have been carried out.
+        /// Whether a mutating request may have been applied.
         outcome_unknown: bool,
     },
-    /// A request that changes something was sent, and no answer came, or none that can be read. It
-    /// is not sent again, since doing it twice is not the same as doing it once, or would not help.
+    /// A mutating request was sent, and its response was lost or undecodable. It was not retried,
+    /// because it is not idempotent or a retry would fail too.
     #[error(
-        "{cause}; whether {api} was carried out is unknown: look at the cluster before asking again"
+        "{cause}; whether {api} was applied is unknown: check the cluster's state before retrying"
     )]
     OutcomeUnknown {
-        /// What was asked.
+        /// The request's API.
         api: ApiKey,
-        /// What happened to the answer.
+        /// Why no usable response arrived.
         cause: NetError,
     },
-    /// The server does not offer what the call needs.
+    /// The server does not support the required API or version.
     #[error("{}", unsupported_text(.server, *.api, *.offered, *.needed, .reason))]
     Unsupported {
-        /// What was to be asked.
+        /// The request's API.
         api: ApiKey,
-        /// The server that was to be asked.
+        /// The server.
         server: ServerAddress,
-        /// The versions that it offers.
+        /// The versions that the server supports.
         offered: VersionRange,
-        /// The versions that would do.
+        /// The versions that the call can use.
         needed: VersionRange,
-        /// Why a later version is needed than the first, such as `an unclean election`.
+        /// The feature that requires a later version, such as `an unclean election`.
         reason: Option<&'static str>,
     },
-    /// The server does not let this client do that.
-    #[error("{server}: not authorized: {api} was answered with {code}{}", after_colon(.message))]
+    /// The client is not authorized.
+    #[error("{server}: not authorized: {api} failed with {code}{}", after_colon(.message))]
     NotAuthorized {
-        /// What was asked.
+        /// The request's API.
         api: ApiKey,
         /// The server.
         server: ServerAddress,
         /// One of the authorization error codes.
         code: ErrorCode,
-        /// What the server says about it.
+        /// The server's error message.
         message: Option<SmallString>,
     },
-    /// The server answered with an error for the request as a whole.
-    #[error("{server}: {api} was answered with {code}{}{}", after_colon(.message), next_step(*.code))]
+    /// The server returned a top-level error.
+    #[error("{server}: {api} failed with {code}{}{}", after_colon(.message), next_step(*.code))]
     Server {
-        /// What was asked.
+        /// The request's API.
         api: ApiKey,
         /// The server.
         server: ServerAddress,
         /// The error code.
         code: ErrorCode,
-        /// What the server says about it.
+        /// The server's error message.
         message: Option<SmallString>,
     },
     /// The cluster has no node with this id now.
     #[error("{server}: the cluster has no live node {node}; describe the cluster to see its nodes")]
     UnknownNode {
-        /// The node that was asked for.
+        /// The requested node.
         node: BrokerId,
-        /// The server that was asked for the nodes.
+        /// The server that supplied the metadata.
         server: ServerAddress,
     },
     /// The server knows of no active controller now.
     #[error("{server}: the cluster has no active controller now; check its controllers")]
     NoController {
-        /// The server that was asked.
+        /// The server that supplied the metadata.
         server: ServerAddress,
     },
-    /// The client ended while the call was under way.
-    #[error("the client was stopped before the call ended")]
+    /// The client shut down during the call.
+    #[error("the client was stopped before the call completed")]
     Stopped,
 }
 
@@ -108,14 +108,14 @@ impl From<VersionsError> for ClientError {
         match error {
             VersionsError::Net(error) => Self::Net(error),
             VersionsError::Refused { server, code } => {
-                Self::from_answer(ApiKey::API_VERSIONS, &server, code, None)
+                Self::from_response(ApiKey::API_VERSIONS, &server, code, None)
             }
         }
     }
 }
 
 impl ClientError {
-    /// An error where an answer has a code of one for the request as a whole.
+    /// Converts a top-level error code to a result.
     pub(crate) fn check<R: Request>(
         server: &ServerAddress,
         code: i16,
@@ -123,11 +123,11 @@ impl ClientError {
     ) -> Result<(), Self> {
         match ErrorCode(code) {
             ErrorCode::NONE => Ok(()),
-            code => Err(Self::from_answer(R::KEY, server, code, message)),
+            code => Err(Self::from_response(R::KEY, server, code, message)),
         }
     }
 
-    pub(crate) fn from_answer(
+    pub(crate) fn from_response(
         api: ApiKey,
         server: &ServerAddress,
         code: ErrorCode,
@@ -151,7 +151,7 @@ impl ClientError {
         }
     }
 
-    /// Whether the same may succeed later.
+    /// Whether a retry may succeed.
     pub(crate) fn is_retriable(&self) -> bool {
         match self {
             Self::Net(error) => error.cause.is_retriable(),
@@ -169,7 +169,7 @@ impl ClientError {
         !failures.clone().any(is_rejection) && failures.any(Self::is_retriable)
     }
 
-    /// The error code, where a server answered with one.
+    /// The error code, if a server returned one.
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
             Self::NotAuthorized { code, .. } | Self::Server { code, .. } => Some(*code),
@@ -200,7 +200,7 @@ macro_rules! item_error {
         pub struct $name {
             /// The error code.
             pub code: ErrorCode,
-            /// What the server says about it.
+            /// The server's error message.
             pub message: Option<SmallString>,
         }
 
@@ -216,7 +216,7 @@ macro_rules! item_error {
             pub(crate) fn left_out() -> Self {
                 Self {
                     code: ErrorCode::UNKNOWN_SERVER_ERROR,
-                    message: Some(SmallString::from_static("the server's answer leaves it out")),
+                    message: Some(SmallString::from_static("missing from the server's response")),
                 }
             }
         }
@@ -224,16 +224,16 @@ macro_rules! item_error {
 }
 
 item_error!(
-    /// What a server says of one topic or config resource, while it may do others.
+    /// The error for one topic or config resource. Others in the request may have succeeded.
     ItemError
 );
 item_error!(
-    /// What a server says of one partition, while it may do others.
+    /// The error for one partition. Others in the request may have succeeded.
     PartitionError
 );
 
 impl PartitionError {
-    /// Whether the partition has the leader already that the election was to give it.
+    /// Whether the partition already has the leader that the election would choose.
     pub fn is_election_not_needed(&self) -> bool {
         self.code == ErrorCode::ELECTION_NOT_NEEDED
     }
@@ -248,7 +248,7 @@ fn after_colon(message: &Option<SmallString>) -> String {
 
 fn no_server_text(failures: &[ClientError]) -> String {
     match failures {
-        [] => "there is no server to connect to; name one as host:port".to_owned(),
+        [] => "the bootstrap list is empty; add a server as host:port".to_owned(),
         [failure] => failure.to_string(),
         failures => {
             let mut text = "none of the servers could be used:".to_owned();
@@ -275,7 +275,7 @@ fn gave_up_text(error: &ClientError) -> String {
     };
     let Some(last) = last else {
         return format!(
-            "{api} was not sent: its timeout of {} was over before",
+            "{api} was not sent: its timeout of {} had already expired",
             seconds(*after)
         );
     };
@@ -286,10 +286,10 @@ fn gave_up_text(error: &ClientError) -> String {
     };
     let mut text = format!("{last}; gave up after {} and {tries}", seconds(*after));
     if *out_of_retries {
-        text.push_str(", as many as are allowed");
+        text.push_str(", the retry limit");
     }
     if *outcome_unknown {
-        let _ = write!(text, "; whether {api} was carried out is unknown");
+        let _ = write!(text, "; whether {api} was applied is unknown");
     }
     text
 }
@@ -303,11 +303,11 @@ fn unsupported_text(
 ) -> String {
     if offered.is_empty() {
         let why = if api.listeners().contains(&Listener::Controller) {
-            "it is too old for it, or no Kafka broker or controller"
+            "it is too old, or not a Kafka broker or controller"
         } else {
             "only brokers do, and this may be a controller; connect to a broker"
         };
-        return format!("{server}: this server does not offer {api}: {why}");
+        return format!("{server}: this server does not support {api}: {why}");
     }
     let reason = reason
         .map(|reason| format!(" for {reason}"))
@@ -319,19 +319,19 @@ fn unsupported_text(
         )
     } else {
         format!(
-            "klamm knows no version past {}; use a later klamm",
+            "klamm supports versions up to {}; upgrade klamm",
             needed.max
         )
     };
-    format!("{server}: this server offers {api} in version {offered}, but {needs}")
+    format!("{server}: this server supports {api} in version {offered}, but {needs}")
 }
 
-/// What a person may do about an error code that says little by itself.
+/// Advice for error codes that are not self-explanatory.
 fn next_step(code: ErrorCode) -> &'static str {
     match code {
-        ErrorCode::REQUEST_TIMED_OUT => "; give it more time, or look at the controllers' logs",
+        ErrorCode::REQUEST_TIMED_OUT => "; increase the timeout, or check the controllers' logs",
         ErrorCode::NOT_CONTROLLER => {
-            "; no active controller was found; look at the controllers' logs"
+            "; no active controller was found; check the controllers' logs"
         }
         ErrorCode::MISMATCHED_ENDPOINT_TYPE | ErrorCode::UNSUPPORTED_ENDPOINT_TYPE => {
             "; this is a broker where a controller was expected, or the other way round"

@@ -8,17 +8,16 @@ use crate::client::Client;
 use crate::retry::Deadline;
 use crate::{ClientError, ItemError, TopicPartition};
 
-/// `metadata.max.age.ms`: how long what is known of topics is used before it is asked for again,
-/// so that new partitions are seen.
+/// `metadata.max.age.ms`: the interval of the periodic refresh that discovers new partitions.
 pub(crate) const METADATA_MAX_AGE: Duration = Duration::from_secs(300);
 
-/// Who leads the partitions of the topics that a producer or a consumer uses, as far as is known.
+/// The cached partition leaders of the topics that a producer or consumer uses.
 #[derive(Debug, Default)]
 pub(crate) struct Leaders {
     topics: HashMap<SmallString, Result<Topic, ItemError>>,
     /// The names of the topics that have ids.
     names: HashMap<Uuid, SmallString>,
-    /// Topics to ask for before they are used again.
+    /// Topics whose metadata needs a refresh.
     stale: BTreeSet<SmallString>,
 }
 
@@ -28,7 +27,7 @@ struct Topic {
     partitions: BTreeMap<PartitionIndex, Leadership>,
 }
 
-/// Who leads a partition, and since which epoch, where servers tell it.
+/// A partition's leader and leader epoch, if known.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Leadership {
     pub(crate) leader: Option<BrokerId>,
@@ -36,8 +35,7 @@ pub(crate) struct Leadership {
 }
 
 impl Leaders {
-    /// What is known of a topic: how many partitions it has, or what is wrong with it. Nothing is
-    /// known of a topic that was not asked for yet.
+    /// A topic's partition count or error, or `None` before its first refresh.
     pub(crate) fn partitions(&self, topic: &SmallString) -> Option<Result<i32, ItemError>> {
         let known = self.topics.get(topic)?.as_ref();
         Some(known.map(Topic::count).map_err(Clone::clone))
@@ -55,7 +53,7 @@ impl Leaders {
             .collect()
     }
 
-    /// Who leads a partition.
+    /// The cached leader of a partition.
     pub(crate) fn of(&self, partition: &TopicPartition) -> Leadership {
         match self.topics.get(&partition.topic) {
             Some(Ok(topic)) => topic.partitions.get(&partition.partition).copied(),
@@ -64,7 +62,7 @@ impl Leaders {
         .unwrap_or_default()
     }
 
-    /// A topic's id, where servers tell it.
+    /// A topic's ID, if the server reported one.
     pub(crate) fn id(&self, topic: &SmallString) -> Option<Uuid> {
         self.topics.get(topic)?.as_ref().ok()?.id
     }
@@ -74,19 +72,19 @@ impl Leaders {
         self.names.get(&id)
     }
 
-    /// Has a topic asked for with the next refresh.
-    pub(crate) fn distrust(&mut self, topic: &SmallString) {
+    /// Includes a topic in the next refresh.
+    pub(crate) fn invalidate(&mut self, topic: &SmallString) {
         if !self.stale.contains(topic) {
             self.stale.insert(topic.clone());
         }
     }
 
-    /// Knows nothing of a topic any more.
+    /// Removes a topic from the cache.
     pub(crate) fn forget(&mut self, topic: &SmallString) {
         self.set(topic.clone(), None);
     }
 
-    /// Puts what is known of a topic in the place of what was known before.
+    /// Replaces a topic's entry and updates the ID index.
     fn set(&mut self, name: SmallString, topic: Option<Result<Topic, ItemError>>) {
         let id_of = |topic: &Result<Topic, ItemError>| topic.as_ref().ok()?.id;
         if let Some(id) = topic.as_ref().and_then(id_of) {
@@ -103,33 +101,33 @@ impl Leaders {
         }
     }
 
-    /// Has every topic asked for with the next refresh.
-    fn distrust_all(&mut self) {
+    /// Includes every topic in the next refresh.
+    fn invalidate_all(&mut self) {
         self.stale.extend(self.topics.keys().cloned());
     }
 
-    /// Whether there are topics that a refresh is to ask for.
+    /// Whether any topic needs a refresh.
     pub(crate) fn is_stale(&self) -> bool {
         !self.stale.is_empty()
     }
 
-    /// The topics that a refresh asks for: those that are to be asked for, or else all.
+    /// The topics to refresh: the stale ones, or all if none is stale.
     pub(crate) fn due(&mut self) -> Vec<SmallString> {
         if self.stale.is_empty() {
-            self.distrust_all();
+            self.invalidate_all();
         }
         self.stale.iter().cloned().collect()
     }
 
-    /// Takes note of what metadata says of topics that were asked for. What is older than what is
-    /// known is passed over: brokers learn of a new leader one after the other (KIP-320).
+    /// Merges a metadata response. Older leader epochs are ignored, because brokers learn of a new
+    /// leader at different times (KIP-320).
     pub(crate) fn learn(
         &mut self,
         topics: BTreeMap<SmallString, Result<TopicDescription, ItemError>>,
     ) {
-        for (name, told) in topics {
-            let told = told.map(Topic::from);
-            let lacks_leader = match &told {
+        for (name, reported) in topics {
+            let reported = reported.map(Topic::from);
+            let lacks_leader = match &reported {
                 Ok(topic) => topic
                     .partitions
                     .values()
@@ -139,16 +137,17 @@ impl Leaders {
             if !lacks_leader {
                 self.stale.remove(&name);
             }
-            match (self.topics.get_mut(&name), told) {
-                (Some(Ok(known)), Ok(told)) if known.id == told.id => known.merge(told),
-                // A topic that a broker does not know yet, or cannot tell of now, is not gone.
+            match (self.topics.get_mut(&name), reported) {
+                (Some(Ok(known)), Ok(reported)) if known.id == reported.id => known.merge(reported),
+                // A transient error from a lagging broker does not mean that the topic was deleted.
                 (Some(Ok(_)), Err(error)) if error.code.is_retriable() => {}
-                (_, told) => self.set(name, Some(told)),
+                (_, reported) => self.set(name, Some(reported)),
             }
         }
     }
 
-    /// Takes note of the leader that an answer names (KIP-951). False where that is nothing new.
+    /// Applies a leader hint from a response (KIP-951). Returns false unless it is newer than the
+    /// cache.
     pub(crate) fn moved(&mut self, partition: &TopicPartition, to: Leadership) -> bool {
         let Some(Ok(topic)) = self.topics.get_mut(&partition.topic) else {
             return false;
@@ -169,11 +168,11 @@ impl Topic {
         last.map_or(0, |last| last.0.saturating_add(1))
     }
 
-    fn merge(&mut self, told: Self) {
-        for (index, told) in told.partitions {
-            let known = self.partitions.entry(index).or_insert(told);
-            if told.epoch >= known.epoch {
-                *known = told;
+    fn merge(&mut self, reported: Self) {
+        for (index, reported) in reported.partitions {
+            let known = self.partitions.entry(index).or_insert(reported);
+            if reported.epoch >= known.epoch {
+                *known = reported;
             }
         }
     }
@@ -196,21 +195,21 @@ impl From<TopicDescription> for Topic {
 }
 
 impl Leadership {
-    /// The leader that an answer names in a tagged field; -1 stands for none.
-    pub(crate) fn told(leader: i32, epoch: i32) -> Self {
+    /// Converts the leader hint in a tagged field, where -1 means unknown.
+    pub(crate) fn from_hint(leader: i32, epoch: i32) -> Self {
         Self {
             leader: BrokerId(leader).known(),
             epoch: (epoch >= 0).then_some(LeaderEpoch(epoch)),
         }
     }
 
-    /// The epoch as requests have it.
+    /// The epoch for requests, or -1 if unknown.
     pub(crate) fn wire_epoch(self) -> i32 {
         self.epoch.map_or(-1, |epoch| epoch.0)
     }
 }
 
-/// Asks for topics. Topics are never created by that.
+/// Fetches topic metadata without auto-creating topics.
 pub(crate) async fn ask(
     client: Client,
     topics: Vec<SmallString>,

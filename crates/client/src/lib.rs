@@ -1,7 +1,8 @@
 //! A Kafka client: admin calls, records, metadata, retries and deadlines.
 //!
-//! [`Producer`] sends records and [`Consumer`] reads them. [`Admin`] looks at clusters and changes
-//! them:
+//! [`Producer`] writes records, [`Consumer`] reads them, and [`Admin`] inspects and changes
+//! clusters. [`ClientBuilder`] creates any of them from a Kafka properties file, including TLS and
+//! SASL.
 //!
 //! ```no_run
 //! use klamm_client::{
@@ -26,11 +27,10 @@
 //! # }
 //! ```
 //!
-//! A call has a deadline: its options' timeout, or `default_api_timeout`. Until then, requests that
-//! failed for a passing reason are sent again with exponential backoff and jitter, over new
-//! connections where old ones broke. A request that changes something, and would change something
-//! else when it is done twice, is not sent again once it may have reached a server: the error says
-//! that what became of it is unknown. Elections may be asked for again.
+//! Every call has a deadline: the timeout in its options, or `default_api_timeout`. Until then,
+//! transient failures are retried with exponential backoff and jitter, reconnecting as needed. A
+//! non-idempotent request is not retried once it may have reached a server; the error then reports
+//! an unknown outcome. Elections are safe to retry.
 
 mod admin;
 mod api;
@@ -39,7 +39,6 @@ mod call;
 mod client;
 mod config;
 mod consumer;
-mod errand;
 mod error;
 mod leaders;
 mod metadata;
@@ -47,6 +46,7 @@ mod pool;
 mod producer;
 pub mod properties;
 mod retry;
+mod single_flight;
 mod types;
 
 pub use admin::{

@@ -13,47 +13,47 @@ use crate::{Bootstrap, ClientError};
 /// DescribeCluster's endpoint type of controllers (KIP-919).
 pub(crate) const CONTROLLER_ENDPOINTS: i8 = 2;
 
-/// The versions of Metadata that name the controller. Version 0 also takes an empty list for all
+/// The Metadata versions that include the controller ID. Version 0 also treats an empty list as all
 /// topics.
 pub(crate) const NAMES_CONTROLLER: VersionRange = VersionRange::new(1, i16::MAX);
 
-/// The nodes that calls go to, as one of them told.
+/// The cluster's nodes, as reported by one server.
 #[derive(Clone, Debug)]
 pub(crate) struct Cluster {
-    /// Who told.
+    /// The reporting server.
     pub(crate) server: ServerAddress,
-    /// The node that takes calls for the controller: the active controller itself, or the broker
-    /// that the server names in its place.
+    /// The destination of controller requests: the active controller, or the broker advertised in
+    /// its place.
     pub(crate) controller: Option<BrokerId>,
     /// The brokers, or the controllers where the bootstrap list names controllers.
     pub(crate) nodes: BTreeMap<BrokerId, ServerAddress>,
 }
 
 impl Cluster {
-    /// Asks a server for the nodes.
-    pub(crate) async fn ask(
+    /// Fetches the nodes from a server.
+    pub(crate) async fn fetch(
         peer: &Peer,
         bootstrap: &Bootstrap,
         at: Instant,
     ) -> Result<Self, ClientError> {
         match bootstrap {
-            Bootstrap::Brokers(_) => Self::ask_broker(peer, at).await,
-            Bootstrap::Controllers(_) => Self::ask_controller(peer, at).await,
+            Bootstrap::Brokers(_) => Self::fetch_brokers(peer, at).await,
+            Bootstrap::Controllers(_) => Self::fetch_controllers(peer, at).await,
         }
     }
 
-    async fn ask_broker(peer: &Peer, at: Instant) -> Result<Self, ClientError> {
+    async fn fetch_brokers(peer: &Peer, at: Instant) -> Result<Self, ClientError> {
         let version = peer.choose::<MetadataRequest>(NAMES_CONTROLLER, None)?;
         let request = no_topics(version);
         let pause = move |response: &_| MetadataRequest::pause(version, response);
         let response = peer.connection.call(version, &request, at, pause).await?;
         let server = peer.connection.server();
         ClientError::check::<MetadataRequest>(server, response.error_code, None)?;
-        Ok(Self::told(server, &response))
+        Ok(Self::from_response(server, &response))
     }
 
-    /// What a server's metadata says, in a version of [`NAMES_CONTROLLER`].
-    pub(crate) fn told(server: &ServerAddress, response: &MetadataResponse) -> Self {
+    /// Extracts the nodes from a response whose version is in [`NAMES_CONTROLLER`].
+    pub(crate) fn from_response(server: &ServerAddress, response: &MetadataResponse) -> Self {
         let nodes = response.brokers.iter();
         Self {
             server: server.clone(),
@@ -64,7 +64,7 @@ impl Cluster {
         }
     }
 
-    async fn ask_controller(peer: &Peer, at: Instant) -> Result<Self, ClientError> {
+    async fn fetch_controllers(peer: &Peer, at: Instant) -> Result<Self, ClientError> {
         let needed = VersionRange::new(1, i16::MAX);
         let reason = Some("finding the active controller");
         let version = peer.choose::<DescribeClusterRequest>(needed, reason)?;
@@ -90,7 +90,7 @@ impl Cluster {
         })
     }
 
-    /// The address of the node that takes calls for the controller, where there is one.
+    /// The address for controller requests, if known.
     pub(crate) fn controller(&self) -> Option<&ServerAddress> {
         self.nodes.get(&self.controller?)
     }
@@ -100,13 +100,13 @@ impl Cluster {
 pub(crate) fn no_topics(version: i16) -> MetadataRequest {
     MetadataRequest {
         topics: Some(Vec::new()),
-        // Older versions always create topics that are asked for by name; here none is.
+        // Older versions cannot disable auto-creation, which is harmless without topics.
         allow_auto_topic_creation: version < 4,
         ..Default::default()
     }
 }
 
-/// A node with the address it advertises, unless it is none that can be connected to.
+/// A node and its advertised address, or `None` if the port is invalid.
 pub(crate) fn address(node: i32, host: &str, port: i32) -> Option<(BrokerId, ServerAddress)> {
     let port = u16::try_from(port).ok().filter(|port| *port > 0)?;
     Some((BrokerId(node), ServerAddress::new(host, port)))

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use crate::retry::{Backoff, Deadline};
 use crate::{ClientConfig, ClientError};
 
-/// A connection whose server has said what it offers.
+/// A connection with negotiated API versions.
 #[derive(Debug)]
 pub(crate) struct Peer {
     pub(crate) connection: Connection,
@@ -20,8 +20,8 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    /// The latest version that both sides have and that is in `needed`; `reason` says why it must
-    /// be.
+    /// The latest version within `needed` that both sides support. `reason` explains `needed` in
+    /// the error.
     pub(crate) fn choose<R: Request>(
         &self,
         needed: VersionRange,
@@ -40,7 +40,7 @@ impl Peer {
     }
 }
 
-/// One connection a server, made when it is needed and again when it broke.
+/// One connection per server, opened on demand and reopened after a failure.
 pub(crate) struct Pool {
     connector: Arc<dyn Connector>,
     options: ConnectionOptions,
@@ -53,7 +53,7 @@ pub(crate) struct Pool {
     gates: Mutex<HashMap<ServerAddress, Arc<tokio::sync::Mutex<Gate>>>>,
 }
 
-/// Held while a server is connected to, so that calls at the same time share a connection.
+/// Locked while connecting to a server, so that concurrent calls share one connection.
 #[derive(Debug, Default)]
 struct Gate {
     has_connected: bool,
@@ -81,7 +81,7 @@ impl Pool {
         }
     }
 
-    /// The servers with a connection that works, the least busy one first.
+    /// The servers with an open connection, least busy first.
     pub(crate) fn connected(&self) -> Vec<ServerAddress> {
         let mut peers: Vec<_> = {
             let mut peers = lock(&self.peers);
@@ -91,13 +91,13 @@ impl Pool {
                 .map(|(server, peer)| (peer.connection.in_flight(), server.clone()))
                 .collect()
         };
-        // Servers that are equally busy take turns by chance.
+        // Break ties randomly.
         fastrand::shuffle(&mut peers);
         peers.sort_by_key(|(in_flight, _)| *in_flight);
         peers.into_iter().map(|(_, server)| server).collect()
     }
 
-    /// The connection to a server, made now if there is none.
+    /// Returns the connection to a server, opening it if necessary.
     pub(crate) async fn peer(
         &self,
         server: &ServerAddress,
@@ -147,14 +147,14 @@ impl Pool {
                 gate.failures = gate.failures.saturating_add(1);
                 gate.not_before = Some(Instant::now() + self.backoff.after(gate.failures));
                 Err(match error {
-                    ClientError::Net(error) => ClientError::Net(deadline.in_full(error)),
+                    ClientError::Net(error) => ClientError::Net(deadline.round_up_elapsed(error)),
                     error => error,
                 })
             }
         }
     }
 
-    /// Leaves a connection to the calls that use it, and makes a new one for the next.
+    /// Removes a connection from the pool. Calls in progress keep using it.
     pub(crate) fn retire(&self, peer: &Arc<Peer>) {
         let mut peers = lock(&self.peers);
         let server = peer.connection.server();

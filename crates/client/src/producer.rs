@@ -39,7 +39,7 @@ use state::{Readiness, State};
 /// let mut deliveries = Vec::new();
 /// for n in 0..10_000 {
 ///     let record = ProducerRecord::new("orders").key(format!("customer-{}", n % 7)).value("...");
-///     // Waits where the buffer is full, not for the broker.
+///     // Waits for buffer space, not for the acknowledgement.
 ///     deliveries.push(producer.send(record).await?);
 /// }
 /// for delivery in deliveries {
@@ -51,37 +51,37 @@ use state::{Readiness, State};
 /// # }
 /// ```
 ///
-/// With its default options a record that was acknowledged is on every replica in sync, once, and
-/// after those that were sent to its partition before it. A record that could not be sent is tried
-/// again until [`ProducerOptions::delivery_timeout`] is over, over new connections and to new
-/// leaders; its [`Delivery`] then ends with the cause, and with whether it may be there all the
-/// same. Topics are not created.
+/// With the default options, an acknowledged record is on every in-sync replica exactly once, in
+/// send order within its partition. Failed sends are retried until
+/// [`ProducerOptions::delivery_timeout`], across reconnects and leader changes. The [`Delivery`]
+/// then reports the cause, and whether the record may have been written anyway. Topics are not
+/// auto-created.
 ///
-/// A producer that is dropped without [`Producer::close`] gives up what it has not sent.
+/// Dropping a producer without [`Producer::close`] discards its unsent records.
 #[derive(Clone)]
 pub struct Producer {
-    /// Ends the sending task with the last clone.
+    /// Stops the sender task when the last clone is dropped.
     handle: Arc<Handle>,
 }
 
 struct Handle(Arc<Shared>);
 
-/// What callers and the sending task share.
+/// State shared by callers and the sender task.
 struct Shared {
     client: Client,
     options: ProducerOptions,
     state: Mutex<State>,
     /// Bytes of the buffer that are free.
     room: Semaphore,
-    /// There may be something to do for the sending task.
+    /// Wakes the sender task.
     wake: Notify,
-    /// A batch has ended, or something became known that callers wait for.
+    /// Wakes callers when a batch completes, or metadata or the producer ID arrives.
     changed: Notify,
 }
 
 impl Producer {
-    /// Connects over TCP to the first server of the bootstrap list, in random order, that works.
-    /// Must be called within a tokio runtime, which the sending task then runs on.
+    /// Connects in plaintext to the first working bootstrap server, in random order. Must be called
+    /// within a tokio runtime, which runs the sender task.
     pub async fn connect(
         config: ClientConfig,
         options: ProducerOptions,
@@ -89,7 +89,7 @@ impl Producer {
         ClientBuilder::from(config).producer(options).await
     }
 
-    /// Like [`Producer::connect`], with another way to reach servers.
+    /// Like [`Producer::connect`], with a custom connector.
     pub async fn connect_with(
         config: ClientConfig,
         options: ProducerOptions,
@@ -110,11 +110,10 @@ impl Producer {
         })
     }
 
-    /// Puts a record into the buffer, in order with other calls of this task.
+    /// Appends a record to the buffer. Records from one task keep their order.
     ///
-    /// Waits up to `max.block.ms` for room in the buffer, and for what must be known before: the
-    /// topic's partitions, and with idempotence the producer's id. What then becomes of the record
-    /// is told by the [`Delivery`].
+    /// Waits up to `max.block.ms` for buffer space, topic metadata and, with idempotence, the
+    /// producer ID. The [`Delivery`] reports the outcome.
     pub async fn send(&self, record: ProducerRecord) -> Result<Delivery, ProduceError> {
         let shared = &self.handle.0;
         let bytes = record.buffered_bytes();
@@ -135,8 +134,8 @@ impl Producer {
         Ok(Delivery(receiver))
     }
 
-    /// Sends what is in the buffer without lingering, and waits until each record of it is
-    /// acknowledged or given up. Records that are sent meanwhile are not waited for.
+    /// Sends all buffered records without lingering, and waits until each is acknowledged or has
+    /// failed. Does not wait for records added in the meantime.
     pub async fn flush(&self) {
         let shared = &self.handle.0;
         let Some(last) = shared.state().hurry() else {
@@ -152,8 +151,7 @@ impl Producer {
         }
     }
 
-    /// Takes no more records, sends what is in the buffer, and waits until each record of it is
-    /// acknowledged or given up: at most for `delivery.timeout.ms`.
+    /// Rejects further records and flushes the buffer, waiting at most `delivery.timeout.ms`.
     pub async fn close(self) {
         self.handle.0.state().closing = true;
         self.handle.0.changed.notify_waiters();
@@ -183,7 +181,7 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until a record for a topic can be numbered and given a partition.
+    /// Waits until a record for the topic can be assigned a partition and a sequence number.
     async fn ready(&self, topic: &SmallString, deadline: &Deadline) -> Result<(), ProduceError> {
         loop {
             let changed = self.changed.notified();
@@ -202,7 +200,7 @@ impl Shared {
         }
     }
 
-    /// Takes bytes of the buffer; who has them gives them back.
+    /// Reserves buffer space, which the caller must release.
     async fn wait_for_room(&self, bytes: usize, deadline: &Deadline) -> Result<(), ProduceError> {
         // `max.request.size` is below 4 GiB, and so is a record.
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
@@ -225,7 +223,7 @@ impl Shared {
     }
 }
 
-/// Has batches sent that linger, as long as a record waits for room.
+/// Disables lingering while a record waits for buffer space.
 struct WaitingForRoom<'a>(&'a Shared);
 
 impl<'a> WaitingForRoom<'a> {

@@ -5,8 +5,7 @@ use tokio::time::Instant;
 
 use crate::ClientConfig;
 
-/// Pauses that double from the first to the longest, each a fifth shorter or longer at random, so
-/// that clients which failed together do not come back together.
+/// Exponential backoff with 20% jitter, so that clients that failed together do not retry together.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Backoff {
     first: Duration,
@@ -30,9 +29,9 @@ impl Backoff {
         }
     }
 
-    /// The pause after so many failures in a row, counted from 1.
+    /// The delay after this many consecutive failures, starting at 1.
     pub(crate) fn after(&self, failures: u32) -> Duration {
-        // 2^31 times a millisecond is past any longest pause.
+        // 2^31 ms exceeds any configurable maximum.
         let doubled = self
             .first
             .saturating_mul(1 << failures.saturating_sub(1).min(31));
@@ -41,7 +40,7 @@ impl Backoff {
     }
 }
 
-/// Until when a call goes on.
+/// The start time and deadline of a call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Deadline {
     start: Instant,
@@ -49,10 +48,10 @@ pub(crate) struct Deadline {
 }
 
 impl Deadline {
-    /// Part of the time left that is kept for the answer's way back.
-    const WAY_BACK: u32 = 10;
-    const LONGEST_WAY_BACK: Duration = Duration::from_secs(1);
-    /// More than anybody waits, and little enough to be added to any instant.
+    /// A tenth of the remaining time is reserved for the response to arrive.
+    const MARGIN_DIVISOR: u32 = 10;
+    const MAX_MARGIN: Duration = Duration::from_secs(1);
+    /// Effectively infinite, but small enough to add to any instant.
     const LONGEST: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
     pub(crate) fn after(timeout: Duration) -> Self {
@@ -79,33 +78,33 @@ impl Deadline {
         self.start.elapsed()
     }
 
-    /// Where a wait took nearly all of the call's time, says the whole of it: people look for the
-    /// number that they gave, not for what connecting left of it.
-    pub(crate) fn in_full(&self, mut error: NetError) -> NetError {
+    /// Rounds a wait of almost the whole timeout up to it, so that the message shows the configured
+    /// value.
+    pub(crate) fn round_up_elapsed(&self, mut error: NetError) -> NetError {
         let total = self.total();
         if let Cause::Timeout { after, .. }
         | Cause::ConnectTimeout { after }
         | Cause::Throttled { after, .. } = &mut error.cause
             && *after < total
-            && total - *after <= total / Self::WAY_BACK
+            && total - *after <= total / Self::MARGIN_DIVISOR
         {
             *after = total;
         }
         error
     }
 
-    /// When a part of the call that may take `timeout` must be over.
+    /// The deadline of a step that has its own `timeout`.
     pub(crate) fn within(&self, timeout: Duration) -> Instant {
         self.at.min(Instant::now() + timeout.min(Self::LONGEST))
     }
 }
 
-/// The `timeout_ms` to give a server whose answer is waited for until `at`: a little less, so that
-/// what it says when the time is over still arrives.
+/// The server-side `timeout_ms` for a request with the deadline `at`. It is slightly shorter, so
+/// that the server's timeout response still arrives.
 pub(crate) fn server_timeout_ms(at: Instant) -> i32 {
     let left = at.saturating_duration_since(Instant::now());
-    let way_back = (left / Deadline::WAY_BACK).min(Deadline::LONGEST_WAY_BACK);
-    i32::try_from((left - way_back).as_millis())
+    let margin = (left / Deadline::MARGIN_DIVISOR).min(Deadline::MAX_MARGIN);
+    i32::try_from((left - margin).as_millis())
         .unwrap_or(i32::MAX)
         .max(1)
 }
@@ -115,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_double_up_to_the_longest_with_a_fifth_of_jitter() {
+    fn backoff_doubles_up_to_the_maximum_with_jitter() {
         let millis = Duration::from_millis;
         let backoff = Backoff {
             first: millis(100),
@@ -146,9 +145,9 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn waits_of_nearly_all_the_time_are_said_to_be_all_of_it() {
+    async fn elapsed_time_near_the_timeout_is_rounded_up() {
         let second = Duration::from_secs(1);
-        let said = |deadline: &Deadline, millis| {
+        let reported = |deadline: &Deadline, millis| {
             let cause = Cause::ConnectTimeout {
                 after: Duration::from_millis(millis),
             };
@@ -158,19 +157,19 @@ mod tests {
                 cause,
                 sent: false,
             };
-            match deadline.in_full(error).cause {
+            match deadline.round_up_elapsed(error).cause {
                 Cause::ConnectTimeout { after } => after.as_millis(),
                 cause => panic!("{cause}"),
             }
         };
         let deadline = Deadline::after(second);
         for (waited, expected) in [(996, 1_000), (900, 1_000), (899, 899), (2_000, 2_000)] {
-            assert_eq!(said(&deadline, waited), expected);
+            assert_eq!(reported(&deadline, waited), expected);
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn servers_get_a_little_less_time_than_is_waited() {
+    async fn server_timeout_leaves_a_margin() {
         let after = |seconds| server_timeout_ms(Instant::now() + Duration::from_secs(seconds));
         assert_eq!(after(30), 29_000);
         assert_eq!(after(1), 900);

@@ -2,7 +2,7 @@ use std::fmt;
 
 use klamm_protocol::{BrokerId, PartitionIndex, SmallString};
 
-/// A partition of a topic, written `topic-0`. They are in order of topic name, then number.
+/// A topic partition, displayed as `topic-0`. Ordered by topic name, then by partition.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicPartition {
     /// The topic's name.
@@ -27,7 +27,7 @@ impl fmt::Display for TopicPartition {
     }
 }
 
-/// Groups what is sorted by topic into one list a topic, as requests have it.
+/// Groups partitions that are sorted by topic into one list per topic, as requests require.
 pub(crate) fn by_topic<'a, T: 'a, U>(
     partitions: impl IntoIterator<Item = (&'a TopicPartition, T)>,
     mut each: impl FnMut(i32, T) -> U,

@@ -20,18 +20,18 @@ use crate::{
     Transport,
 };
 
-/// How many requests of one connection wait for their answers at a time; more wait to be sent.
+/// The maximum number of in-flight requests per connection. Further requests are queued.
 pub const MAX_IN_FLIGHT_REQUESTS: usize = 64;
 
-/// How long the answer of a server that reads no more is waited for.
+/// How long to keep reading after a write has failed.
 const READ_GRACE: Duration = Duration::from_millis(200);
 
-/// What a connection needs to know besides the server.
+/// Per-connection settings.
 #[derive(Clone, Debug)]
 pub struct ConnectionOptions {
     /// The `client.id` in each request.
     pub client_id: Option<SmallString>,
-    /// The longest answer that is accepted, in bytes.
+    /// The maximum response size, in bytes.
     pub max_frame_bytes: usize,
 }
 
@@ -44,12 +44,11 @@ impl Default for ConnectionOptions {
     }
 }
 
-/// A connection to a server: requests are pipelined, and answered in order.
+/// A connection to a server. Requests are pipelined, and responses arrive in order.
 ///
-/// A task owns the stream. It ends, and the stream is closed, when the last handle is dropped, when
-/// the server closes the stream, or when the server breaks the protocol; calls then fail with what
-/// happened. A call that gives up at its deadline leaves its place in the order to the answer that
-/// may still come, so that the connection stays usable.
+/// A background task owns the stream. It closes the stream when the last handle is dropped, the
+/// server disconnects, or the server violates the protocol; calls then fail with that cause. A call
+/// that times out keeps its place in the response queue, so the connection remains usable.
 #[derive(Clone, Debug)]
 pub struct Connection {
     commands: mpsc::UnboundedSender<Command>,
@@ -57,7 +56,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects to a server, by a deadline.
+    /// Connects to a server before `deadline`, without negotiating versions or authenticating.
     pub async fn open(
         connector: &dyn Connector,
         server: &ServerAddress,
@@ -79,7 +78,7 @@ impl Connection {
         }
     }
 
-    /// Takes a stream over that is connected to a server. Must be called within a tokio runtime.
+    /// Takes ownership of a connected stream. Must be called within a tokio runtime.
     pub fn on(
         stream: Box<dyn Transport>,
         server: ServerAddress,
@@ -104,19 +103,19 @@ impl Connection {
         &self.shared.server
     }
 
-    /// Whether the connection has ended.
+    /// Whether the connection is closed.
     pub fn is_closed(&self) -> bool {
         self.shared.closed.get().is_some()
     }
 
-    /// How many requests wait to be sent or answered, given-up ones included.
+    /// The number of queued and in-flight requests, including those that timed out.
     pub fn in_flight(&self) -> usize {
         MAX_IN_FLIGHT_REQUESTS - self.shared.slots.available_permits()
     }
 
-    /// Sends a request and waits for its answer until a deadline.
+    /// Sends a request and waits for its response until `deadline`.
     ///
-    /// `throttle` says for how long the answer asks this client to send nothing (KIP-219).
+    /// `throttle` extracts the response's throttle time, during which nothing is sent (KIP-219).
     pub async fn call<R: Request>(
         &self,
         version: i16,
@@ -133,8 +132,9 @@ impl Connection {
         self.call_decoding(version, request, deadline, decode).await
     }
 
-    /// Like [`Connection::call`], for answers that are not always in the request's version:
-    /// `decode` reads the answer's frame, header included, and says what was asked for in pauses.
+    /// Like [`Connection::call`], for responses whose version can differ from the request's.
+    /// `decode` takes the whole frame, including the header, and returns the response and its
+    /// throttle time.
     pub async fn call_decoding<R: Request, T: Send + 'static>(
         &self,
         version: i16,
@@ -147,13 +147,13 @@ impl Connection {
             .shared
             .encode(version, request)
             .map_err(|cause| self.error(cause, false))?;
-        let (sender, answer) = oneshot::channel();
+        let (sender, response) = oneshot::channel();
         let deliver = move |bytes: &Bytes| {
             let (value, outcome) = match decode(bytes) {
                 Ok((value, pause)) => (Ok(value), Ok(pause)),
                 Err(error) => (Err(error), Err(Cause::Decode { api, error })),
             };
-            // The caller may have given up.
+            // The caller may have timed out.
             let _ = sender.send(value);
             outcome
         };
@@ -171,18 +171,18 @@ impl Connection {
         };
 
         let start = Instant::now();
-        match timeout_at(deadline, self.submit(outgoing, answer)).await {
+        match timeout_at(deadline, self.submit(outgoing, response)).await {
             Ok(Some(Ok(value))) => Ok(value),
             Ok(Some(Err(error))) => Err(self.error(Cause::Decode { api, error }, true)),
-            Ok(None) => Err(self.closed_error(api, ticket.take_back().is_err())),
-            Err(_) => Err(self.timeout_error(api, start, ticket.take_back().is_err())),
+            Ok(None) => Err(self.closed_error(api, ticket.cancel().is_err())),
+            Err(_) => Err(self.timeout_error(api, start, ticket.cancel().is_err())),
         }
     }
 
-    async fn submit<T>(&self, mut outgoing: Outgoing, answer: oneshot::Receiver<T>) -> Option<T> {
+    async fn submit<T>(&self, mut outgoing: Outgoing, response: oneshot::Receiver<T>) -> Option<T> {
         outgoing.pending._slot = Some(self.shared.slots.clone().acquire_owned().await.ok()?);
         self.commands.send(Command::Send(outgoing)).ok()?;
-        answer.await.ok()
+        response.await.ok()
     }
 
     fn error(&self, cause: Cause, sent: bool) -> NetError {
@@ -241,7 +241,7 @@ impl Shared {
         Ok((id, segments.map_err(|error| Cause::Encode { api, error })?))
     }
 
-    /// Keeps the first reason. It must be there before any waiting call is dropped.
+    /// Records the first cause. Must be called before any waiting call is dropped.
     fn close(&self, cause: Cause) {
         let _ = self.closed.set(cause);
     }
@@ -265,25 +265,25 @@ struct Outgoing {
     ticket: Arc<AtomicU8>,
 }
 
-/// Settles who is first: the caller that gives a request up, or the task that sends it.
+/// Decides the race between a caller that cancels a request and the task that sends it.
 #[derive(Default)]
 struct Ticket(Arc<AtomicU8>);
 
 const QUEUED: u8 = 0;
 const SENT: u8 = 1;
-const TAKEN_BACK: u8 = 2;
+const CANCELLED: u8 = 2;
 
 impl Ticket {
-    /// Keeps the request from being sent; an error when it was sent already.
-    fn take_back(&self) -> Result<u8, u8> {
+    /// Prevents the request from being sent. Fails if it has been sent already.
+    fn cancel(&self) -> Result<u8, u8> {
         self.0
-            .compare_exchange(QUEUED, TAKEN_BACK, Ordering::AcqRel, Ordering::Acquire)
+            .compare_exchange(QUEUED, CANCELLED, Ordering::AcqRel, Ordering::Acquire)
     }
 }
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        let _ = self.take_back();
+        let _ = self.cancel();
     }
 }
 
@@ -305,8 +305,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Reads and writes at the same time, so that a server that stops reading until its answers are
-/// read does not block both sides for good.
+/// Reads and writes concurrently, to avoid a deadlock with a server that stops reading until its
+/// responses are consumed.
 async fn drive(
     stream: Box<dyn Transport>,
     shared: Arc<Shared>,
@@ -319,14 +319,14 @@ async fn drive(
         reauthentication: None,
     };
     tokio::select! {
-        () = read_answers(reads, &shared) => {}
+        () = read_responses(reads, &shared) => {}
         () = writer.run(&mut queue) => {}
     }
-    // Drops what waits; its callers find the reason.
+    // Wakes the waiting callers, which then read the recorded cause.
     lock(&shared.pending).clear();
 }
 
-async fn read_answers(stream: ReadHalf<Box<dyn Transport>>, shared: &Shared) {
+async fn read_responses(stream: ReadHalf<Box<dyn Transport>>, shared: &Shared) {
     let mut frames = FrameReader::new(stream, shared.options.max_frame_bytes);
     let cause = loop {
         let bytes = match frames.next().await {
@@ -335,18 +335,18 @@ async fn read_answers(stream: ReadHalf<Box<dyn Transport>>, shared: &Shared) {
             Err(FrameError::Io(error)) => break Cause::from_io(error),
             Err(error) => break Cause::Frame(error),
         };
-        if let Err(cause) = take_answer(&bytes, shared) {
+        if let Err(cause) = deliver_response(&bytes, shared) {
             break cause;
         }
     };
     shared.close(cause);
 }
 
-fn take_answer(bytes: &Bytes, shared: &Shared) -> Result<(), Cause> {
+fn deliver_response(bytes: &Bytes, shared: &Shared) -> Result<(), Cause> {
     let Some(pending) = lock(&shared.pending).pop_front() else {
         return Err(Cause::Unrequested { bytes: bytes.len() });
     };
-    // On an error the reason must be known before `deliver`, and the caller in it, is dropped.
+    // The cause must be recorded before dropping `deliver` wakes the caller.
     let fail = |cause: Cause| {
         shared.close(cause.clone());
         cause

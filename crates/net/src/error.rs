@@ -8,110 +8,109 @@ use thiserror::Error;
 
 use crate::{FrameError, ServerAddress};
 
-/// A connection could not be made or used: which server's, why, and whether the request may have
-/// reached it.
+/// A failure to open or use a connection.
 #[derive(Clone, Debug, Error)]
 #[error("{server}: {cause}")]
 pub struct NetError {
     /// The server at the other end.
     pub server: ServerAddress,
-    /// What happened.
+    /// The cause of the failure.
     pub cause: Cause,
-    /// Whether the request may have reached the server, so that what became of it is unknown.
+    /// Whether the request may have reached the server, which makes its outcome unknown.
     pub sent: bool,
 }
 
-/// What happened to a connection or to a request on it.
+/// The cause of a connection or request failure.
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum Cause {
     /// The host name has no address, or the resolver failed.
-    #[error("cannot find the host's address ({0}); check the name")]
+    #[error("failed to resolve the host name ({0}); check the name")]
     Resolve(Arc<io::Error>),
-    /// Nothing listens there.
+    /// The connection was refused.
     #[error("connection refused; check the address, and that a Kafka server listens there")]
     Refused,
     /// The operating system could not connect.
-    #[error("cannot connect ({0}); check the address and the network")]
+    #[error("failed to connect ({0}); check the address and the network")]
     Connect(Arc<io::Error>),
-    /// Nobody accepted or refused the connection in time.
-    #[error("no connection within {}; check the address, the network and firewalls", seconds(*.after))]
+    /// The connection attempt timed out.
+    #[error("connection timed out after {}; check the address, the network and firewalls", seconds(*.after))]
     ConnectTimeout {
-        /// How long it was tried.
+        /// The elapsed time.
         after: Duration,
     },
-    /// The answer did not come in time.
-    #[error("no answer to {api} within {}; {}", seconds(*.after), silence(*.api))]
+    /// The request timed out.
+    #[error("no response to {api} within {}; {}", seconds(*.after), silence(*.api))]
     Timeout {
-        /// What was asked.
+        /// The request's API and version.
         api: ApiVersion,
-        /// How long the answer was waited for.
+        /// The elapsed time.
         after: Duration,
     },
-    /// The request could not be sent in time, since the server asked for a pause (KIP-219).
+    /// The request timed out before it was sent, because the client is throttled (KIP-219).
     #[error(
-        "{api} was not sent within {}: the server throttles this client for another {}",
+        "{api} was not sent within {}: the server is throttling this client for another {}",
         seconds(*.after), seconds(*.left)
     )]
     Throttled {
-        /// What was to be asked.
+        /// The request's API and version.
         api: ApiVersion,
         /// How long the request waited.
         after: Duration,
-        /// How long the pause goes on.
+        /// The remaining throttle time.
         left: Duration,
     },
     /// The server closed the connection.
     #[error("the server closed the connection{}", closed(.waiting_for))]
     Closed {
-        /// The request that waited for its answer.
+        /// The request that was in flight.
         waiting_for: Option<ApiVersion>,
     },
-    /// The connection broke.
-    #[error("the connection broke ({0}); check the network, and look at the server's log")]
+    /// Reading or writing failed.
+    #[error("connection error ({0}); check the network and the server's log")]
     Io(Arc<io::Error>),
-    /// The bytes are not frames, or a frame is too large.
+    /// A frame is malformed or too large.
     #[error(transparent)]
     Frame(FrameError),
-    /// An answer belongs to another request than the one that is next.
+    /// A response has an unexpected correlation ID.
     #[error(
-        "the answer with correlation id {got} came where {expected} was due; \
-         this may not be a Kafka server, or a proxy mixes answers up: check the address"
+        "received correlation ID {got}, expected {expected}; \
+         this may not be a Kafka server, or a proxy reorders responses: check the address"
     )]
     Correlation {
-        /// The id of the request that is next.
+        /// The ID of the oldest in-flight request.
         expected: i32,
-        /// The id in the answer.
+        /// The ID in the response.
         got: i32,
     },
-    /// An answer came that no request asked for.
+    /// A response arrived while no request was in flight.
     #[error(
-        "the server sent {bytes} bytes that nobody asked for; it may not be a Kafka server: check the address"
+        "the server sent {bytes} bytes without a request; it may not be a Kafka server: check the address"
     )]
     Unrequested {
         /// The frame's length.
         bytes: usize,
     },
-    /// An answer cannot be read.
+    /// A response could not be decoded.
     #[error(
-        "the answer to {api} cannot be read: it {error}; the server may not be a Kafka server: check the address"
+        "failed to decode the response to {api}: it {error}; the server may not be a Kafka server: check the address"
     )]
     Decode {
-        /// What was asked.
+        /// The request's API and version.
         api: ApiVersion,
-        /// What is wrong with the answer.
+        /// The decoding error.
         error: DecodeError,
     },
-    /// The request cannot be written in this version. The caller is to blame.
+    /// The caller's request cannot be encoded in this version.
     #[error("{api} cannot be sent: {error}")]
     Encode {
-        /// What was to be asked.
+        /// The request's API and version.
         api: ApiVersion,
-        /// What the version cannot carry.
+        /// The encoding error.
         error: EncodeError,
     },
-    /// This side has closed the connection.
-    #[error("the connection was closed on this side")]
+    /// The client closed the connection.
+    #[error("the client closed the connection")]
     ClosedHere,
     /// TLS or SASL failed.
     #[error(transparent)]
@@ -119,7 +118,7 @@ pub enum Cause {
 }
 
 impl Cause {
-    /// Whether a new connection, or the same one later, may do better.
+    /// Whether a retry, possibly on a new connection, may succeed.
     pub fn is_retriable(&self) -> bool {
         match self {
             Self::Resolve(_)
@@ -140,7 +139,7 @@ impl Cause {
         }
     }
 
-    /// Says what an error while reading or writing means.
+    /// Classifies a read or write error.
     pub(crate) fn from_io(error: Arc<io::Error>) -> Self {
         use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset};
         match error.kind() {
@@ -150,7 +149,7 @@ impl Cause {
     }
 }
 
-/// Whether a request is the first on a connection, before which a server may be anything.
+/// Whether this is a connection's first request, so the peer may not be a Kafka server.
 fn is_first(api: ApiVersion) -> bool {
     api.key == ApiKey::API_VERSIONS
 }
@@ -165,24 +164,23 @@ fn silence(api: ApiVersion) -> &'static str {
 
 fn closed(waiting_for: &Option<ApiVersion>) -> String {
     let Some(api) = *waiting_for else {
-        return "; check that this is a PLAINTEXT listener of Kafka, and look at the server's log"
-            .to_owned();
+        return "; check the port, security.protocol and the server's log".to_owned();
     };
     let step = if is_first(api) {
-        "check that this is a PLAINTEXT listener of Kafka, and "
+        "the port, security.protocol and "
     } else {
         ""
     };
-    format!(" while {api} waited for its answer; {step}look at the server's log")
+    format!(" while {api} was in flight; check {step}the server's log")
 }
 
-/// A duration as people read it: `30 s`, `1.5 s`, `250 ms`.
+/// Formats a duration for messages: `30 s`, `1.5 s`, `250 ms`.
 pub fn seconds(duration: Duration) -> String {
     let millis = duration.as_millis();
     if millis < 1_000 {
         format!("{millis} ms")
     } else {
-        // Seconds with up to one decimal: nobody reads more.
+        // Round to one decimal place.
         let tenths = (millis + 50) / 100;
         match tenths % 10 {
             0 => format!("{} s", tenths / 10),

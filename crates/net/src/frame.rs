@@ -32,12 +32,10 @@ pub enum FrameError {
         looks_like: Option<OtherProtocol>,
     },
     /// The stream ended within a frame.
-    #[error(
-        "the server closed the connection in the middle of an answer; look at the server's log"
-    )]
+    #[error("the server closed the connection in the middle of a response; check the server's log")]
     Truncated,
     /// The stream broke.
-    #[error("the connection broke ({0})")]
+    #[error("connection error ({0})")]
     Io(Arc<io::Error>),
 }
 

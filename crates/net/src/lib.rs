@@ -1,12 +1,12 @@
-//! Connections that speak Kafka's protocol: addresses, frames, requests and their answers, deadlines.
+//! Connections for the Kafka protocol: addresses, framing, pipelined requests and deadlines.
 //!
-//! - [`ServerAddress`]: `host:port` as people write it.
-//! - [`Connector`]: how bytes reach a server; [`TcpConnector`] is the plain one.
-//! - [`Connection`]: pipelined requests on one stream, each with a deadline, answered in order.
-//! - [`ServerVersions`]: what a server offers, asked for when a connection is made.
-//! - [`FrameReader`] and [`write_segments`]: frames for either side.
-//! - [`NetError`]: what went wrong, with the server's address, and whether the request may have
-//!   reached it.
+//! - [`ServerAddress`]: a parsed `host:port`.
+//! - [`Connector`]: opens streams. [`TcpConnector`] is plain TCP, and [`SecureConnector`] adds TLS
+//!   and SASL.
+//! - [`Connection`]: pipelined requests on one stream, each with a deadline.
+//! - [`ServerVersions`]: the API versions that a server supports.
+//! - [`FrameReader`] and [`write_segments`]: framing for clients and servers.
+//! - [`NetError`]: the server, the cause, and whether the request may have been sent.
 
 mod address;
 mod connection;

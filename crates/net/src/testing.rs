@@ -22,25 +22,25 @@ use crate::{Cause, Connector, FrameReader, ServerAddress, Transport};
 /// What a scripted server does with a request.
 #[derive(Clone, Debug)]
 pub enum Reply<T> {
-    /// Answers.
+    /// Responds normally.
     Answer(T),
-    /// Answers in another version than the request's.
+    /// Responds in the given version instead of the request's.
     AnswerIn(i16, T),
-    /// Answers after a while.
+    /// Responds after a delay.
     After(Duration, T),
-    /// Answers with another request's correlation id.
+    /// Responds with a wrong correlation ID.
     WrongId(T),
-    /// Sends a part of the answer and closes.
+    /// Sends a truncated response and closes the connection.
     CloseMidAnswer(T),
     /// Sends these bytes as they are.
     Raw(Bytes),
     /// Closes the connection.
     Close,
-    /// Never answers.
+    /// Never responds.
     Silence,
 }
 
-/// A server that answers what it was told to. Clones are the same server.
+/// A server with scripted responses. Clones share their state.
 ///
 /// A request without a handler closes the connection, as Kafka does with one it does not offer.
 #[derive(Clone, Default)]
@@ -78,14 +78,14 @@ impl FakeServer {
         Self::default()
     }
 
-    /// A server that answers ApiVersions as Kafka does, offering these versions besides its own.
+    /// A server that handles ApiVersions as Kafka does, and advertises these APIs in addition.
     pub fn offering(offers: &[(ApiKey, VersionRange)]) -> Self {
         let server = Self::new();
         server.offer(offers, ApiVersionsRequest::STABLE);
         server
     }
 
-    /// Answers ApiVersions as Kafka does, with `own` as the versions of ApiVersions itself.
+    /// Handles ApiVersions as Kafka does. `own` is the version range of ApiVersions itself.
     pub fn offer(&self, offers: &[(ApiKey, VersionRange)], own: VersionRange) {
         let mut offers = offers.to_vec();
         offers.push((ApiVersionsRequest::KEY, own));
@@ -98,7 +98,7 @@ impl FakeServer {
                 ..Default::default()
             })
             .collect();
-        let answer = ApiVersionsResponse {
+        let response = ApiVersionsResponse {
             api_keys,
             ..Default::default()
         };
@@ -108,19 +108,19 @@ impl FakeServer {
             };
             let id = correlation_id(frame);
             if own.contains(version) {
-                return steps::<ApiVersionsRequest>(id, version, Reply::Answer(answer.clone()));
+                return steps::<ApiVersionsRequest>(id, version, Reply::Answer(response.clone()));
             }
-            // The body may be of a version that this server cannot read: it answers in version 0.
+            // The request's version is unsupported, so the response uses version 0.
             let error_code = ErrorCode::UNSUPPORTED_VERSION.0;
             let refusal = ApiVersionsResponse {
                 error_code,
-                ..answer.clone()
+                ..response.clone()
             };
             steps::<ApiVersionsRequest>(id, 0, Reply::Answer(refusal))
         });
     }
 
-    /// Sets what the server does with an API's requests, each with its version.
+    /// Sets the handler of an API. It receives each request with its version.
     pub fn on<R: Request>(
         &self,
         mut handler: impl FnMut(i16, R) -> Reply<R::Response> + Send + 'static,
@@ -142,12 +142,12 @@ impl FakeServer {
         self.state().handlers.insert(key, Box::new(handler));
     }
 
-    /// The APIs and versions of the requests that came, in order.
+    /// The APIs and versions of the received requests, in order.
     pub fn requests(&self) -> Vec<ApiVersion> {
         self.state().requests.clone()
     }
 
-    /// The versions of an API's requests that came, in order.
+    /// The versions of the received requests of one API, in order.
     pub fn versions_of(&self, key: ApiKey) -> Vec<i16> {
         let requests = &self.state().requests;
         requests
@@ -220,24 +220,26 @@ impl FakeServer {
 }
 
 fn steps<R: Request>(id: i32, version: i16, reply: Reply<R::Response>) -> Vec<Step> {
-    let encode = |id, version, answer: R::Response| {
-        let segments = frame::encode_response::<R>(id, version, &answer);
+    let encode = |id, version, response: R::Response| {
+        let segments = frame::encode_response::<R>(id, version, &response);
         segments
-            .expect("the script's answer fits the version")
+            .expect("the script's response fits the version")
             .into_bytes()
     };
     match reply {
-        Reply::Answer(answer) => vec![Step::Write(encode(id, version, answer))],
-        Reply::AnswerIn(version, answer) => vec![Step::Write(encode(id, version, answer))],
-        Reply::After(duration, answer) => {
+        Reply::Answer(response) => vec![Step::Write(encode(id, version, response))],
+        Reply::AnswerIn(version, response) => vec![Step::Write(encode(id, version, response))],
+        Reply::After(duration, response) => {
             vec![
                 Step::Wait(duration),
-                Step::Write(encode(id, version, answer)),
+                Step::Write(encode(id, version, response)),
             ]
         }
-        Reply::WrongId(answer) => vec![Step::Write(encode(id.wrapping_add(7), version, answer))],
-        Reply::CloseMidAnswer(answer) => {
-            let bytes = encode(id, version, answer);
+        Reply::WrongId(response) => {
+            vec![Step::Write(encode(id.wrapping_add(7), version, response))]
+        }
+        Reply::CloseMidAnswer(response) => {
+            let bytes = encode(id, version, response);
             vec![Step::Write(bytes.slice(..bytes.len() - 1)), Step::Close]
         }
         Reply::Raw(bytes) => vec![Step::Write(bytes)],
@@ -274,7 +276,7 @@ impl FakeNetwork {
             .insert(address.clone(), Listener::Server(server.clone()));
     }
 
-    /// Lets connections to an address hang.
+    /// Makes connection attempts to an address hang.
     pub fn swallow(&self, address: &ServerAddress) {
         self.listeners()
             .insert(address.clone(), Listener::BlackHole);

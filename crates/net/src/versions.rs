@@ -10,46 +10,45 @@ use tokio::time::Instant;
 
 use crate::{Cause, Connection, ConnectionOptions, Connector, NetError, ServerAddress};
 
-/// From this version on, the answer's pause is for the client to make (KIP-219).
+/// From this version on, the client applies the throttle time (KIP-219).
 const CLIENT_PAUSES_SINCE: i16 = 2;
 
-/// The versions that a server offers, from its answer to ApiVersions.
+/// The API versions and features from a server's ApiVersions response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServerVersions {
     /// The server.
     pub server: ServerAddress,
-    /// The versions of each API it offers, also of those that klamm does not know.
+    /// The supported versions of each API, including APIs that klamm does not know.
     pub apis: BTreeMap<ApiKey, VersionRange>,
     /// The feature levels it supports.
     pub supported_features: BTreeMap<SmallString, VersionRange>,
-    /// The feature levels that are in force in the cluster.
+    /// The cluster's finalized feature levels.
     pub finalized_features: BTreeMap<SmallString, VersionRange>,
 }
 
-/// A server cannot be asked for its versions.
+/// Version negotiation failed.
 #[derive(Clone, Debug, Error)]
 pub enum VersionsError {
-    /// The connection cannot be made or used.
+    /// The connection failed.
     #[error(transparent)]
     Net(#[from] NetError),
-    /// The server refuses.
-    #[error("{server}: ApiVersions was answered with {code}")]
+    /// The server returned an error.
+    #[error("{server}: ApiVersions failed with {code}")]
     Refused {
         /// The server.
         server: ServerAddress,
-        /// The code of its answer.
+        /// The error code.
         code: ErrorCode,
     },
 }
 
 impl ServerVersions {
-    /// The versions of an API that the server offers; none, where it does not offer it.
+    /// The server's versions of an API. The range is empty if the API is unsupported.
     pub fn offered(&self, api: ApiKey) -> VersionRange {
         self.apis.get(&api).copied().unwrap_or(VersionRange::NONE)
     }
 
-    /// The latest version that both sides have and that is in `needed`, if there is one. Unstable
-    /// versions are never used.
+    /// The latest stable version within `needed` that both sides support.
     pub fn latest<R: Request>(&self, needed: VersionRange) -> Option<i16> {
         let needed = R::STABLE.intersect(needed);
         let common = needed.intersect(self.offered(R::KEY));
@@ -85,8 +84,8 @@ impl ServerVersions {
 }
 
 impl Connection {
-    /// Connects to a server and asks for its versions, by a deadline. A server that knows no version
-    /// of ApiVersions but the first is asked in that.
+    /// Connects, negotiates API versions, and authenticates if the connector has SASL settings, all
+    /// before `deadline`. Falls back to version 0 of ApiVersions for old servers.
     pub async fn open_negotiated(
         connector: &dyn Connector,
         server: &ServerAddress,
@@ -123,8 +122,8 @@ fn explain_tls_alert(security: Option<&ClientSecurity>, mut error: VersionsError
     error
 }
 
-/// Whether a server that failed this way may be one that closes the connection on a version of
-/// ApiVersions that it does not know (before KIP-511), so that version 0 is worth a try.
+/// Whether to retry with version 0. Servers before KIP-511 may close the connection on an unknown
+/// version of ApiVersions.
 fn may_need_version_0(error: &VersionsError) -> bool {
     let VersionsError::Net(NetError {
         cause, sent: true, ..
@@ -135,7 +134,7 @@ fn may_need_version_0(error: &VersionsError) -> bool {
     matches!(cause, Cause::Closed { .. })
 }
 
-/// Asks a server for its versions, from `version` down to one that it knows.
+/// Sends ApiVersions, starting at `version` and downgrading until the server accepts it.
 async fn negotiate(
     connection: &Connection,
     mut version: i16,
@@ -148,7 +147,7 @@ async fn negotiate(
     };
     let server = connection.server();
     loop {
-        let decode = move |bytes: &Bytes| decode_answer(bytes, version);
+        let decode = move |bytes: &Bytes| decode_response(bytes, version);
         let response = connection
             .call_decoding(version, &request, deadline, decode)
             .await?;
@@ -165,7 +164,7 @@ async fn negotiate(
     }
 }
 
-/// The latest version below `version` that the server says it knows, or 0.
+/// The latest version below `version` that the server supports, or 0.
 fn next_version(response: &ApiVersionsResponse, version: i16) -> i16 {
     let own = response
         .api_keys
@@ -177,11 +176,12 @@ fn next_version(response: &ApiVersionsResponse, version: i16) -> i16 {
         .map_or(0, |common| common.max)
 }
 
-fn decode_answer(
+fn decode_response(
     bytes: &Bytes,
     version: i16,
 ) -> Result<(ApiVersionsResponse, Duration), DecodeError> {
-    // A refusal is in version 0, whatever was asked (KIP-511). The code comes first in any version.
+    // UNSUPPORTED_VERSION responses always use version 0 (KIP-511). The error code is the first
+    // field in every version.
     let code = bytes
         .get(4..6)
         .and_then(|code| code.try_into().ok())

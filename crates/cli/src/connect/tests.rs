@@ -122,8 +122,8 @@ fn refusals() {
         &none,
         "",
         &expect![[r#"
-        error: no server is named
-          next step: name a broker with --bootstrap-server host:port, or in --command-config"#]],
+        error: no bootstrap server specified
+          next step: use --bootstrap-server host:port, or set bootstrap.servers in --command-config"#]],
     );
     refused(
         &server("kafka"),
@@ -150,14 +150,14 @@ fn refusals() {
         &server("a:1"),
         "security.protocol=TLS",
         &expect![[r#"
-        error: the client's properties file cannot be used
+        error: invalid client configuration
           cause: client.properties:1: security.protocol=TLS: the value must be one of PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL"#]],
     );
     refused(
         &server("a:1"),
         "retries=many\nrequest.timeout.ms=x",
         &expect![[r#"
-            error: the client's properties file cannot be used
+            error: invalid client configuration
               cause: client.properties:1: retries=many: the value must be a whole number from 0 to 2147483647
                 client.properties:2: request.timeout.ms=x: the value must be a whole number from 0 to 2147483647 (milliseconds)"#]],
     );

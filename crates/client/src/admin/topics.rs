@@ -157,7 +157,7 @@ pub(crate) async fn metadata(
     topics: &TopicSelection,
     deadline: Deadline,
 ) -> Result<ClusterMetadata, ClientError> {
-    let call = Call::new(Route::Telling, Effect::Read, deadline);
+    let call = Call::new(Route::Discovery, Effect::Read, deadline);
     let answer = call
         .make(
             client,
@@ -168,7 +168,7 @@ pub(crate) async fn metadata(
     let mut response = answer.response;
     ClientError::check::<MetadataRequest>(&answer.server, response.error_code, None)?;
     if NAMES_CONTROLLER.contains(answer.version) {
-        client.learned(Cluster::told(&answer.server, &response));
+        client.learned(Cluster::from_response(&answer.server, &response));
     }
     let known = std::mem::take(&mut response.topics).into_iter();
     let mut described: BTreeMap<_, _> = known.filter_map(described).collect();

@@ -116,7 +116,7 @@ impl Consumer {
                 let positions = self.positions.keys();
                 for partition in positions {
                     if self.leaders.of(partition).leader == Some(leader) {
-                        self.leaders.distrust(&partition.topic);
+                        self.leaders.invalidate(&partition.topic);
                     }
                 }
                 self.tell_if_final(&error);
@@ -156,7 +156,7 @@ impl Consumer {
                     .lost(code != ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
                 if code.is_invalid_metadata() {
                     for partition in asked.keys() {
-                        self.leaders.distrust(&partition.topic);
+                        self.leaders.invalidate(&partition.topic);
                     }
                 }
                 if !matches!(
@@ -195,7 +195,7 @@ impl Consumer {
         told: PartitionData,
         server: &ServerAddress,
     ) -> Option<PartitionRecords> {
-        let moved = Leadership::told(
+        let moved = Leadership::from_hint(
             told.current_leader.leader_id,
             told.current_leader.leader_epoch,
         );
@@ -274,7 +274,7 @@ impl Consumer {
                 // A leader that has been named is asked at once (KIP-951).
                 if !self.leaders.moved(key, moved) {
                     if code.is_invalid_metadata() {
-                        self.leaders.distrust(&key.topic);
+                        self.leaders.invalidate(&key.topic);
                     }
                     position.wait_until(Some(Instant::now() + self.backoff.after(1)));
                 }

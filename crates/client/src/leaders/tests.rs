@@ -2,7 +2,7 @@ use super::*;
 
 fn told(id: u8, leaders: &[(i32, i32)]) -> TopicDescription {
     let partitions = (0..).zip(leaders).map(|(index, (leader, epoch))| {
-        let Leadership { leader, epoch } = Leadership::told(*leader, *epoch);
+        let Leadership { leader, epoch } = Leadership::from_hint(*leader, *epoch);
         crate::PartitionDescription {
             index: PartitionIndex(index),
             leader,
@@ -36,13 +36,13 @@ fn older_epochs_are_passed_over() {
     let mut leaders = Leaders::default();
     learn(&mut leaders, told(1, &[(1, 5)]));
     learn(&mut leaders, told(1, &[(2, 4), (2, 0)]));
-    assert_eq!(first(&leaders), Leadership::told(1, 5));
+    assert_eq!(first(&leaders), Leadership::from_hint(1, 5));
     assert_eq!(leaders.partitions(&"a".into()), Some(Ok(2)));
     let partition = TopicPartition::new("a", 0);
-    assert!(!leaders.moved(&partition, Leadership::told(3, 5)));
-    assert!(!leaders.moved(&partition, Leadership::told(-1, 6)));
-    assert!(leaders.moved(&partition, Leadership::told(3, 6)));
-    assert_eq!(first(&leaders), Leadership::told(3, 6));
+    assert!(!leaders.moved(&partition, Leadership::from_hint(3, 5)));
+    assert!(!leaders.moved(&partition, Leadership::from_hint(-1, 6)));
+    assert!(leaders.moved(&partition, Leadership::from_hint(3, 6)));
+    assert_eq!(first(&leaders), Leadership::from_hint(3, 6));
 }
 
 #[test]
@@ -50,7 +50,7 @@ fn a_topic_that_was_made_again_begins_again() {
     let mut leaders = Leaders::default();
     learn(&mut leaders, told(1, &[(1, 5), (1, 5)]));
     learn(&mut leaders, told(2, &[(2, 0)]));
-    assert_eq!(first(&leaders), Leadership::told(2, 0));
+    assert_eq!(first(&leaders), Leadership::from_hint(2, 0));
     assert_eq!(leaders.partitions(&"a".into()), Some(Ok(1)));
     let [old, new] = [1, 2].map(|id| Uuid::from_bytes([id; 16]));
     assert_eq!(leaders.named(old), None);
@@ -62,7 +62,7 @@ fn a_topic_that_was_made_again_begins_again() {
 #[test]
 fn a_topic_without_a_leader_is_asked_for_again() {
     let mut leaders = Leaders::default();
-    leaders.distrust(&"a".into());
+    leaders.invalidate(&"a".into());
     learn(&mut leaders, told(1, &[(-1, 5)]));
     assert!(leaders.is_stale());
     learn(&mut leaders, told(1, &[(1, 6)]));

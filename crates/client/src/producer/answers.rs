@@ -35,7 +35,7 @@ pub(super) fn settle(shared: &Shared, produced: Produced, backoff: &Backoff) {
         Err(error) => {
             let may_be_written = matches!(&error, ClientError::Net(NetError { sent: true, .. }));
             for (partition, mut batch) in produced.batches {
-                state.leaders.distrust(&partition.topic);
+                state.leaders.invalidate(&partition.topic);
                 state.avoid(&partition.topic);
                 let cause = ProduceError::Client(error.clone());
                 if is_final(&error) {
@@ -112,12 +112,12 @@ impl Settling<'_> {
             }
             code if code.is_retriable() => {
                 batch.may_be_written |= !is_before_the_write(code);
-                let moved = Leadership::told(
+                let moved = Leadership::from_hint(
                     told.current_leader.leader_id,
                     told.current_leader.leader_epoch,
                 );
                 if code.is_invalid_metadata() && !state.leaders.moved(&self.partition, moved) {
-                    state.leaders.distrust(&self.partition.topic);
+                    state.leaders.invalidate(&self.partition.topic);
                 }
                 self.again(state, batch, told);
             }

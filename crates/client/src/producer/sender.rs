@@ -15,9 +15,9 @@ use super::request::{Draft, identify};
 use super::{ProduceError, Shared, answers};
 use crate::admin::TopicDescription;
 use crate::call::Answer;
-use crate::errand::Errand;
 use crate::leaders::{METADATA_MAX_AGE, ask};
 use crate::retry::{Backoff, Deadline};
+use crate::single_flight::SingleFlight;
 use crate::{ClientError, ItemError, TopicPartition};
 
 /// How long the task sleeps when nothing is to be done.
@@ -33,8 +33,8 @@ pub(super) async fn run(shared: Arc<Shared>) {
         shared,
         tasks: JoinSet::new(),
         lanes: HashMap::new(),
-        metadata: Errand::due_after(METADATA_MAX_AGE),
-        identity: Errand::due_after(IDLE),
+        metadata: SingleFlight::due_after(METADATA_MAX_AGE),
+        identity: SingleFlight::due_after(IDLE),
         backoff,
     };
     loop {
@@ -60,8 +60,8 @@ struct Sender {
     shared: Arc<Shared>,
     tasks: JoinSet<Done>,
     lanes: HashMap<BrokerId, Lane>,
-    metadata: Errand,
-    identity: Errand,
+    metadata: SingleFlight,
+    identity: SingleFlight,
     backoff: Backoff,
 }
 
@@ -149,7 +149,7 @@ impl Sender {
                 *next = (oldest + options.delivery_timeout).min(*next);
             }
             let Some(leader) = leader else {
-                state.leaders.distrust(&partition.topic);
+                state.leaders.invalidate(&partition.topic);
                 state.avoid(&partition.topic);
                 continue;
             };

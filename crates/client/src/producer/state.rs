@@ -82,16 +82,16 @@ impl State {
             Some(Err(error)) if !error.code.is_retriable() => {
                 let topic = topic.clone();
                 // Somebody may put it right: who sends again asks again.
-                self.leaders.distrust(&topic);
+                self.leaders.invalidate(&topic);
                 self.leaders.forget(&topic);
                 return Err(ProduceError::Topic { topic, error });
             }
             Some(Err(error)) => {
                 let topic = topic.clone();
-                self.leaders.distrust(&topic);
+                self.leaders.invalidate(&topic);
                 self.trouble = Some(Box::new(ProduceError::Topic { topic, error }));
             }
-            _ => self.leaders.distrust(topic),
+            _ => self.leaders.invalidate(topic),
         }
         Ok(Readiness::Asking)
     }

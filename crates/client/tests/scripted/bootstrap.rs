@@ -45,8 +45,8 @@ async fn the_error_names_each_server_and_what_happened_there() {
     expect![[r#"
         none of the servers could be used:
           broker-1:9092: this is an HTTP server, not a Kafka server; check the port
-          broker-2:9092: the server closed the connection while ApiVersions (18) version 0 waited for its answer; check that this is a PLAINTEXT listener of Kafka, and look at the server's log
-          broker-3:9092: the answer with correlation id 1734439522 came where 0 was due; this may not be a Kafka server, or a proxy mixes answers up: check the address
+          broker-2:9092: the server closed the connection while ApiVersions (18) version 0 was in flight; check the port, security.protocol and the server's log
+          broker-3:9092: received correlation ID 1734439522, expected 0; this may not be a Kafka server, or a proxy reorders responses: check the address
           [::1]:9092: connection refused; check the address, and that a Kafka server listens there"#]].assert_eq(&error.to_string());
     // Long before the calls' timeout: nothing is there to wait for.
     assert!(start.elapsed() < SECOND);
@@ -74,8 +74,8 @@ async fn servers_that_hang_are_given_up_in_time() {
     // How long each was waited for last depends on the order, which is up to chance.
     let text = error.to_string();
     for said in [
-        "broker-1:9092: no connection within ",
-        "broker-2:9092: no answer to ApiVersions (18) version 5 within ",
+        "broker-1:9092: connection timed out after ",
+        "broker-2:9092: no response to ApiVersions (18) version 5 within ",
     ] {
         assert!(text.contains(said), "{text}");
     }
@@ -108,7 +108,7 @@ async fn a_time_that_is_over_before_it_began_still_names_a_server() {
         .await
         .unwrap_err();
     expect![
-        "broker-1:9092: no connection within 0 ms; check the address, the network and firewalls"
+        "broker-1:9092: connection timed out after 0 ms; check the address, the network and firewalls"
     ]
     .assert_eq(&error.to_string());
 }

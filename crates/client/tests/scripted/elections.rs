@@ -90,7 +90,7 @@ async fn an_answer_that_leaves_a_partition_out_is_no_success() {
     let result = elect(&admin, &[("a", 0), ("a", 1)]);
     expect![[r#"
         a-0: elected
-        a-1: UNKNOWN_SERVER_ERROR (-1): the server's answer leaves it out
+        a-1: UNKNOWN_SERVER_ERROR (-1): missing from the server's response
     "#]]
     .assert_eq(&outcome(&result).await);
     assert!(result.all().await.is_err());
@@ -313,7 +313,7 @@ async fn what_was_decided_before_the_controller_ran_out_of_time_stands() {
         .partitions()
         .await
         .unwrap_err();
-    expect!["broker-1:9092: ElectLeaders (43) was answered with REQUEST_TIMED_OUT (7); give it more time, or look at the controllers' logs; 1 partition was decided before"].assert_eq(&error.to_string());
+    expect!["broker-1:9092: ElectLeaders (43) failed with REQUEST_TIMED_OUT (7); increase the timeout, or check the controllers' logs; 1 partition was decided before"].assert_eq(&error.to_string());
     let ElectLeadersError::Call { decided, .. } = error else {
         panic!("{error:?}")
     };
@@ -339,7 +339,7 @@ async fn a_deadline_that_passes() {
             timeout: Some(5 * SECOND),
         },
     );
-    expect!["broker-1:9092: no answer to ElectLeaders (43) version 2 within 5 s; the server may be overloaded; gave up after 5 s and 1 try; whether ElectLeaders (43) was carried out is unknown"].assert_eq(&outcome(&result).await);
+    expect!["broker-1:9092: no response to ElectLeaders (43) version 2 within 5 s; the server may be overloaded; gave up after 5 s and 1 try; whether ElectLeaders (43) was applied is unknown"].assert_eq(&outcome(&result).await);
     assert_eq!(start.elapsed(), 5 * SECOND);
 
     // A timeout of nothing is over before anything is sent.
@@ -350,7 +350,7 @@ async fn a_deadline_that_passes() {
             timeout: Some(Duration::ZERO),
         },
     );
-    expect!["ElectLeaders (43) was not sent: its timeout of 0 ms was over before"]
+    expect!["ElectLeaders (43) was not sent: its timeout of 0 ms had already expired"]
         .assert_eq(&outcome(&result).await);
 }
 
@@ -361,6 +361,6 @@ async fn a_controller_that_refuses_is_quoted() {
         .broker(1)
         .on(|_, _: ElectLeadersRequest| Reply::Answer(refused(ErrorCode::UNKNOWN_SERVER_ERROR)));
     let admin = cluster.admin().await;
-    expect!["broker-1:9092: ElectLeaders (43) was answered with UNKNOWN_SERVER_ERROR (-1)"]
+    expect!["broker-1:9092: ElectLeaders (43) failed with UNKNOWN_SERVER_ERROR (-1)"]
         .assert_eq(&outcome(&elect(&admin, &[("a", 0)])).await);
 }

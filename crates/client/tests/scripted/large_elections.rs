@@ -105,9 +105,9 @@ async fn a_long_list_is_asked_for_in_parts() {
 #[tokio::test(start_paused = true)]
 async fn what_earlier_parts_elected_is_told_when_a_later_one_fails() {
     let text = second_part_refused(ErrorCode::UNKNOWN_SERVER_ERROR).await;
-    expect!["broker-1:9092: ElectLeaders (43) was answered with UNKNOWN_SERVER_ERROR (-1); 5000 partitions were decided before"].assert_eq(&text);
+    expect!["broker-1:9092: ElectLeaders (43) failed with UNKNOWN_SERVER_ERROR (-1); 5000 partitions were decided before"].assert_eq(&text);
     let text = second_part_refused(ErrorCode::CLUSTER_AUTHORIZATION_FAILED).await;
-    expect!["broker-1:9092: not authorized: ElectLeaders (43) was answered with CLUSTER_AUTHORIZATION_FAILED (31); 5000 partitions were decided before"].assert_eq(&text);
+    expect!["broker-1:9092: not authorized: ElectLeaders (43) failed with CLUSTER_AUTHORIZATION_FAILED (31); 5000 partitions were decided before"].assert_eq(&text);
 }
 
 /// What is said of an election in two parts whose second one is refused.
@@ -144,12 +144,10 @@ async fn a_refusal_that_has_another_reason_stays_one() {
         .on(|_, _: ElectLeadersRequest| Reply::Answer(refused(ErrorCode::POLICY_VIOLATION)));
     let admin = cluster.admin().await;
     let text = outcome(&elect(&admin, &[("a", 0)])).await;
-    expect!["broker-1:9092: ElectLeaders (43) was answered with POLICY_VIOLATION (44)"]
-        .assert_eq(&text);
+    expect!["broker-1:9092: ElectLeaders (43) failed with POLICY_VIOLATION (44)"].assert_eq(&text);
     // Nothing is off its preferred leader, and yet even the list of nothing is refused.
     let text = outcome(&elect_all(&admin, ElectionType::Preferred)).await;
-    expect!["broker-1:9092: ElectLeaders (43) was answered with POLICY_VIOLATION (44)"]
-        .assert_eq(&text);
+    expect!["broker-1:9092: ElectLeaders (43) failed with POLICY_VIOLATION (44)"].assert_eq(&text);
     assert_eq!(
         cluster.broker(1).versions_of(ApiKey::ELECT_LEADERS).len(),
         3

@@ -134,7 +134,7 @@ async fn an_unclean_election_never_becomes_a_preferred_one() {
     let admin = cluster.admin().await;
 
     let text = outcome(&elect_all(&admin, ElectionType::Unclean)).await;
-    expect!["broker-1:9092: this server offers ElectLeaders (43) in version 0, but version 1 or later is needed for an unclean election; upgrade the server"].assert_eq(&text);
+    expect!["broker-1:9092: this server supports ElectLeaders (43) in version 0, but version 1 or later is needed for an unclean election; upgrade the server"].assert_eq(&text);
     assert_eq!(cluster.broker(1).versions_of(ApiKey::ELECT_LEADERS), []);
 
     let text = outcome(&elect_all(&admin, ElectionType::Preferred)).await;
@@ -147,7 +147,7 @@ async fn a_server_without_elections_is_told_plainly() {
     let cluster = Cluster::offering(1, &offers);
     let admin = cluster.admin().await;
     let text = outcome(&elect_all(&admin, ElectionType::Preferred)).await;
-    expect!["broker-1:9092: this server does not offer ElectLeaders (43): it is too old for it, or no Kafka broker or controller"].assert_eq(&text);
+    expect!["broker-1:9092: this server does not support ElectLeaders (43): it is too old, or not a Kafka broker or controller"].assert_eq(&text);
 }
 
 #[tokio::test(start_paused = true)]
@@ -160,12 +160,12 @@ async fn a_controller_taken_for_a_broker_and_a_broker_for_a_controller() {
     let error = connect(&cluster.network, "broker-2:9092")
         .await
         .unwrap_err();
-    expect!["broker-2:9092: this server does not offer Metadata (3): only brokers do, and this may be a controller; connect to a broker"].assert_eq(&error.to_string());
+    expect!["broker-2:9092: this server does not support Metadata (3): only brokers do, and this may be a controller; connect to a broker"].assert_eq(&error.to_string());
 
     let old = modern_but(ApiKey::DESCRIBE_CLUSTER, VersionRange::new(0, 0));
     cluster.network.add(&broker(3), &FakeServer::offering(&old));
     let error = connect_to_controllers(&cluster.network, "broker-3:9092")
         .await
         .unwrap_err();
-    expect!["broker-3:9092: this server offers DescribeCluster (60) in version 0, but version 1 or later is needed for finding the active controller; upgrade the server"].assert_eq(&error.to_string());
+    expect!["broker-3:9092: this server supports DescribeCluster (60) in version 0, but version 1 or later is needed for finding the active controller; upgrade the server"].assert_eq(&error.to_string());
 }

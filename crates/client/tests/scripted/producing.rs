@@ -325,7 +325,9 @@ async fn old_brokers_are_served() {
     let refused = producer(&cluster, ProducerOptions::default()).await;
     let error = refused.send(record("1")).await.unwrap_err();
     assert!(
-        error.to_string().contains("does not offer InitProducerId"),
+        error
+            .to_string()
+            .contains("does not support InitProducerId"),
         "{error}"
     );
     let options = ProducerOptions {

@@ -71,7 +71,7 @@ async fn retries_are_counted() {
             config.retry_backoff = Duration::ZERO;
         })
         .await;
-    expect!["broker-1:9092: the server closed the connection while ElectLeaders (43) version 2 waited for its answer; look at the server's log; gave up after 0 ms and 3 tries, as many as are allowed; whether ElectLeaders (43) was carried out is unknown"].assert_eq(&outcome(&elect(&admin, &[("a", 0)])).await);
+    expect!["broker-1:9092: the server closed the connection while ElectLeaders (43) version 2 was in flight; check the server's log; gave up after 0 ms and 3 tries, the retry limit; whether ElectLeaders (43) was applied is unknown"].assert_eq(&outcome(&elect(&admin, &[("a", 0)])).await);
     assert_eq!(
         cluster.broker(1).versions_of(ApiKey::ELECT_LEADERS).len(),
         3
@@ -116,7 +116,7 @@ async fn what_must_happen_once_is_not_sent_twice() {
         .create_topics(&[NewTopic::new("a", 1, 1)], options)
         .await
         .unwrap_err();
-    expect!["broker-1:9092: the server closed the connection while CreateTopics (19) version 7 waited for its answer; look at the server's log; whether CreateTopics (19) was carried out is unknown: look at the cluster before asking again"].assert_eq(&error.to_string());
+    expect!["broker-1:9092: the server closed the connection while CreateTopics (19) version 7 was in flight; check the server's log; whether CreateTopics (19) was applied is unknown: check the cluster's state before retrying"].assert_eq(&error.to_string());
 }
 
 #[tokio::test(start_paused = true)]
@@ -131,7 +131,7 @@ async fn an_election_whose_answer_cannot_be_read_may_have_happened() {
             .on(move |_, _: ElectLeadersRequest| reply.clone());
         let admin = cluster.admin().await;
         let text = outcome(&elect(&admin, &[("a", 0)])).await;
-        assert!(text.contains("was carried out is unknown"), "{text}");
+        assert!(text.contains("was applied is unknown"), "{text}");
     }
 }
 
@@ -225,7 +225,7 @@ async fn a_pause_that_the_server_asks_for_is_kept_across_calls() {
         .describe_topics(&TopicSelection::All, options)
         .await
         .unwrap_err();
-    expect!["broker-1:9092: Metadata (3) version 13 was not sent within 2 s: the server throttles this client for another 8 s; gave up after 2 s and 1 try"].assert_eq(&error.to_string());
+    expect!["broker-1:9092: Metadata (3) version 13 was not sent within 2 s: the server is throttling this client for another 8 s; gave up after 2 s and 1 try"].assert_eq(&error.to_string());
 
     let options = DescribeTopicsOptions::default();
     admin
@@ -262,7 +262,7 @@ async fn a_broker_that_stays_away_is_named_in_the_end() {
         .on(|_, _: ElectLeadersRequest| Reply::Close);
     let admin = cluster.admin().await;
     cluster.network.remove(&broker(1));
-    expect!["broker-1:9092: connection refused; check the address, and that a Kafka server listens there; gave up; whether ElectLeaders (43) was carried out is unknown"].assert_eq(&without_tries(&outcome(&elect(&admin, &[("a", 0)])).await));
+    expect!["broker-1:9092: connection refused; check the address, and that a Kafka server listens there; gave up; whether ElectLeaders (43) was applied is unknown"].assert_eq(&without_tries(&outcome(&elect(&admin, &[("a", 0)])).await));
 }
 
 #[tokio::test(start_paused = true)]

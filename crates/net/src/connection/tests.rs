@@ -107,7 +107,7 @@ async fn a_request_given_up_leaves_the_others_their_answers() {
     let connection = connected(&server);
     let error = call(&connection, "slow", SECOND).await.unwrap_err();
     assert!(error.sent);
-    expect!["kafka-1:9092: no answer to Metadata (3) version 12 within 1 s; the server may be overloaded"]
+    expect!["kafka-1:9092: no response to Metadata (3) version 12 within 1 s; the server may be overloaded"]
         .assert_eq(&error.to_string());
     assert_eq!(connection.in_flight(), 1);
     assert_eq!(call(&connection, "fast", 5 * SECOND).await.unwrap(), 2);
@@ -129,7 +129,7 @@ async fn nothing_is_sent_while_the_server_asks_for_a_pause() {
     let start = Instant::now();
     let error = call(&connection, "hasty", SECOND).await.unwrap_err();
     assert!(!error.sent);
-    expect!["kafka-1:9092: Metadata (3) version 12 was not sent within 1 s: the server throttles this client for another 4 s"]
+    expect!["kafka-1:9092: Metadata (3) version 12 was not sent within 1 s: the server is throttling this client for another 4 s"]
         .assert_eq(&error.to_string());
     assert_eq!(call(&connection, "patient", 10 * SECOND).await.unwrap(), 2);
     assert_eq!(start.elapsed().as_secs(), 5);
@@ -216,21 +216,21 @@ async fn failure(reply: Reply<MetadataResponse>, expected: Expect) {
 
 #[tokio::test(start_paused = true)]
 async fn a_server_that_closes() {
-    failure(Reply::Close, expect!["kafka-1:9092: the server closed the connection while Metadata (3) version 12 waited for its answer; look at the server's log"]).await;
+    failure(Reply::Close, expect!["kafka-1:9092: the server closed the connection while Metadata (3) version 12 was in flight; check the server's log"]).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_server_that_closes_mid_answer() {
     failure(
         Reply::CloseMidAnswer(answer(1)),
-        expect!["kafka-1:9092: the server closed the connection in the middle of an answer; look at the server's log"],
+        expect!["kafka-1:9092: the server closed the connection in the middle of a response; check the server's log"],
     )
     .await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_server_that_mixes_answers_up() {
-    failure(Reply::WrongId(answer(1)), expect!["kafka-1:9092: the answer with correlation id 7 came where 0 was due; this may not be a Kafka server, or a proxy mixes answers up: check the address"]).await;
+    failure(Reply::WrongId(answer(1)), expect!["kafka-1:9092: received correlation ID 7, expected 0; this may not be a Kafka server, or a proxy reorders responses: check the address"]).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -257,7 +257,7 @@ async fn a_server_that_sends_an_endless_frame() {
 async fn a_server_whose_answer_is_too_short() {
     failure(
         Reply::Raw(Bytes::from_static(b"\0\0\0\x01\0")),
-        expect!["kafka-1:9092: the answer to Metadata (3) version 12 cannot be read: it needs 4 bytes where 1 are left; the server may not be a Kafka server: check the address"],
+        expect!["kafka-1:9092: failed to decode the response to Metadata (3) version 12: it needs 4 bytes where 1 are left; the server may not be a Kafka server: check the address"],
     )
     .await;
 }
@@ -266,7 +266,7 @@ async fn a_server_whose_answer_is_too_short() {
 async fn an_answer_that_cannot_be_read_ends_the_connection() {
     // The correlation id is right, and 2^31 - 1 brokers are not there.
     let bytes = Bytes::from_static(b"\0\0\0\x0e\0\0\0\0\0\0\0\0\0\xff\xff\xff\xff\x07");
-    failure(Reply::Raw(bytes), expect!["kafka-1:9092: the answer to Metadata (3) version 12 cannot be read: it claims 2147483646 elements of at least 10 bytes where 0 bytes are left; the server may not be a Kafka server: check the address"]).await;
+    failure(Reply::Raw(bytes), expect!["kafka-1:9092: failed to decode the response to Metadata (3) version 12: it claims 2147483646 elements of at least 10 bytes where 0 bytes are left; the server may not be a Kafka server: check the address"]).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -279,7 +279,7 @@ async fn an_answer_nobody_asked_for_ends_the_connection() {
     }
     let error = call(&connection, "a", SECOND).await.unwrap_err();
     expect![
-        "kafka-1:9092: the server sent 5 bytes that nobody asked for; it may not be a Kafka server: check the address"
+        "kafka-1:9092: the server sent 5 bytes without a request; it may not be a Kafka server: check the address"
     ]
     .assert_eq(&error.to_string());
 }

@@ -97,8 +97,8 @@ async fn what_is_no_frame_is_named() {
         this listener requires TLS; set security.protocol to SSL or SASL_SSL, or check the port
         this listener requires TLS; set security.protocol to SSL or SASL_SSL, or check the port
         this is an SSH server, not a Kafka server; check the port
-        the server closed the connection in the middle of an answer; look at the server's log
-        the server closed the connection in the middle of an answer; look at the server's log
+        the server closed the connection in the middle of a response; check the server's log
+        the server closed the connection in the middle of a response; check the server's log
     "#]].assert_eq(&texts);
 }
 

@@ -51,7 +51,7 @@ pub(crate) fn no_listener(_: &mut Context) {
         .unwrap();
     expect![[r#"
         --- errors
-        error: the cluster could not be reached
+        error: failed to connect to the cluster
           cause: 127.0.0.1:PORT: connection refused; check the address, and that a Kafka server listens there
         --- exit status 1
     "#]].assert_eq(&shown(address, "2s"));
@@ -61,8 +61,8 @@ pub(crate) fn closes(_: &mut Context) {
     let text = against("2s", |mut stream| read_request(&mut stream));
     expect![[r#"
         --- errors
-        error: the cluster could not be reached
-          cause: 127.0.0.1:PORT: the server closed the connection while ApiVersions (18) version 0 waited for its answer; check that this is a PLAINTEXT listener of Kafka, and look at the server's log
+        error: failed to connect to the cluster
+          cause: 127.0.0.1:PORT: the server closed the connection while ApiVersions (18) version 0 was in flight; check the port, security.protocol and the server's log
         --- exit status 1
     "#]].assert_eq(&text);
 }
@@ -78,7 +78,7 @@ pub(crate) fn garbage(_: &mut Context) {
     let http = answered(b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n");
     expect![[r#"
         --- errors
-        error: the cluster could not be reached
+        error: failed to connect to the cluster
           cause: 127.0.0.1:PORT: this is an HTTP server, not a Kafka server; check the port
         --- exit status 1
     "#]]
@@ -86,15 +86,15 @@ pub(crate) fn garbage(_: &mut Context) {
     let length_that_no_answer_has = answered(b"\x7f\xff\xff\xff\xde\xad\xbe\xef");
     expect![[r#"
         --- errors
-        error: the cluster could not be reached
+        error: failed to connect to the cluster
           cause: 127.0.0.1:PORT: the server sent a frame of 2147483647 bytes, over the limit of 104857600; it may not be a Kafka server: check the address
         --- exit status 1
     "#]].assert_eq(&length_that_no_answer_has);
     let answer_to_another_request = answered(b"\0\0\0\x0a\x11\x22\x33\x44\0\0\0\0\0\0");
     expect![[r#"
         --- errors
-        error: the cluster could not be reached
-          cause: 127.0.0.1:PORT: the answer with correlation id 287454020 came where 0 was due; this may not be a Kafka server, or a proxy mixes answers up: check the address
+        error: failed to connect to the cluster
+          cause: 127.0.0.1:PORT: received correlation ID 287454020, expected 0; this may not be a Kafka server, or a proxy reorders responses: check the address
         --- exit status 1
     "#]].assert_eq(&answer_to_another_request);
 }
@@ -107,8 +107,8 @@ pub(crate) fn deadline(_: &mut Context) {
     });
     expect![[r#"
         --- errors
-        error: the cluster could not be reached
-          cause: 127.0.0.1:PORT: no answer to ApiVersions (18) version 5 within TIME; the server may be overloaded, or not a Kafka server
+        error: failed to connect to the cluster
+          cause: 127.0.0.1:PORT: no response to ApiVersions (18) version 5 within TIME; the server may be overloaded, or not a Kafka server
         --- exit status 1
     "#]].assert_eq(&text);
     let took = start.elapsed();

@@ -72,7 +72,7 @@ impl Run {
             }
             // The permission was taken away between two requests: what the first elected stands.
             Err(End::NotAuthorized { server, code }) => Err(ElectLeadersError::Call {
-                cause: ClientError::from_answer(ElectLeadersRequest::KEY, &server, code, None),
+                cause: ClientError::from_response(ElectLeadersRequest::KEY, &server, code, None),
                 decided,
             }),
             Err(End::TooManyPartitions { server }) => {
@@ -186,7 +186,7 @@ impl Run {
                         known.extend(decided);
                     }
                     let api = ElectLeadersRequest::KEY;
-                    Err(End::Failed(ClientError::from_answer(
+                    Err(End::Failed(ClientError::from_response(
                         api,
                         &answer.server,
                         code,

@@ -4,27 +4,28 @@ use tokio::time::Instant;
 
 use crate::retry::Backoff;
 
-/// Something that is asked for by one task at a time, with pauses.
+/// Schedules a recurring request, with at most one in flight and backoff between attempts.
 #[derive(Debug)]
-pub(crate) struct Errand {
+pub(crate) struct SingleFlight {
     is_running: bool,
-    asked: u32,
+    attempts: u32,
     not_before: Instant,
     due: Instant,
 }
 
-impl Errand {
+impl SingleFlight {
     pub(crate) fn due_after(duration: Duration) -> Self {
         let now = Instant::now();
         Self {
             is_running: false,
-            asked: 0,
+            attempts: 0,
             not_before: now,
             due: now + duration,
         }
     }
 
-    /// True where the task is to be started now; `next` becomes sooner where it is to be later.
+    /// Returns true if the request must start now. Otherwise lowers `next` to its start time,
+    /// unless it is in flight.
     pub(crate) fn starts(&mut self, wanted: bool, now: Instant, next: &mut Instant) -> bool {
         let at = if wanted { self.not_before } else { self.due };
         if self.is_running {
@@ -37,18 +38,19 @@ impl Errand {
         self.is_running
     }
 
-    /// The task has ended; `settled` where nothing more is wanted. It is due after a while.
+    /// Records completion. `settled` resets the backoff, and `due` is the time until the next
+    /// periodic run.
     pub(crate) fn ended(&mut self, settled: bool, backoff: &Backoff, due: Duration) {
         let now = Instant::now();
         self.is_running = false;
-        self.asked = if settled {
+        self.attempts = if settled {
             0
         } else {
-            self.asked.saturating_add(1)
+            self.attempts.saturating_add(1)
         };
-        self.not_before = match self.asked {
+        self.not_before = match self.attempts {
             0 => now,
-            asked => now + backoff.after(asked),
+            attempts => now + backoff.after(attempts),
         };
         self.due = now + due;
     }
