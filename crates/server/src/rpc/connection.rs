@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::in_flight::InFlight;
-use super::memory::{READ_TIMEOUT, RequestMemory, Reservation, SMALL_REQUEST_BYTES};
+use super::memory::{Account, HOLD_TIMEOUT, Reservation, SMALL_REQUEST_BYTES};
 use super::response::{ResponseSink, WriteError};
 use super::write_timeout::WriteTimeout;
 use super::{Origin, RequestError, Service};
@@ -27,7 +27,7 @@ pub(super) struct Connection<S> {
     pub(super) address: SocketAddr,
     pub(super) service: S,
     pub(super) settings: Arc<ConnectionSettings>,
-    pub(super) memory: RequestMemory,
+    pub(super) memory: Account,
     pub(super) is_paused: Option<watch::Receiver<bool>>,
 }
 
@@ -94,8 +94,12 @@ impl<S: Service> Connection<S> {
                     Ok(None) => {}
                     Ok(Some(response)) => {
                         self.wait_while_paused().await;
-                        if let Err(error) = response.write(&mut write).await {
-                            return error.into();
+                        tokio::select! {
+                            biased;
+                            written = response.write(&mut write) => if let Err(error) = written {
+                                return error.into();
+                            },
+                            reason = self.memory_timeout() => return reason,
                         }
                     }
                     Err(RequestError::Close) => return CloseReason::Disconnected,
@@ -110,6 +114,7 @@ impl<S: Service> Connection<S> {
                     Err(reason) => return reason,
                 },
                 () = self.idle_timeout(), if is_idle => return CloseReason::Idle,
+                reason = self.memory_timeout(), if !is_idle => return reason,
             }
         }
     }
@@ -128,7 +133,7 @@ impl<S: Service> Connection<S> {
                     biased;
                     frame = frames.next_preallocated() => frame?,
                     () = reservation.expired() => return Err(CloseReason::BadRequest(format!(
-                        "a request of {len} bytes is incomplete after {READ_TIMEOUT:?} and request \
+                        "a request of {len} bytes is incomplete after {HOLD_TIMEOUT:?} and request \
                          memory is exhausted (queued.max.request.bytes)"
                     ))),
                 };
@@ -139,6 +144,16 @@ impl<S: Service> Connection<S> {
         };
         let frame = frame.ok_or(CloseReason::Disconnected)?;
         Ok(Received { frame, reservation })
+    }
+
+    /// A peer can delay a response at will, with a long poll or by not reading it. Its requests must
+    /// not keep other connections waiting for memory meanwhile.
+    async fn memory_timeout(&self) -> CloseReason {
+        self.memory.expired().await;
+        CloseReason::BadRequest(format!(
+            "a response is still pending or unread after {HOLD_TIMEOUT:?} and request memory is \
+             exhausted (queued.max.request.bytes)"
+        ))
     }
 
     async fn idle_timeout(&self) {

@@ -158,7 +158,7 @@ impl BoundListener {
                 address,
                 service: service.clone(),
                 settings: Arc::clone(&settings),
-                memory: limits.memory.clone(),
+                memory: limits.memory.account(),
                 is_paused: self.is_paused.clone(),
             };
             let mut closing = closing.clone();

@@ -13,9 +13,9 @@ use tokio::time::sleep;
 /// Requests up to this size need no reservation; the connection limits bound them.
 pub(super) const SMALL_REQUEST_BYTES: usize = 32 << 10;
 
-/// How long a peer may take to send a request while others wait for its memory. By then a client with
+/// How long a request or a response may take while others wait for its memory. By then a client with
 /// Kafka's default `request.timeout.ms` has given up.
-pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const HOLD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The APIs that keep a cluster running and whose requests grow with the number of partitions. They have
 /// their own pool, because a Produce request holds its memory until the followers have fetched.
@@ -45,6 +45,11 @@ impl Pool {
         let free = Arc::new(Semaphore::new(capacity));
         Self { capacity, free }
     }
+
+    fn is_exhausted(&self) -> bool {
+        // A waiting request takes all free permits, even if they are too few.
+        self.free.available_permits() == 0
+    }
 }
 
 impl RequestMemory {
@@ -55,15 +60,12 @@ impl RequestMemory {
         }
     }
 
-    /// Waits for room for a request. A request larger than its pool is admitted alone.
-    pub(super) async fn reserve(&self, api: ApiKey, len: usize) -> Reservation {
-        let pool = match REPLICATION_APIS.contains(&api) {
-            true => &self.replication,
-            false => &self.general,
-        };
-        let bytes = u32::try_from(len.min(pool.capacity)).expect("a frame length is an i32");
-        let permit = Arc::clone(&pool.free).acquire_many_owned(bytes).await;
-        Reservation(permit.expect("the semaphore is never closed"))
+    /// Opens the account of a new connection.
+    pub(super) fn account(&self) -> Account {
+        Account {
+            general: Arc::new(self.general.clone()),
+            replication: Arc::new(self.replication.clone()),
+        }
     }
 
     /// The bytes that are reserved, or set aside for the first waiting request.
@@ -73,17 +75,61 @@ impl RequestMemory {
     }
 }
 
+/// One connection's use of the pools. Each of its reservations, granted or still waiting, holds a
+/// reference to its pool.
+#[derive(Debug)]
+pub(super) struct Account {
+    general: Arc<Pool>,
+    replication: Arc<Pool>,
+}
+
+impl Account {
+    /// Waits for room for a request. A request larger than its pool is admitted alone.
+    pub(super) async fn reserve(&self, api: ApiKey, len: usize) -> Reservation {
+        let pool = Arc::clone(match REPLICATION_APIS.contains(&api) {
+            true => &self.replication,
+            false => &self.general,
+        });
+        let bytes = u32::try_from(len.min(pool.capacity)).expect("a frame length is an i32");
+        let permit = Arc::clone(&pool.free).acquire_many_owned(bytes).await;
+        let _permit = permit.expect("the semaphore is never closed");
+        Reservation { pool, _permit }
+    }
+
+    /// Completes when [`HOLD_TIMEOUT`] has passed and the connection has a reservation in an exhausted
+    /// pool. Never completes if it has no reservation when first polled.
+    pub(super) async fn expired(&self) {
+        let pools = [&self.general, &self.replication];
+        let is_used = |pool: &Arc<Pool>| Arc::strong_count(pool) > 1;
+        if !pools.into_iter().any(is_used) {
+            return std::future::pending().await;
+        }
+        expire_when(|| {
+            pools
+                .iter()
+                .any(|pool| is_used(pool) && pool.is_exhausted())
+        })
+        .await;
+    }
+}
+
 /// Memory for one request, released on drop.
 #[derive(Debug)]
-pub(super) struct Reservation(OwnedSemaphorePermit);
+pub(super) struct Reservation {
+    pool: Arc<Pool>,
+    _permit: OwnedSemaphorePermit,
+}
 
 impl Reservation {
-    /// Completes when [`READ_TIMEOUT`] has passed and the pool is exhausted.
+    /// Completes when [`HOLD_TIMEOUT`] has passed and the pool is exhausted.
     pub(super) async fn expired(&self) {
-        sleep(READ_TIMEOUT).await;
-        // A waiting request takes all free permits, even if they are too few.
-        while self.0.semaphore().available_permits() > 0 {
-            sleep(Duration::from_secs(1)).await;
-        }
+        expire_when(|| self.pool.is_exhausted()).await;
+    }
+}
+
+async fn expire_when(is_exhausted: impl Fn() -> bool) {
+    sleep(HOLD_TIMEOUT).await;
+    while !is_exhausted() {
+        sleep(Duration::from_secs(1)).await;
     }
 }

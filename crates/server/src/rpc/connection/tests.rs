@@ -8,10 +8,14 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::*;
-use crate::rpc::{Client, ConnectionId, Peer, RequestResult};
+use crate::rpc::{Client, ConnectionId, Peer, RequestMemory, RequestResult};
 
 const LIMIT: usize = 1 << 20;
 const SECOND: Duration = Duration::from_secs(1);
+/// A request that never gets a response.
+const LONG_POLL: ApiKey = ApiKey(-1);
+/// A request whose response exceeds the stream's buffer.
+const LARGE_RESPONSE: ApiKey = ApiKey(-2);
 
 /// Responds with the length of the request, after a second.
 #[derive(Clone)]
@@ -20,8 +24,15 @@ struct EchoLength;
 impl Service for EchoLength {
     async fn serve(&self, _: Origin, frame: Bytes) -> RequestResult {
         sleep(SECOND).await;
+        let repeats = match ApiKey(i16::from_be_bytes([frame[0], frame[1]])) {
+            LONG_POLL => pending().await,
+            LARGE_RESPONSE => 4096,
+            _ => 1,
+        };
         let response = Segments::write(|mut writer| {
-            writer.i32(frame.len() as i32);
+            for _ in 0..repeats {
+                writer.i32(frame.len() as i32);
+            }
             writer
         });
         Ok(Some(response.unwrap().into()))
@@ -46,7 +57,7 @@ fn connect(memory: &RequestMemory) -> DuplexStream {
             max_request_bytes: 2 * LIMIT,
             listen_backlog: 1,
         }),
-        memory: memory.clone(),
+        memory: memory.account(),
         is_paused: None,
     };
     let (client, server) = duplex(4096);
@@ -113,10 +124,48 @@ async fn interleaved_and_oversized_requests_are_served_one_at_a_time() {
 async fn stalled_sender_is_disconnected_only_when_its_memory_is_needed() {
     let memory = RequestMemory::new(LIMIT);
     let mut stalled = stall(&memory, LIMIT / 2, LIMIT / 4).await;
-    assert!(timeout(2 * READ_TIMEOUT, stalled.read_u8()).await.is_err());
+    assert!(timeout(2 * HOLD_TIMEOUT, stalled.read_u8()).await.is_err());
     let produce = round_trip(connect(&memory), ApiKey::PRODUCE, LIMIT);
     timeout(3 * SECOND, produce).await.unwrap();
     assert_eq!(stalled.read(&mut [0]).await.unwrap(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn delayed_response_holds_memory_only_until_it_is_needed() {
+    let produce = request(ApiKey::PRODUCE, LIMIT / 2);
+    for sent in [
+        request(LONG_POLL, LIMIT / 2),
+        [&request(LONG_POLL, 100)[..], &produce].concat(),
+        [&request(LARGE_RESPONSE, 100)[..], &produce].concat(),
+        [&request(LARGE_RESPONSE, 100)[..], &produce[..LIMIT / 4]].concat(),
+    ] {
+        let memory = RequestMemory::new(LIMIT);
+        let mut stalled = connect(&memory);
+        stalled.write_all(&sent).await.unwrap();
+        sleep(2 * HOLD_TIMEOUT).await;
+        assert_eq!(memory.reserved_bytes(), LIMIT / 2);
+        let served = round_trip(connect(&memory), ApiKey::PRODUCE, LIMIT);
+        timeout(3 * SECOND, served).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn exhaustion_closes_a_waiting_connection_only_if_its_response_is_unread() {
+    let memory = RequestMemory::new(LIMIT);
+    let all = memory.account().reserve(ApiKey::PRODUCE, LIMIT).await;
+    let (mut polling, mut unread) = (connect(&memory), connect(&memory));
+    polling.write_all(&request(LONG_POLL, 100)).await.unwrap();
+    let waiting = tokio::spawn(round_trip(connect(&memory), ApiKey::PRODUCE, LIMIT));
+    let sent = [
+        request(LARGE_RESPONSE, 100),
+        request(ApiKey::PRODUCE, LIMIT),
+    ]
+    .concat();
+    let written = timeout(2 * HOLD_TIMEOUT, unread.write_all(&sent)).await;
+    assert!(written.unwrap().is_err());
+    assert!(timeout(HOLD_TIMEOUT, polling.read_u8()).await.is_err());
+    drop(all);
+    waiting.await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
