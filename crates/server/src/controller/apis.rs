@@ -54,7 +54,7 @@ const ROUTES: &[Route<Call>] = &[
     active::<update_features::UpdateFeaturesRequest>(Cluster(Alter)),
     Route::new::<envelope::EnvelopeRequest>(Cluster(ClusterAction), forwarded::serve),
     raft::<fetch_snapshot::FetchSnapshotRequest>(Cluster(ClusterAction)),
-    read::<describe_cluster::DescribeClusterRequest>(Open),
+    read::<describe_cluster::DescribeClusterRequest>(Cluster(Alter)),
     active::<broker_registration::BrokerRegistrationRequest>(Cluster(ClusterAction)),
     active::<broker_heartbeat::BrokerHeartbeatRequest>(Cluster(ClusterAction)),
     active::<unregister_broker::UnregisterBrokerRequest>(Cluster(Alter)),

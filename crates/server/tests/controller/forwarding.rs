@@ -9,6 +9,7 @@ use klamm_protocol::messages::alter_partition_reassignments::{
 use klamm_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
 use klamm_protocol::messages::create_acls::{AclCreation, CreateAclsRequest};
 use klamm_protocol::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
+use klamm_protocol::messages::describe_cluster::DescribeClusterRequest;
 use klamm_protocol::messages::describe_quorum::DescribeQuorumRequest;
 use klamm_protocol::messages::envelope::{EnvelopeRequest, EnvelopeResponse};
 use klamm_protocol::messages::list_partition_reassignments::{
@@ -143,6 +144,45 @@ async fn who_may_delete_in_the_cluster_may_delete_every_topic() {
     let created = client.ask(&allowed).await;
     assert_eq!(ErrorCode(created.results[0].error_code), ErrorCode::NONE);
     assert_eq!(delete().await, ErrorCode::NONE);
+}
+
+#[tokio::test]
+async fn describe_cluster_requires_alter_on_the_cluster() {
+    let mut home = Home::new();
+    let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    home.set("authorizer.class.name", authorizer);
+    home.set("allow.everyone.if.no.acl.found", "true");
+    let controller = home.start().await;
+    let client = controller.connect().await;
+    let request = DescribeClusterRequest {
+        endpoint_type: 2,
+        ..DescribeClusterRequest::default()
+    };
+    for (operation, permission, expected) in [
+        (Operation::All, Permission::Allow, ErrorCode::NONE),
+        (
+            Operation::Alter,
+            Permission::Deny,
+            ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+        ),
+    ] {
+        let acl = CreateAclsRequest {
+            creations: vec![AclCreation {
+                resource_type: ResourceType::Cluster.to_wire(),
+                resource_name: "kafka-cluster".into(),
+                principal: "User:ANONYMOUS".into(),
+                host: "*".into(),
+                operation: operation.to_wire(),
+                permission_type: permission.to_wire(),
+                ..AclCreation::default()
+            }],
+            ..CreateAclsRequest::default()
+        };
+        assert_eq!(client.ask(&acl).await.results[0].error_code, 0);
+        let response = client.ask(&request).await;
+        assert_eq!(ErrorCode(response.error_code), expected);
+        assert_eq!(response.brokers.is_empty(), expected != ErrorCode::NONE);
+    }
 }
 
 #[tokio::test]
