@@ -199,7 +199,7 @@ fn check_header(header: &BatchHeader) -> Result<(), Invalid> {
 fn check_records(batch: &RecordBatch, topic: &TopicSettings, now_ms: i64) -> Result<i64, Invalid> {
     let header = batch.header();
     let mut max_timestamp = NO_TIMESTAMP;
-    let mut count = 0;
+    let mut count: i32 = 0;
     let (mut without_key, mut out_of_time) = (Vec::new(), Vec::new());
     let records = batch.records(topic.decompress_limit)?;
     if header.compression()? != Compression::None {
@@ -207,7 +207,7 @@ fn check_records(batch: &RecordBatch, topic: &TopicSettings, now_ms: i64) -> Res
     }
     for record in &records {
         let record = record?;
-        if record.offset().0 != header.base_offset.0 + i64::from(count) {
+        if record.offset().0 != header.base_offset.0.wrapping_add(count.into()) {
             return Err(Invalid::Header("the offsets of a batch have no gaps"));
         }
         if topic.compacts && record.key().is_none() {

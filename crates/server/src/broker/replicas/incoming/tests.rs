@@ -224,3 +224,14 @@ fn decompressed_size_limits_each_record_of_a_compressed_batch() {
     );
     assert!(check(Some(plain(&[NOW])), &topic, 13, NOW).is_ok());
 }
+
+#[test]
+fn producer_may_send_any_base_offset() {
+    for base in [i64::MIN, -1, i64::MAX] {
+        let sent = forged(&plain(&[NOW, NOW]), |batch| {
+            batch[..8].copy_from_slice(&base.to_be_bytes());
+        });
+        let accepted = check(Some(sent.clone()), &topic(), 13, NOW).unwrap();
+        assert_eq!(accepted.bytes(), &sent);
+    }
+}
