@@ -127,19 +127,23 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         Ok(Some(self.buffer.split_to(len).freeze()))
     }
 
-    /// Like [`FrameReader::next`], for a caller that has budgeted memory for the frame: the buffer is
-    /// allocated in one step, and freed with the frame instead of being kept for reuse.
+    /// Like [`FrameReader::next`], for a caller that has budgeted memory for the frame. A frame
+    /// that does not fit the reader's buffer gets an allocation of its own, which the reader
+    /// retains only if the call is cancelled.
     pub async fn next_preallocated(&mut self) -> Result<Option<Bytes>, FrameError> {
         let Some((len, _)) = self.peek(0).await? else {
             return Ok(None);
         };
         let capacity = 4 + len + READ_BYTES;
-        if self.buffer.capacity() < capacity {
-            let received = std::mem::replace(&mut self.buffer, BytesMut::with_capacity(capacity));
-            self.buffer.extend_from_slice(&received);
+        if self.buffer.capacity() >= capacity {
+            return self.next().await;
         }
+        let mut reused = std::mem::replace(&mut self.buffer, BytesMut::with_capacity(capacity));
+        self.buffer.extend_from_slice(&reused);
         let frame = self.next().await?;
-        self.buffer = BytesMut::from(&self.buffer[..]);
+        reused.clear();
+        reused.extend_from_slice(&self.buffer);
+        self.buffer = reused;
         Ok(frame)
     }
 
