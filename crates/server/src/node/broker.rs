@@ -1,8 +1,8 @@
 //! A running broker.
 //!
-//! Each broker has its own tokio runtime, so dropping it stops it like a crash; tests kill brokers this
-//! way. Dropping a broker, or cancelling its start, waits for its threads, because the caller may delete
-//! or reuse its directories next.
+//! Each broker has its own tokio runtime, so dropping it stops it like a crash; tests kill brokers
+//! this way. Dropping a broker, or cancelling its start, waits for its threads, because the caller
+//! may delete or reuse its directories next.
 
 mod observer_thread;
 mod start;

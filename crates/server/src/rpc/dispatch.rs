@@ -98,7 +98,8 @@ impl<C> Route<C> {
     }
 }
 
-/// Runs the handler for a frame. `context` receives the request's version and the route's authorization.
+/// Runs the handler for a frame. `context` receives the request's version and the route's
+/// authorization.
 pub(crate) async fn dispatch<C>(
     routes: &[Route<C>],
     frame: Bytes,

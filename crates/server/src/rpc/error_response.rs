@@ -18,7 +18,12 @@ macro_rules! top_level_error {
     (code_and_message: $($request:ty,)*) => { $(top_level_error!(impl $request, error_message);)* };
     (impl $request:ty $(, $message:ident)?) => {
         impl ErrorResponse for $request {
-            fn error_response(&self, _: i16, error: ErrorCode, _text: Option<&str>) -> Self::Response {
+            fn error_response(
+                &self,
+                _: i16,
+                error: ErrorCode,
+                _text: Option<&str>,
+            ) -> Self::Response {
                 Self::Response {
                     error_code: error.0,
                     $($message: _text.map(Into::into),)?

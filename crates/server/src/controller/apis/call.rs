@@ -1,9 +1,9 @@
 //! The path of a request through the controller.
 //!
-//! The connection's task decodes the request and queues one closure. The controller's task authorizes it
-//! and runs its handler, whose records are appended and applied at once, so that the next request sees
-//! them. The response waits until the high watermark covers what the handler saw, even for a read. The
-//! connection's task then encodes it.
+//! The connection's task decodes the request and queues one closure. The controller's task
+//! authorizes it and runs its handler, whose records are appended and applied at once, so that the
+//! next request sees them. The response waits until the high watermark covers what the handler saw,
+//! even for a read. The connection's task then encodes it.
 
 use std::convert::identity;
 
