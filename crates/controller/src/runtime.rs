@@ -278,7 +278,8 @@ impl<T> Runtime<T> {
         }
     }
 
-    /// When to call [`Runtime::tick`] at the latest, on the scale of [`Now::elapsed`].
+    /// When to call [`Runtime::tick`] at the latest, on the scale of [`Now::elapsed`]. An overdue
+    /// broker timeout stays overdue until the driver has served the requests queued before it.
     pub fn deadline(&self, raft: &Raft) -> Option<Duration> {
         let active = self.active.as_ref().and_then(ActiveState::deadline);
         let snapshot = self

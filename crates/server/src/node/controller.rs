@@ -230,3 +230,79 @@ fn registration(
         features: features.map(|(name, range)| (name.into(), range)).collect(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use klamm_config::Properties;
+    use klamm_net::{Connection, ConnectionOptions, ServerAddress, TcpConnector};
+    use klamm_protocol::Request;
+    use klamm_protocol::messages::api_versions::ApiVersionsRequest;
+    use klamm_protocol::messages::describe_cluster::DescribeClusterRequest;
+    use tokio::time::Instant;
+
+    use super::*;
+    use crate::format::{self, InitialQuorum, Plan};
+
+    async fn call<R: Request + Default>(
+        node: &ControllerNode,
+        timeout: Duration,
+    ) -> Option<R::Response> {
+        let address = ServerAddress::new("127.0.0.1", node.addresses()[0].port());
+        let (options, deadline) = (ConnectionOptions::default(), Instant::now() + timeout);
+        let connection = Connection::open(&TcpConnector { timeout }, &address, options, deadline)
+            .await
+            .ok()?;
+        connection
+            .call(R::STABLE.max, &R::default(), deadline, |_| Duration::ZERO)
+            .await
+            .ok()
+    }
+
+    #[tokio::test]
+    #[allow(clippy::await_holding_lock, reason = "the lock stalls the log writer")]
+    async fn api_versions_does_not_wait_for_a_commit() {
+        let dir = tempfile::tempdir().unwrap();
+        let text = format!(
+            "node.id=1\nprocess.roles=controller\nlisteners=CONTROLLER://127.0.0.1:0\n\
+             controller.listener.names=CONTROLLER\ncontroller.quorum.voters=1@127.0.0.1:1\n\
+             metadata.max.idle.interval.ms=10\nlog.dirs={}\n",
+            dir.path().display()
+        );
+        let properties = Properties::parse("server.properties", &text).unwrap();
+        let (settings, _) = ControllerSettings::read(&properties).unwrap();
+        let request = format::Request {
+            cluster_id: "AAAAAAAAAAAAAAAAAAAAAQ".into(),
+            release: None,
+            features: Vec::new(),
+            quorum: InitialQuorum::Unsaid,
+            scram: Vec::new(),
+            ignore_formatted: false,
+        };
+        Plan::new(&settings.node, &request)
+            .unwrap()
+            .carry_out(1)
+            .unwrap();
+        let locked = Arc::new(LockedDir::open(dir.path(), settings.node.id).unwrap());
+        let broker = LocalBroker {
+            signals: Signals::new(),
+            listener_registry: ListenerRegistry::default(),
+        };
+        let node = ControllerNode::start_in(settings, locked, Some(broker))
+            .await
+            .unwrap();
+        let (short, long) = (Duration::from_millis(200), Duration::from_secs(60));
+        let before = call::<ApiVersionsRequest>(&node, long).await.unwrap();
+        assert!(!before.finalized_features.is_empty());
+
+        // The next NoOpRecord cannot commit, and ordinary reads wait for it.
+        let _stalled = node.shared.as_ref().unwrap().store.log();
+        let deadline = Instant::now() + long;
+        while call::<DescribeClusterRequest>(&node, short).await.is_some() {
+            assert!(Instant::now() < deadline, "reads do not wait for commits");
+        }
+        let after = call::<ApiVersionsRequest>(&node, long).await.unwrap();
+        assert_eq!(after.finalized_features, before.finalized_features);
+    }
+}

@@ -185,7 +185,7 @@ fn trim(store: &Store, id: SnapshotId) -> Result<(), StoreError> {
     let to = store.log().start().0;
     if from < to {
         let (partition, reason) = (METADATA_DIR, "metadata retention");
-        tracing::info!(partition, from, to, reason, "trimmed the metadata log");
+        tracing::info!(%partition, from, to, reason, "trimmed the metadata log");
     }
     for older in store.snapshots().list()? {
         // The bootstrap snapshot stays: it is what the directory was formatted with.

@@ -130,7 +130,7 @@ impl Storage for LogStorage {
         self.disk.barrier()?;
         self.tail.truncate(end);
         let mut log = self.store.log_mut();
-        log_truncation(end..log.end(), "diverged from the leader");
+        log_truncation(log.end(), end, "diverged from the leader");
         log.truncate_to(end)?;
         Ok(())
     }
@@ -155,7 +155,7 @@ impl Storage for LogStorage {
         let bytes = writer.finish()?.len();
         self.tail.truncate(Offset(0));
         let mut log = self.store.log_mut();
-        log_truncation(log.start()..log.end(), "replaced by a snapshot");
+        log_truncation(log.end(), id.offset, "replaced by a snapshot");
         log.reset_to(id.offset)?;
         drop(log);
         let control = self.store.control(snapshot_id(id))?;

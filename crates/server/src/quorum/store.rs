@@ -1,7 +1,6 @@
 //! The files of the metadata log.
 
 use std::io;
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
@@ -129,7 +128,7 @@ impl Store {
         let is_in_log = log.start() >= latest.end || log.epochs().of(last) == Some(latest.epoch);
         if log.end() < latest.end || !is_in_log {
             // The node crashed while it was installing a fetched snapshot.
-            log_truncation(log.start()..log.end(), "replaced by a snapshot");
+            log_truncation(log.end(), latest.end, "replaced by a snapshot");
             log.reset_to(latest.end)?;
         }
         if log.start() > Offset(0) && latest.end < log.start() {
@@ -419,10 +418,8 @@ pub(super) fn offset_and_epoch(SnapshotId { end, epoch }: SnapshotId) -> OffsetA
     OffsetAndEpoch { epoch, offset: end }
 }
 
-/// Logs the removal of a range of offsets.
-pub(super) fn log_truncation(removed: Range<Offset>, reason: &str) {
-    if !removed.is_empty() {
-        let (partition, from, to) = (METADATA_DIR, removed.start.0, removed.end.0);
-        tracing::warn!(partition, from, to, reason, "truncating the metadata log");
-    }
+/// Logs that the log end moves from one offset to another.
+pub(super) fn log_truncation(from: Offset, to: Offset, reason: &str) {
+    let partition = METADATA_DIR;
+    tracing::warn!(%partition, %from, %to, reason, "truncating the metadata log");
 }

@@ -219,3 +219,20 @@ fn a_broker_that_connects_again_is_not_fenced() {
         assert_eq!((report.fenced, report.crashes), (0, 0), "seed {seed}");
     }
 }
+
+/// Frequent step-downs with slow disks make controllers discard uncommitted records.
+#[test]
+fn controllers_roll_back_after_a_step_down() {
+    let mut total = Report::default();
+    for seed in 0..40 {
+        let plan = Plan {
+            voters: 3,
+            faulty: Duration::from_secs(15),
+            flush: Duration::from_millis(100),
+            resign_every: Some(Duration::from_millis(700)),
+            ..Plan::controller(seed)
+        };
+        total.add(run(plan).unwrap());
+    }
+    assert!(total.elections > 200 && total.truncations > 5, "{total:?}");
+}
