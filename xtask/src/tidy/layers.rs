@@ -20,7 +20,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("klamm-gssapi", &[]),
     ("klamm-security", &["klamm-config", "klamm-gssapi"]),
     ("klamm-net", &["klamm-protocol", "klamm-security"]),
-    ("klamm-client", &["klamm-net", "klamm-config"]),
+    ("klamm-client", &["klamm-net", "klamm-config", "klamm-plan"]),
     (
         "klamm-server",
         &[

@@ -1,0 +1,116 @@
+//! Chooses a leader for each partition from its candidates.
+//!
+//! The solvers identify brokers by dense indexes, and return one broker per [`Item`].
+
+mod exact;
+mod flow;
+mod greedy;
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use klamm_protocol::BrokerId;
+
+use crate::{Cluster, Goal, Partition};
+
+/// A leader assignment problem.
+pub(crate) struct Problem<'a> {
+    cluster: &'a Cluster,
+    brokers: Vec<BrokerId>,
+    /// The partitions that have a leader, in the order of [`Cluster::partitions`].
+    items: Vec<Item>,
+    /// The candidate lists of all items, concatenated.
+    candidates: Vec<usize>,
+}
+
+struct Item {
+    topic: usize,
+    leader: usize,
+    /// A non-empty range of [`Problem::candidates`], in assignment order.
+    candidates: Range<usize>,
+    weight: u64,
+}
+
+pub(crate) struct Solution {
+    /// The leaders, in the order of [`Cluster::partitions`].
+    pub(crate) leaders: Vec<Option<BrokerId>>,
+    /// Whether the limit on leader changes cut the solution short.
+    pub(crate) is_partial: bool,
+}
+
+impl<'a> Problem<'a> {
+    /// `list_candidates` fills in a partition's possible leaders. If there are none, or the
+    /// partition is being reassigned, its leader stays and still counts as load.
+    pub(crate) fn new(
+        cluster: &'a Cluster,
+        list_candidates: impl Fn(&Partition, &mut Vec<BrokerId>),
+    ) -> Self {
+        let (mut brokers, mut items, mut candidates) = (Vec::new(), Vec::new(), Vec::new());
+        let mut indexes = BTreeMap::new();
+        let mut index_of = |id| {
+            *indexes.entry(id).or_insert_with(|| {
+                brokers.push(id);
+                brokers.len() - 1
+            })
+        };
+        let mut listed = Vec::new();
+        for (topic, partitions) in cluster.topics.values().map(|t| &t.partitions).enumerate() {
+            for partition in partitions {
+                let Some(leader) = partition.leader else {
+                    continue;
+                };
+                if !partition.reassigning {
+                    list_candidates(partition, &mut listed);
+                }
+                if listed.is_empty() {
+                    listed.push(leader);
+                }
+                let start = candidates.len();
+                candidates.extend(listed.drain(..).map(&mut index_of));
+                items.push(Item {
+                    topic,
+                    leader: index_of(leader),
+                    candidates: start..candidates.len(),
+                    weight: partition.weight,
+                });
+            }
+        }
+        Self {
+            cluster,
+            brokers,
+            items,
+            candidates,
+        }
+    }
+
+    pub(crate) fn solve(&self, goal: Goal, max_moves: Option<usize>) -> Solution {
+        let limit = max_moves.unwrap_or(usize::MAX);
+        let (chosen, is_partial) = match goal {
+            Goal::Weight => greedy::balance_weights(self, limit),
+            Goal::Brokers => greedy::truncate(self, exact::balance(self, false), limit),
+            Goal::BrokersThenTopics => greedy::truncate(self, exact::balance(self, true), limit),
+        };
+        let mut chosen = chosen.into_iter().map(|broker| self.brokers[broker]);
+        let leaders = self
+            .cluster
+            .partitions()
+            .map(|(_, _, p)| p.leader.and_then(|_| chosen.next()));
+        Solution {
+            leaders: leaders.collect(),
+            is_partial,
+        }
+    }
+
+    fn candidates(&self, item: usize) -> &[usize] {
+        &self.candidates[self.items[item].candidates.clone()]
+    }
+
+    /// Whether the item's leader has to change regardless of load.
+    fn must_move(&self, item: usize) -> bool {
+        !self.candidates(item).contains(&self.items[item].leader)
+    }
+
+    fn current_leaders(&self) -> Vec<usize> {
+        self.items.iter().map(|item| item.leader).collect()
+    }
+}

@@ -1,0 +1,315 @@
+//! Balances leader counts exactly, as a minimum-cost flow.
+//!
+//! The objectives, in strict order of priority, are to minimize
+//!
+//! 1. the sum of squared leader counts per broker,
+//! 2. the sum of squared leader counts per topic and broker (optional),
+//! 3. the number of leader changes,
+//! 4. the number of leaders that are not their partition's first candidate.
+//!
+//! The first objective divides the brokers into *tiers*, within which counts differ by at most one.
+//! Most clusters are a single tier. Where replica placement rules that out, the flow is infeasible,
+//! and its minimum cut separates brokers with a count of at least some `k` from brokers with at most
+//! `k`. Partitions can cross the cut only towards the busier side, which no optimum does, so both
+//! sides are solved independently.
+//!
+//! The other objectives are arc costs. Each partition supplies one unit of flow, which passes through
+//! a *slot* (one topic on one broker) and a broker to the sink.
+
+use super::Problem;
+use super::flow::{Arc, Network};
+
+// Each cost outweighs the next lower one along any cycle of fewer than 2^19 partitions.
+const REORDER_COST: i64 = 1;
+const MOVE_COST: i64 = 1 << 19;
+const TOPIC_COST: i64 = 1 << 38;
+
+pub(super) fn balance(problem: &Problem<'_>, per_topic: bool) -> Vec<usize> {
+    let mut leaders = problem.current_leaders();
+    let mut members = vec![false; problem.brokers.len()];
+    problem
+        .candidates
+        .iter()
+        .for_each(|&broker| members[broker] = true);
+    let mut tiers = vec![Tier {
+        problem,
+        members,
+        items: (0..leaders.len()).collect(),
+    }];
+    while let Some(tier) = tiers.pop() {
+        if tier.items.is_empty() {
+            continue;
+        }
+        // Feasibility does not depend on costs, and is much faster to decide without them.
+        if let Err(cut) = tier.assign_to_brokers(|_, _| 0, &mut leaders) {
+            tiers.extend([true, false].map(|side| tier.side_of(&cut, side, &leaders)));
+            continue;
+        }
+        let solved = if per_topic {
+            tier.assign_to_slots(&mut leaders)
+        } else {
+            tier.assign_to_brokers(|item, broker| tier.cost(item, broker), &mut leaders)
+        };
+        solved.expect("the tier is feasible");
+    }
+    leaders
+}
+
+struct Tier<'a> {
+    problem: &'a Problem<'a>,
+    /// Whether each broker belongs to the tier.
+    members: Vec<bool>,
+    /// The partitions that these brokers lead, in ascending order.
+    items: Vec<usize>,
+}
+
+/// One topic on one broker.
+#[derive(Clone, Copy, Default)]
+struct Slot {
+    node: usize,
+    /// The number of partitions that only this broker can lead.
+    fixed: i64,
+    /// The number of other partitions that it can lead.
+    optional: i64,
+}
+
+impl Slot {
+    /// The number of optional partitions that brings the slot closest to `count` leaders.
+    fn fill_to(self, count: i64) -> i64 {
+        (count - self.fixed).clamp(0, self.optional)
+    }
+}
+
+impl Tier<'_> {
+    fn candidates(&self, item: usize) -> impl Iterator<Item = usize> + Clone {
+        self.problem
+            .candidates(item)
+            .iter()
+            .copied()
+            .filter(|&broker| self.members[broker])
+    }
+
+    fn sole_candidate(&self, item: usize) -> Option<usize> {
+        let mut candidates = self.candidates(item);
+        candidates.next().filter(|_| candidates.next().is_none())
+    }
+
+    fn cost(&self, item: usize, broker: usize) -> i64 {
+        MOVE_COST * i64::from(broker != self.problem.items[item].leader)
+            + REORDER_COST * i64::from(broker != self.problem.candidates(item)[0])
+    }
+
+    fn side_of(&self, cut: &[bool], side: bool, leaders: &[usize]) -> Self {
+        Self {
+            problem: self.problem,
+            members: self
+                .members
+                .iter()
+                .zip(cut)
+                .map(|(&member, &own)| member && own == side)
+                .collect(),
+            items: self
+                .items
+                .iter()
+                .copied()
+                .filter(|&item| cut[leaders[item]] == side)
+                .collect(),
+        }
+    }
+
+    /// Creates a network in which each member absorbs the average count, rounded either way, and
+    /// assigns the partitions that have no choice. A broker's node has the broker's index.
+    fn broker_network(&self) -> Network {
+        let size = self.members.iter().filter(|&&member| member).count();
+        let (share, remainder) = (self.items.len() / size, self.items.len() % size);
+        let mut network = Network::default();
+        for &member in &self.members {
+            network.add_node(if member { -(share as i64) } else { 0 }, 0);
+        }
+        let sink = network.add_node(-(remainder as i64), 0);
+        for broker in (0..sink).filter(|&broker| self.members[broker]) {
+            network.add_arc(
+                broker,
+                sink,
+                Arc {
+                    capacity: 1,
+                    ..Arc::default()
+                },
+            );
+        }
+        for broker in self
+            .items
+            .iter()
+            .filter_map(|&item| self.sole_candidate(item))
+        {
+            network.nodes[broker].excess += 1;
+        }
+        network
+    }
+
+    /// Solves the tier without regard to topics. The error is that of [`Network::solve`].
+    fn assign_to_brokers(
+        &self,
+        cost: impl Fn(usize, usize) -> i64,
+        leaders: &mut [usize],
+    ) -> Result<(), Vec<bool>> {
+        let mut network = self.broker_network();
+        let mut first_arcs = Vec::new();
+        for &item in self
+            .items
+            .iter()
+            .filter(|&&item| self.sole_candidate(item).is_none())
+        {
+            first_arcs.push(network.arcs.len());
+            add_choice(
+                &mut network,
+                self.candidates(item)
+                    .map(|broker| (broker, cost(item, broker))),
+            );
+        }
+        self.solve(network, first_arcs, leaders)
+    }
+
+    /// Solves each topic alone, which is fast because its network is small, and then joins the
+    /// solutions and corrects the brokers' totals.
+    fn assign_to_slots(&self, leaders: &mut [usize]) -> Result<(), Vec<bool>> {
+        let mut network = self.broker_network();
+        let mut first_arcs = Vec::new();
+        let topic_of = |item: usize| self.problem.items[item].topic;
+        for items in self.items.chunk_by(|&a, &b| topic_of(a) == topic_of(b)) {
+            let offset = network.arcs.len();
+            let (mut topic, brokers) =
+                self.topic_network(items, |arc| first_arcs.push(offset + arc));
+            topic.solve()?;
+            join(&mut network, &topic, &brokers);
+        }
+        self.solve(network, first_arcs, leaders)
+    }
+
+    /// Builds one topic's network, and returns it with the broker of each slot. The slots are its
+    /// first nodes, and a sink that stands for all brokers is the last.
+    fn topic_network(
+        &self,
+        items: &[usize],
+        mut on_first_arc: impl FnMut(usize),
+    ) -> (Network, Vec<usize>) {
+        let mut slots = vec![Slot::default(); self.members.len()];
+        let (mut brokers, mut movable) = (Vec::new(), Vec::new());
+        for &item in items {
+            if let Some(broker) = self.sole_candidate(item) {
+                slots[broker].fixed += 1;
+                continue;
+            }
+            movable.push(item);
+            for broker in self.candidates(item) {
+                if slots[broker].optional == 0 {
+                    slots[broker].node = brokers.len();
+                    brokers.push(broker);
+                }
+                slots[broker].optional += 1;
+            }
+        }
+        // Start from the guess that every slot ends up with `level` or `level + 1` leaders.
+        let supply = movable.len() as i64;
+        let mut level = 0;
+        while brokers
+            .iter()
+            .map(|&broker| slots[broker].fill_to(level + 1))
+            .sum::<i64>()
+            < supply
+        {
+            level += 1;
+        }
+
+        let mut network = Network::default();
+        network.nodes.resize_with(brokers.len(), Default::default);
+        for item in movable {
+            on_first_arc(network.arcs.len());
+            let option = |broker: usize| (slots[broker].node, self.cost(item, broker));
+            add_choice(&mut network, self.candidates(item).map(option));
+        }
+        let sink = network.add_node(-supply, level * TOPIC_COST);
+        for slot in brokers.iter().map(|&broker| slots[broker]) {
+            let flow = network.nodes[slot.node]
+                .excess
+                .clamp(slot.fill_to(level), slot.fill_to(level + 1));
+            let arc = Arc {
+                flow: flow as u32,
+                capacity: slot.optional as u32,
+                cost: (slot.fixed + flow) * TOPIC_COST,
+                slope: TOPIC_COST,
+                ..Arc::default()
+            };
+            network.add_arc(slot.node, sink, arc);
+        }
+        (network, brokers)
+    }
+
+    /// Solves a network and reads off the leaders, even if it is infeasible. `first_arcs` locates
+    /// the arcs of each partition that has a choice.
+    fn solve(
+        &self,
+        mut network: Network,
+        first_arcs: Vec<usize>,
+        leaders: &mut [usize],
+    ) -> Result<(), Vec<bool>> {
+        let result = network.solve();
+        let mut first_arcs = first_arcs.into_iter();
+        for &item in &self.items {
+            let leader = self.sole_candidate(item).or_else(|| {
+                let mut options = self
+                    .candidates(item)
+                    .zip(&network.arcs[first_arcs.next()?..]);
+                options.find_map(|(broker, arc)| (arc.flow > 0).then_some(broker))
+            });
+            leaders[item] = leader.expect("a partition's flow leaves through one of its arcs");
+        }
+        result
+    }
+}
+
+/// Adds a partition with an arc for each `(node, cost)` option, and sends its flow through the
+/// cheapest. The option nodes must have a potential of zero.
+fn add_choice(network: &mut Network, options: impl Iterator<Item = (usize, i64)> + Clone) {
+    let (best, lowest) = options
+        .clone()
+        .min_by_key(|&(node, cost)| (cost, network.nodes[node].excess))
+        .expect("a partition has a candidate in its tier");
+    let partition = network.add_node(1, -lowest);
+    for (node, cost) in options {
+        let flow = u32::from(node == best && network.nodes[partition].excess > 0);
+        network.add_arc(
+            partition,
+            node,
+            Arc {
+                flow,
+                capacity: 1,
+                cost,
+                ..Arc::default()
+            },
+        );
+    }
+}
+
+/// Copies a solved topic into the tier's network, with the slots' brokers in place of its sink.
+/// Shifting the potentials so that the sink's equals the brokers' preserves all reduced costs.
+fn join(network: &mut Network, topic: &Network, brokers: &[usize]) {
+    let offset = network.nodes.len();
+    let sink = topic.nodes.len() - 1;
+    for (index, node) in topic.nodes[..sink].iter().enumerate() {
+        let is_partition = index >= brokers.len();
+        network.add_node(
+            is_partition.into(),
+            node.potential - topic.nodes[sink].potential,
+        );
+    }
+    for &arc in &topic.arcs {
+        let (tail, head) = (arc.tail as usize, arc.head as usize);
+        let head = if head == sink {
+            brokers[tail]
+        } else {
+            offset + head
+        };
+        network.add_arc(offset + tail, head, arc);
+    }
+}

@@ -1,0 +1,261 @@
+//! Minimum-cost flow with convex arc costs, by the primal-dual method.
+//!
+//! Every node has a potential, and the *reduced cost* of a residual edge is its cost plus the
+//! potential of its tail minus that of its head. A flow is optimal if no reduced cost is negative
+//! and no node has an excess. The caller supplies a start that meets the first condition. The solver
+//! preserves it while it routes the excesses, so a good start leaves little work.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct Node {
+    /// Supply plus inflow minus outflow. A negative excess is a deficit.
+    pub(super) excess: i64,
+    pub(super) potential: i64,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct Arc {
+    pub(super) tail: u32,
+    pub(super) head: u32,
+    pub(super) flow: u32,
+    pub(super) capacity: u32,
+    /// The cost of the next unit of flow.
+    pub(super) cost: i64,
+    /// How much more each unit costs than the one before.
+    pub(super) slope: i64,
+}
+
+#[derive(Default)]
+pub(super) struct Network {
+    pub(super) nodes: Vec<Node>,
+    pub(super) arcs: Vec<Arc>,
+}
+
+impl Network {
+    pub(super) fn add_node(&mut self, excess: i64, potential: i64) -> usize {
+        self.nodes.push(Node { excess, potential });
+        self.nodes.len() - 1
+    }
+
+    /// Adds an arc between two nodes, and accounts for its initial flow.
+    pub(super) fn add_arc(&mut self, tail: usize, head: usize, arc: Arc) {
+        self.nodes[tail].excess -= i64::from(arc.flow);
+        self.nodes[head].excess += i64::from(arc.flow);
+        self.arcs.push(Arc {
+            tail: tail as u32,
+            head: head as u32,
+            ..arc
+        });
+    }
+
+    /// Routes all excesses to deficits at minimum cost. If that is infeasible, the error marks the
+    /// nodes that the remaining excess can reach, which form one side of a minimum cut.
+    pub(super) fn solve(&mut self) -> Result<(), Vec<bool>> {
+        if self.nodes.iter().all(|node| node.excess == 0) {
+            return Ok(());
+        }
+        let mut solver = Solver::new(self);
+        while !solver.sources.is_empty() {
+            solver.update_potentials()?;
+            solver.push_flow();
+        }
+        Ok(())
+    }
+}
+
+/// One direction of an arc. It caches the arc's state, so that searches read memory sequentially.
+#[derive(Clone, Copy, Default)]
+struct Edge {
+    head: u32,
+    arc: u32,
+    /// The cost of the next unit, or [`INFINITE`] if the edge is saturated.
+    cost: i64,
+}
+
+const INFINITE: i64 = i64::MAX;
+
+struct Solver<'a> {
+    nodes: &'a mut [Node],
+    arcs: &'a mut [Arc],
+    /// The edges that leave node `n` are `edges[first_edge[n]..first_edge[n + 1]]`.
+    first_edge: Vec<u32>,
+    edges: Vec<Edge>,
+    /// The forward and the backward edge of each arc.
+    arc_edges: Vec<[u32; 2]>,
+    /// The nodes with an excess.
+    sources: Vec<usize>,
+    /// The number of nodes with a deficit.
+    deficits: usize,
+    // Search state, kept here to reuse its memory.
+    distances: Vec<i64>,
+    /// Nodes that a path must not enter: sources, dead ends and the path itself.
+    closed: Vec<bool>,
+    next_edge: Vec<u32>,
+    pending: Vec<usize>,
+}
+
+impl<'a> Solver<'a> {
+    fn new(Network { nodes, arcs }: &'a mut Network) -> Self {
+        let mut first_edge = vec![0; nodes.len() + 1];
+        for arc in arcs.iter() {
+            first_edge[arc.tail as usize + 1] += 1;
+            first_edge[arc.head as usize + 1] += 1;
+        }
+        for node in 0..nodes.len() {
+            first_edge[node + 1] += first_edge[node];
+        }
+        let mut next_edge = first_edge.clone();
+        let mut allocate = |node: u32| {
+            next_edge[node as usize] += 1;
+            next_edge[node as usize] - 1
+        };
+        let mut solver = Self {
+            arc_edges: arcs
+                .iter()
+                .map(|arc| [allocate(arc.tail), allocate(arc.head)])
+                .collect(),
+            edges: vec![Edge::default(); 2 * arcs.len()],
+            sources: (0..nodes.len())
+                .filter(|&node| nodes[node].excess > 0)
+                .collect(),
+            deficits: nodes.iter().filter(|node| node.excess < 0).count(),
+            distances: vec![INFINITE; nodes.len()],
+            closed: vec![false; nodes.len()],
+            pending: Vec::with_capacity(nodes.len()),
+            first_edge,
+            next_edge,
+            nodes,
+            arcs,
+        };
+        (0..solver.arcs.len()).for_each(|arc| solver.refresh_edges(arc));
+        solver
+    }
+
+    fn refresh_edges(&mut self, index: usize) {
+        let arc = self.arcs[index];
+        let [forward, backward] = self.arc_edges[index];
+        let edge = |head, is_open, cost| Edge {
+            head,
+            arc: index as u32,
+            cost: if is_open { cost } else { INFINITE },
+        };
+        self.edges[forward as usize] = edge(arc.head, arc.flow < arc.capacity, arc.cost);
+        self.edges[backward as usize] = edge(arc.tail, arc.flow > 0, arc.slope - arc.cost);
+    }
+
+    /// Returns the head and the reduced cost of an edge, unless it is saturated.
+    fn follow(&self, tail: usize, edge: u32) -> Option<(usize, i64)> {
+        let Edge { head, cost, .. } = self.edges[edge as usize];
+        let head = head as usize;
+        (cost != INFINITE).then(|| {
+            (
+                head,
+                cost + self.nodes[tail].potential - self.nodes[head].potential,
+            )
+        })
+    }
+
+    /// Adds each node's distance from the sources to its potential (Dijkstra's algorithm), which
+    /// gives every reachable deficit a path of zero reduced cost.
+    fn update_potentials(&mut self) -> Result<(), Vec<bool>> {
+        self.distances.fill(INFINITE);
+        self.sources
+            .iter()
+            .for_each(|&source| self.distances[source] = 0);
+        // Most reduced costs are zero. Nodes at the current distance therefore bypass the heap.
+        self.pending.clone_from(&self.sources);
+        let mut heap = BinaryHeap::new();
+        let (mut distance, mut found) = (0, 0);
+        while found < self.deficits {
+            let Some(node) = self.pending.pop() else {
+                let Some(Reverse((next, node))) = heap.pop() else {
+                    break;
+                };
+                if next == self.distances[node] {
+                    distance = next;
+                    self.pending.push(node);
+                }
+                continue;
+            };
+            found += usize::from(self.nodes[node].excess < 0);
+            for edge in self.first_edge[node]..self.first_edge[node + 1] {
+                let Some((head, cost)) = self.follow(node, edge) else {
+                    continue;
+                };
+                debug_assert!(cost >= 0, "negative reduced cost");
+                if distance + cost < self.distances[head] {
+                    self.distances[head] = distance + cost;
+                    match cost {
+                        0 => self.pending.push(head),
+                        _ => heap.push(Reverse((distance + cost, head))),
+                    }
+                }
+            }
+        }
+        if found == 0 {
+            return Err(self.distances.iter().map(|&d| d != INFINITE).collect());
+        }
+        for (node, &own) in self.nodes.iter_mut().zip(&self.distances) {
+            node.potential += own.min(distance);
+        }
+        Ok(())
+    }
+
+    /// Augments along edges of zero reduced cost in one depth-first sweep, which never returns to a
+    /// rejected edge. It finds at least one path and leaves those it misses to the next sweep. On
+    /// these networks, that scans less than half as many edges as Dinic's algorithm.
+    fn push_flow(&mut self) {
+        self.closed.fill(false);
+        for &source in &self.sources {
+            self.closed[source] = true;
+        }
+        self.next_edge.copy_from_slice(&self.first_edge);
+        let mut sources = std::mem::take(&mut self.sources);
+        sources.retain(|&source| {
+            while self.nodes[source].excess > 0 && self.augment(source) {}
+            self.nodes[source].excess > 0
+        });
+        self.sources = sources;
+    }
+
+    /// Sends one unit from `source` to a deficit. Returns whether there was a path.
+    fn augment(&mut self, source: usize) -> bool {
+        // `pending` holds the nodes of the path, each of which continues through its `next_edge`.
+        self.pending.clear();
+        let mut node = source;
+        while self.nodes[node].excess >= 0 {
+            let edge = self.next_edge[node];
+            if edge == self.first_edge[node + 1] {
+                let Some(previous) = self.pending.pop() else {
+                    return false;
+                };
+                node = previous;
+            } else if let Some((head, 0)) = self.follow(node, edge)
+                && !self.closed[head]
+            {
+                self.closed[node] = true;
+                self.pending.push(node);
+                node = head;
+                continue;
+            }
+            self.next_edge[node] += 1;
+        }
+        while let Some(tail) = self.pending.pop() {
+            self.closed[tail] = tail == source;
+            let index = self.edges[self.next_edge[tail] as usize].arc as usize;
+            let arc = &mut self.arcs[index];
+            (arc.flow, arc.cost) = if arc.tail as usize == tail {
+                (arc.flow + 1, arc.cost + arc.slope)
+            } else {
+                (arc.flow - 1, arc.cost - arc.slope)
+            };
+            self.refresh_edges(index);
+        }
+        self.nodes[source].excess -= 1;
+        self.nodes[node].excess += 1;
+        self.deficits -= usize::from(self.nodes[node].excess == 0);
+        true
+    }
+}

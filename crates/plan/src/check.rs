@@ -1,0 +1,199 @@
+//! Health checks: of the cluster as it is, with some nodes stopped, and against an earlier state.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use klamm_protocol::{BrokerId, SmallString};
+
+use crate::cluster::id_list;
+use crate::{Cluster, Partition, PlanError, Topic};
+
+/// The state of the controller quorum.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Quorum {
+    /// All voters.
+    pub voters: BTreeSet<BrokerId>,
+    /// The leader, and the voters that keep up with it.
+    pub caught_up: BTreeSet<BrokerId>,
+    /// The nodes that replicate the metadata log without voting.
+    pub observers: BTreeSet<BrokerId>,
+}
+
+/// A reason why a check fails.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Finding {
+    /// The kind of problem.
+    pub kind: FindingKind,
+    /// The topic and index of the affected partition, if the finding concerns one.
+    pub partition: Option<(SmallString, i32)>,
+    /// A description for operators.
+    pub detail: String,
+}
+
+/// The kinds of [`Finding`], most severe first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum FindingKind {
+    /// The caught-up voters are not a majority.
+    NoQuorum,
+    /// A partition has no leader.
+    Offline,
+    /// A partition rejects writes with `acks=all`.
+    UnderMinIsr,
+    /// A broker is not live.
+    BrokerDown,
+    /// A voter is down or lags behind the quorum leader.
+    VoterLagging,
+    /// A replica is out of sync.
+    UnderReplicated,
+}
+
+/// Lists everything that makes the cluster unhealthy, most severe first.
+pub fn check_health(cluster: &Cluster, quorum: Option<&Quorum>) -> Vec<Finding> {
+    let none = BTreeSet::new();
+    let mut findings = Vec::new();
+    let mut down = BTreeSet::new();
+    for (name, topic, partition) in cluster.partitions() {
+        findings.extend(check_partition(name, topic, partition, &none));
+        down.extend(
+            partition
+                .replicas
+                .iter()
+                .filter(|id| !cluster.brokers.contains_key(id)),
+        );
+    }
+    findings.extend(down.into_iter().map(broker_down));
+    if let Some(quorum) = quorum {
+        findings.extend(check_majority(quorum, &none));
+        findings.extend(
+            quorum
+                .voters
+                .difference(&quorum.caught_up)
+                .map(|id| Finding {
+                    kind: FindingKind::VoterLagging,
+                    partition: None,
+                    detail: format!("controller {id} is down or lags behind the quorum leader"),
+                }),
+        );
+    }
+    findings.sort_by_key(|finding| finding.kind);
+    findings
+}
+
+/// Lists what would be unavailable with `nodes` stopped, most severe first. Partitions without a
+/// replica on these nodes are ignored, and so is the quorum unless one of them is a voter.
+pub fn check_stop(
+    cluster: &Cluster,
+    quorum: Option<&Quorum>,
+    nodes: &BTreeSet<BrokerId>,
+) -> Result<Vec<Finding>, PlanError> {
+    let in_quorum = |id| quorum.is_some_and(|q| q.voters.contains(id) || q.observers.contains(id));
+    cluster.require_brokers(nodes.iter().filter(|&id| !in_quorum(id)))?;
+    let quorum = quorum.filter(|quorum| !quorum.voters.is_disjoint(nodes));
+    let mut findings: Vec<_> = cluster
+        .partitions()
+        .filter(|(_, _, partition)| partition.replicas.iter().any(|id| nodes.contains(id)))
+        .filter_map(|(name, topic, partition)| check_partition(name, topic, partition, nodes))
+        .filter(|finding| finding.kind != FindingKind::UnderReplicated)
+        .chain(quorum.and_then(|quorum| check_majority(quorum, nodes)))
+        .collect();
+    findings.sort_by_key(|finding| finding.kind);
+    Ok(findings)
+}
+
+/// Returns a sign that the cluster got worse: a broker was lost, a partition went offline, or an
+/// assigned replica dropped out of an ISR.
+pub fn regression(before: &Cluster, after: &Cluster) -> Option<Finding> {
+    if let Some(&id) = before
+        .brokers
+        .keys()
+        .find(|id| !after.brokers.contains_key(id))
+    {
+        return Some(broker_down(id));
+    }
+    after.partitions().find_map(|(name, topic, new)| {
+        let old = before.partition(name, new.index)?;
+        let dropped_out = |id| new.replicas.contains(id) && !new.isr.contains(id);
+        let is_worse =
+            (old.leader.is_some() && new.leader.is_none()) || old.isr.iter().any(dropped_out);
+        is_worse.then(|| check_partition(name, topic, new, &BTreeSet::new()))?
+    })
+}
+
+fn check_partition(
+    name: &SmallString,
+    topic: &Topic,
+    partition: &Partition,
+    stopped: &BTreeSet<BrokerId>,
+) -> Option<Finding> {
+    let isr: Vec<_> = partition
+        .in_sync()
+        .filter(|id| !stopped.contains(id))
+        .collect();
+    // Kafka caps the min ISR at the replication factor.
+    let min_isr = topic.min_isr.min(partition.replicas.len());
+    let (kind, summary) = if partition.leader.is_none() || isr.is_empty() {
+        (FindingKind::Offline, "offline".to_owned())
+    } else if isr.len() < min_isr {
+        (FindingKind::UnderMinIsr, format!("under min ISR {min_isr}"))
+    } else if isr.len() < partition.replicas.len() {
+        (FindingKind::UnderReplicated, "under-replicated".to_owned())
+    } else {
+        return None;
+    };
+    Some(Finding {
+        kind,
+        partition: Some((name.clone(), partition.index)),
+        detail: format!(
+            "{summary}: replicas [{}], ISR [{}]",
+            id_list(&partition.replicas),
+            id_list(&isr)
+        ),
+    })
+}
+
+fn check_majority(quorum: &Quorum, stopped: &BTreeSet<BrokerId>) -> Option<Finding> {
+    let remaining = quorum.caught_up.difference(stopped);
+    (remaining.clone().count() <= quorum.voters.len() / 2).then(|| Finding {
+        kind: FindingKind::NoQuorum,
+        partition: None,
+        detail: format!(
+            "no controller majority: voters [{}], caught up [{}]",
+            id_list(&quorum.voters),
+            id_list(remaining)
+        ),
+    })
+}
+
+fn broker_down(id: BrokerId) -> Finding {
+    Finding {
+        kind: FindingKind::BrokerDown,
+        partition: None,
+        detail: format!("broker {id} is down"),
+    }
+}
+
+impl FindingKind {
+    /// Returns the stable name that reports use.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::NoQuorum => "no_quorum",
+            Self::Offline => "offline",
+            Self::UnderMinIsr => "under_min_isr",
+            Self::BrokerDown => "broker_down",
+            Self::VoterLagging => "voter_lagging",
+            Self::UnderReplicated => "under_replicated",
+        }
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some((topic, index)) = &self.partition {
+            write!(f, "{topic}-{index} is ")?;
+        }
+        f.write_str(&self.detail)
+    }
+}

@@ -1,0 +1,52 @@
+use klamm_protocol::BrokerId;
+use thiserror::Error;
+
+use crate::Operation;
+use crate::cluster::id_list;
+
+/// Why a plan cannot be created or started.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum PlanError {
+    /// The id belongs to no node of the cluster.
+    #[error("unknown node {id}; the live brokers are {}", id_list(.live))]
+    UnknownNode {
+        /// The unknown id.
+        id: BrokerId,
+        /// The live brokers.
+        live: Vec<BrokerId>,
+    },
+    /// No live broker is in the rack.
+    #[error("no live broker is in rack '{0}'; check broker.rack on the brokers")]
+    UnknownRack(String),
+    /// The partition, given as `topic-index`, does not exist.
+    #[error("partition {0} does not exist, or this user is not authorized to describe it")]
+    UnknownPartition(String),
+    /// The requested leader is not a replica of the partition.
+    #[error("broker {broker} is not a replica of this partition; choose one of {}", id_list(.replicas))]
+    NotAReplica {
+        /// The requested leader.
+        broker: BrokerId,
+        /// The partition's replicas.
+        replicas: Vec<BrokerId>,
+    },
+    /// Every live broker is drained or excluded.
+    #[error("no live broker would be left to lead partitions; drain or exclude fewer brokers")]
+    NoBrokerLeft,
+    /// The plan belongs to another cluster.
+    #[error(
+        "the plan is for cluster {planned}, but this is cluster {actual}; check the bootstrap servers"
+    )]
+    ForeignCluster {
+        /// The cluster id in the plan.
+        planned: String,
+        /// The id of the connected cluster.
+        actual: String,
+    },
+    /// The plan would replace one that is still needed.
+    #[error("the file holds an unrestored plan ({0}); restore it first, or choose another file")]
+    Unrestored(Operation),
+    /// The plan only runs elections.
+    #[error("an election plan changes no replica order, so it cannot be restored")]
+    NotRestorable,
+}

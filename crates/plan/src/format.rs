@@ -1,0 +1,198 @@
+//! The plan file format, specified in `docs/leadership.md`.
+//!
+//! Every later release must read version 1. The checksum covers the serialization of the types
+//! below, so their field names and field order are part of the format.
+
+use std::collections::BTreeSet;
+
+use klamm_protocol::BrokerId;
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use crate::{Move, Operation, Plan, State};
+
+const VERSION: u32 = 1;
+
+/// Why a text is not a usable plan.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum FormatError {
+    /// The text is not JSON, or does not describe a consistent plan.
+    #[error("{0}")]
+    Invalid(String),
+    /// The plan has another format version.
+    #[error("unsupported plan version {0}: this release reads version {VERSION}; upgrade klamm")]
+    Version(u32),
+    /// The content does not match the checksum.
+    #[error("checksum mismatch; if the plan was edited on purpose, remove its \"checksum\" field")]
+    Checksum,
+}
+
+/// The part that all versions have in common.
+#[derive(Deserialize)]
+#[serde(expecting = "a plan object")]
+struct Header {
+    klamm_plan_version: u32,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Document {
+    klamm_plan_version: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    checksum: Option<String>,
+    cluster_id: String,
+    operation: String,
+    drained_brokers: Vec<i32>,
+    state: State,
+    partitions: Vec<Entry>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a partition object")]
+struct Entry {
+    topic: String,
+    topic_id: Option<String>,
+    partition: i32,
+    original: Vec<i32>,
+    target: Vec<i32>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    earlier_targets: Vec<Vec<i32>>,
+    elect: bool,
+    applied: bool,
+}
+
+impl Plan {
+    /// Serializes the plan with one partition per line.
+    pub fn to_json(&self) -> String {
+        let mut document = Document {
+            klamm_plan_version: VERSION,
+            checksum: None,
+            cluster_id: self.cluster_id.clone(),
+            operation: self.operation.name().to_owned(),
+            drained_brokers: match &self.operation {
+                Operation::Drain(brokers) => numbers(brokers),
+                _ => Vec::new(),
+            },
+            state: self.state,
+            partitions: self.moves.iter().map(Entry::new).collect(),
+        };
+        document.checksum = Some(document.compute_checksum());
+        // Quotes inside strings are escaped, so the pattern matches only the start of an entry.
+        document.compact().replace("{\"topic\":", "\n  {\"topic\":") + "\n"
+    }
+
+    /// Parses and validates a plan. Whitespace, key order and a byte order mark do not matter.
+    pub fn from_json(text: &str) -> Result<Self, FormatError> {
+        let text = text.trim_start_matches('\u{feff}');
+        let invalid = |error: serde_json::Error| FormatError::Invalid(error.to_string());
+        let header: Header = serde_json::from_str(text).map_err(invalid)?;
+        if header.klamm_plan_version != VERSION {
+            return Err(FormatError::Version(header.klamm_plan_version));
+        }
+        let mut document: Document = serde_json::from_str(text).map_err(invalid)?;
+        if document
+            .checksum
+            .take()
+            .is_some_and(|stored| stored != document.compute_checksum())
+        {
+            return Err(FormatError::Checksum);
+        }
+        document.into_plan().map_err(FormatError::Invalid)
+    }
+}
+
+impl Document {
+    fn compact(&self) -> String {
+        serde_json::to_string(self).expect("strings and numbers serialize")
+    }
+
+    fn compute_checksum(&self) -> String {
+        format!("crc32c:{:08x}", crc32c::crc32c(self.compact().as_bytes()))
+    }
+
+    fn into_plan(self) -> Result<Plan, String> {
+        let operation = match self.operation.as_str() {
+            "drain" => Operation::Drain(self.drained_brokers.into_iter().map(BrokerId).collect()),
+            _ if !self.drained_brokers.is_empty() => {
+                return Err("drained_brokers must be empty unless the operation is drain".into());
+            }
+            "transfer" => Operation::Transfer,
+            "balance" => Operation::Balance,
+            "elect" => Operation::Elect,
+            other => return Err(format!("unknown operation '{other}'")),
+        };
+        let mut seen = BTreeSet::new();
+        let moves = self.partitions.iter().map(|entry| {
+            let is_new = seen.insert((&entry.topic, entry.partition));
+            let parsed = if is_new {
+                entry.to_move()
+            } else {
+                Err("listed twice")
+            };
+            parsed
+                .map_err(|cause| format!("partition {}-{}: {cause}", entry.topic, entry.partition))
+        });
+        let moves = moves.collect::<Result<_, _>>()?;
+        Ok(Plan {
+            cluster_id: self.cluster_id,
+            operation,
+            state: self.state,
+            moves,
+        })
+    }
+}
+
+impl Entry {
+    fn new(change: &Move) -> Self {
+        Self {
+            topic: change.topic.to_string(),
+            topic_id: change.topic_id.map(|id| id.to_string()),
+            partition: change.partition,
+            original: numbers(&change.original),
+            target: numbers(&change.target),
+            earlier_targets: change.earlier_targets.iter().map(numbers).collect(),
+            elect: change.elect,
+            applied: change.applied,
+        }
+    }
+
+    fn to_move(&self) -> Result<Move, &'static str> {
+        let sorted = |order: &[i32]| {
+            let mut order = order.to_vec();
+            order.sort_unstable();
+            order
+        };
+        let replicas = sorted(&self.original);
+        if replicas.is_empty() || !replicas.is_sorted_by(|a, b| a < b) {
+            return Err("original must list at least one replica, and each only once");
+        }
+        if self.partition < 0 || replicas[0] < 0 {
+            return Err("partition indexes and broker ids must not be negative");
+        }
+        if self
+            .earlier_targets
+            .iter()
+            .chain([&self.target])
+            .any(|order| sorted(order) != replicas)
+        {
+            return Err("a target must have the same replicas as original");
+        }
+        let ids = |order: &Vec<i32>| order.iter().copied().map(BrokerId).collect();
+        let topic_id = self.topic_id.as_deref().map(str::parse).transpose();
+        Ok(Move {
+            topic: self.topic.as_str().into(),
+            topic_id: topic_id.map_err(|_| "invalid topic_id")?,
+            partition: self.partition,
+            original: ids(&self.original),
+            target: ids(&self.target),
+            elect: self.elect,
+            earlier_targets: self.earlier_targets.iter().map(ids).collect(),
+            applied: self.applied,
+        })
+    }
+}
+
+fn numbers<'a>(ids: impl IntoIterator<Item = &'a BrokerId>) -> Vec<i32> {
+    ids.into_iter().map(|id| id.0).collect()
+}

@@ -1,0 +1,36 @@
+//! Plans changes of partition leadership. This crate does no I/O; `klamm-client` executes the plans.
+//!
+//! Kafka has no request that names a new leader. A [`Plan`] therefore reorders replica lists, which
+//! copies no data, and runs preferred leader elections. It records each original order, so it also
+//! serves as the journal from which the change is resumed or restored.
+//!
+//! ```
+//! use klamm_plan::{BrokerId, Cluster, Partition, Topic};
+//!
+//! let [one, two] = [BrokerId(1), BrokerId(2)];
+//! let mut cluster = Cluster::new("example");
+//! cluster.brokers.extend([(one, None), (two, None)]);
+//! let partitions = vec![Partition::new(0, vec![one, two])];
+//! cluster.topics.insert("orders".into(), Topic::new(None, partitions));
+//!
+//! let plan = klamm_plan::drain(&cluster, &[one].into(), &[].into(), None)?;
+//! assert_eq!(plan.moves()[0].target, [two, one]);
+//! assert_eq!(plan.forecast(&cluster).leader_counts()[&one], 0);
+//! # Ok::<(), klamm_plan::PlanError>(())
+//! ```
+
+mod assign;
+mod check;
+mod cluster;
+mod error;
+mod format;
+mod plan;
+mod planners;
+
+pub use check::{Finding, FindingKind, Quorum, check_health, check_stop, regression};
+pub use cluster::{Cluster, Partition, Topic};
+pub use error::PlanError;
+pub use format::FormatError;
+pub use klamm_protocol::BrokerId;
+pub use plan::{Move, Obstacle, Operation, Plan, State, Step};
+pub use planners::{BalanceOptions, Goal, balance, drain, elect, transfer};

@@ -1,0 +1,449 @@
+//! A plan, its life cycle, and the decision of what each move still requires.
+//!
+//! Progress is derived from the cluster, not recorded wave by wave, so a plan that was saved before
+//! the first change remains valid wherever its execution stops.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use klamm_protocol::{BrokerId, SmallString, Uuid};
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::id_list;
+use crate::{Cluster, Partition, PlanError, Topic};
+
+/// A set of replica reorderings and preferred leader elections for one cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Plan {
+    pub(crate) cluster_id: String,
+    pub(crate) operation: Operation,
+    pub(crate) state: State,
+    pub(crate) moves: Vec<Move>,
+}
+
+/// The purpose of a [`Plan`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Operation {
+    /// Moves leadership off these brokers.
+    Drain(BTreeSet<BrokerId>),
+    /// Moves a partition's leadership to a chosen replica.
+    Transfer,
+    /// Evens out leadership.
+    Balance,
+    /// Elects preferred leaders.
+    Elect,
+}
+
+/// The position of a [`Plan`] in its life cycle.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum State {
+    /// Execution has not started.
+    Planned,
+    /// Some moves may have been applied.
+    Applying,
+    /// All moves were applied.
+    Applied,
+    /// Some moves may have been reverted.
+    Restoring,
+    /// All moves were reverted or have become obsolete.
+    Restored,
+}
+
+/// The change to one partition. All its replica lists are permutations of each other.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Move {
+    /// The topic name.
+    pub topic: SmallString,
+    /// The topic id, which distinguishes a recreated topic.
+    pub topic_id: Option<Uuid>,
+    /// The partition index.
+    pub partition: i32,
+    /// The replica order before the plan.
+    pub original: Vec<BrokerId>,
+    /// The replica order after the plan.
+    pub target: Vec<BrokerId>,
+    /// Whether the first replica of `target` must become the leader.
+    pub elect: bool,
+    /// The targets of earlier runs, any of which the partition may still have.
+    pub(crate) earlier_targets: Vec<Vec<BrokerId>>,
+    /// Whether `target` was observed and this plan has not begun to change it again. Any other
+    /// order is then a foreign change, even `original`: draining broker 1 and then broker 2 turns
+    /// `[1, 2]` back into `[1, 2]`.
+    pub(crate) applied: bool,
+}
+
+/// What a [`Move`] still requires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// The partition is in the planned state.
+    Done,
+    /// At least one request is needed.
+    Change {
+        /// Whether to set the replica order to [`Plan::goal`].
+        reorder: bool,
+        /// Whether to run a preferred leader election afterwards.
+        elect: bool,
+    },
+    /// The partition must be left alone.
+    Blocked(Obstacle),
+}
+
+/// Why a partition is left alone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Obstacle {
+    /// The topic was deleted or recreated.
+    TopicDeleted,
+    /// A reassignment is in progress.
+    Reassigning,
+    /// The replica set differs from the plan's.
+    Reassigned,
+    /// The replicas have an order that this plan did not set.
+    Reordered,
+    /// This replica must be in sync first.
+    NotInSync(BrokerId),
+    /// All replicas are on drained brokers.
+    NoOtherReplica,
+}
+
+impl Plan {
+    pub(crate) fn new(cluster: &Cluster, operation: Operation, moves: Vec<Move>) -> Self {
+        Self {
+            cluster_id: cluster.id.clone(),
+            operation,
+            state: State::Planned,
+            moves,
+        }
+    }
+
+    /// Returns the plan's purpose.
+    pub fn operation(&self) -> &Operation {
+        &self.operation
+    }
+
+    /// Returns the plan's position in its life cycle.
+    pub fn state(&self) -> State {
+        self.state
+    }
+
+    /// Returns the moves, at most one per partition.
+    pub fn moves(&self) -> &[Move] {
+        &self.moves
+    }
+
+    /// Whether the plan runs backwards, towards the original replica orders.
+    pub fn is_restore(&self) -> bool {
+        matches!(self.state, State::Restoring | State::Restored)
+    }
+
+    /// Returns the replica order that a move leads to in the plan's current direction.
+    pub fn goal<'a>(&self, change: &'a Move) -> &'a [BrokerId] {
+        if self.is_restore() {
+            &change.original
+        } else {
+            &change.target
+        }
+    }
+
+    /// Fails if the plan belongs to another cluster.
+    pub fn verify_cluster(&self, cluster: &Cluster) -> Result<(), PlanError> {
+        if self.cluster_id == cluster.id {
+            return Ok(());
+        }
+        Err(PlanError::ForeignCluster {
+            planned: self.cluster_id.clone(),
+            actual: cluster.id.clone(),
+        })
+    }
+
+    /// Prepares this new plan to replace `previous` without losing an original replica order.
+    ///
+    /// Repeating an operation continues it: the targets are new, because a broker may have failed
+    /// in between, and the originals are inherited. Any other unrestored plan is an error.
+    pub fn supersede(&mut self, previous: &Self, cluster: &Cluster) -> Result<(), PlanError> {
+        if previous.state == State::Restored || previous.operation == Operation::Elect {
+            return Ok(());
+        }
+        previous.verify_cluster(cluster)?;
+        if previous.operation != self.operation {
+            return Err(PlanError::Unrestored(previous.operation.clone()));
+        }
+        if previous.state == State::Planned {
+            return Ok(());
+        }
+        let key = |change: &Move| (change.topic.clone(), change.partition);
+        let mut moves: BTreeMap<_, _> = self.moves.drain(..).map(|new| (key(&new), new)).collect();
+        for old in previous.moves.iter().filter(|old| old.reorders()) {
+            let merged = match (old.locate(cluster), moves.remove(&key(old))) {
+                (Ok(_), Some(new)) => old.retarget(new.target, new.elect),
+                (Ok(partition), None) => {
+                    // A completed election stays in the plan, in case the plan is applied again.
+                    let was_elected = old.elect
+                        && partition.replicas != old.original
+                        && partition.leader.as_ref() == partition.replicas.first();
+                    old.retarget(partition.replicas.clone(), was_elected)
+                }
+                (Err(obstacle), Some(new)) if obstacle.is_obsolete() => new,
+                (Err(_), _) => old.clone(),
+            };
+            moves.insert(key(old), merged);
+        }
+        self.moves = moves.into_values().collect();
+        self.state = State::Applying;
+        Ok(())
+    }
+
+    /// Directs the plan towards its targets. Save it before changing the cluster.
+    pub fn begin_apply(&mut self, cluster: &Cluster) -> Result<(), PlanError> {
+        self.verify_cluster(cluster)?;
+        self.state = State::Applying;
+        Ok(())
+    }
+
+    /// Directs the plan towards the original orders. Save it before changing the cluster.
+    pub fn begin_restore(&mut self, cluster: &Cluster) -> Result<(), PlanError> {
+        self.verify_cluster(cluster)?;
+        if self.operation == Operation::Elect {
+            return Err(PlanError::NotRestorable);
+        }
+        self.state = State::Restoring;
+        for change in &mut self.moves {
+            change.applied &= change.locate(cluster) == Err(Obstacle::Reordered);
+        }
+        Ok(())
+    }
+
+    /// Records the result of an execution, complete or not.
+    pub fn record(&mut self, cluster: &Cluster) {
+        let is_complete = self
+            .moves
+            .iter()
+            .all(|change| match self.step(change, cluster) {
+                Step::Done => true,
+                Step::Change { .. } => false,
+                Step::Blocked(Obstacle::TopicDeleted) => true,
+                Step::Blocked(obstacle) => self.is_restore() && obstacle.is_obsolete(),
+            });
+        if !self.is_restore() {
+            for change in &mut self.moves {
+                change.applied |= change
+                    .locate(cluster)
+                    .is_ok_and(|p| p.replicas == change.target);
+            }
+        }
+        if is_complete {
+            self.state = if self.is_restore() {
+                State::Restored
+            } else {
+                State::Applied
+            };
+        }
+    }
+
+    /// Decides what a move still requires in the plan's current direction.
+    pub fn step(&self, change: &Move, cluster: &Cluster) -> Step {
+        self.try_step(change, cluster).unwrap_or_else(Step::Blocked)
+    }
+
+    fn try_step(&self, change: &Move, cluster: &Cluster) -> Result<Step, Obstacle> {
+        if self.is_restore() && !change.reorders() {
+            return Ok(Step::Done);
+        }
+        let partition = change.locate(cluster)?;
+        let goal = self.goal(change);
+        let preferred = goal[0];
+        let reorder = partition.replicas != goal;
+        let in_sync = |id| {
+            partition
+                .isr
+                .contains(&id)
+                .then_some(())
+                .ok_or(Obstacle::NotInSync(id))
+        };
+
+        let must_lead = if self.is_restore() {
+            goal.iter()
+                .copied()
+                .filter(|&id| self.drains(id))
+                .try_for_each(in_sync)?;
+            // The outage of a broker that this plan never demoted must not block the restore.
+            preferred != change.target[0] || in_sync(preferred).is_ok()
+        } else if change.elect {
+            true
+        } else if partition.leader.is_some_and(|leader| self.drains(leader)) {
+            if self.drains(preferred) {
+                return Err(Obstacle::NoOtherReplica);
+            }
+            // Demote the broker even while no other replica can take over.
+            !reorder || in_sync(preferred).is_ok()
+        } else {
+            false
+        };
+        let elect = must_lead && partition.leader != Some(preferred);
+        if elect {
+            in_sync(preferred)?;
+        }
+        Ok(if reorder || elect {
+            Step::Change { reorder, elect }
+        } else {
+            Step::Done
+        })
+    }
+
+    /// Returns the cluster as it would be after executing the plan.
+    pub fn forecast(&self, cluster: &Cluster) -> Cluster {
+        let mut after = cluster.clone();
+        for change in &self.moves {
+            if let Step::Change { elect, .. } = self.step(change, cluster)
+                && let Some(partition) = after.partition_mut(&change.topic, change.partition)
+            {
+                partition.replicas = self.goal(change).to_vec();
+                if elect {
+                    partition.leader = partition.replicas.first().copied();
+                }
+            }
+        }
+        after
+    }
+
+    fn drains(&self, broker: BrokerId) -> bool {
+        matches!(&self.operation, Operation::Drain(brokers) if brokers.contains(&broker))
+    }
+}
+
+impl Move {
+    /// Creates a move that changes nothing yet.
+    pub(crate) fn new(name: &SmallString, topic: &Topic, partition: &Partition) -> Self {
+        Self {
+            topic: name.clone(),
+            topic_id: topic.id,
+            partition: partition.index,
+            original: partition.replicas.clone(),
+            target: partition.replicas.clone(),
+            elect: false,
+            earlier_targets: Vec::new(),
+            applied: false,
+        }
+    }
+
+    /// Makes a replica the preferred and the actual leader. The others keep their relative order.
+    pub(crate) fn led_by(mut self, leader: BrokerId) -> Self {
+        self.target.sort_by_key(|&id| id != leader);
+        self.elect = true;
+        self
+    }
+
+    /// Iterates over every order that the partition can have without a foreign change.
+    pub(crate) fn orders(&self) -> impl Iterator<Item = &Vec<BrokerId>> {
+        [&self.original, &self.target]
+            .into_iter()
+            .chain(&self.earlier_targets)
+    }
+
+    pub(crate) fn reorders(&self) -> bool {
+        self.orders().any(|order| *order != self.original)
+    }
+
+    pub(crate) fn has_replica_set(&self, replicas: &[BrokerId]) -> bool {
+        replicas.len() == self.original.len()
+            && self.original.iter().all(|id| replicas.contains(id))
+    }
+
+    fn retarget(&self, target: Vec<BrokerId>, elect: bool) -> Self {
+        let mut new = Self {
+            target,
+            elect,
+            ..self.clone()
+        };
+        new.applied &= new.target == self.target;
+        if !new.orders().any(|order| *order == self.target) {
+            new.earlier_targets.push(self.target.clone());
+        }
+        new
+    }
+
+    /// Finds the partition, provided that only this plan has changed its assignment.
+    pub(crate) fn locate<'a>(&self, cluster: &'a Cluster) -> Result<&'a Partition, Obstacle> {
+        let partition = cluster
+            .topics
+            .get(&self.topic)
+            .filter(|topic| {
+                self.topic_id
+                    .zip(topic.id)
+                    .is_none_or(|(old, new)| old == new)
+            })
+            .and_then(|topic| topic.partition(self.partition))
+            .ok_or(Obstacle::TopicDeleted)?;
+        let is_expected = if self.applied {
+            partition.replicas == self.target
+        } else {
+            self.orders().any(|order| *order == partition.replicas)
+        };
+        if partition.reassigning {
+            Err(Obstacle::Reassigning)
+        } else if is_expected {
+            Ok(partition)
+        } else if self.has_replica_set(&partition.replicas) {
+            Err(Obstacle::Reordered)
+        } else {
+            Err(Obstacle::Reassigned)
+        }
+    }
+}
+
+impl Operation {
+    /// Returns the stable name that plan files and reports use.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Drain(_) => "drain",
+            Self::Transfer => "transfer",
+            Self::Balance => "balance",
+            Self::Elect => "elect",
+        }
+    }
+}
+
+impl fmt::Display for Operation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Drain(brokers) => write!(f, "drain {}", id_list(brokers)),
+            _ => f.write_str(self.name()),
+        }
+    }
+}
+
+impl Obstacle {
+    /// Returns the stable name that reports use.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::TopicDeleted => "topic_deleted",
+            Self::Reassigning => "reassigning",
+            Self::Reassigned => "reassigned",
+            Self::Reordered => "reordered",
+            Self::NotInSync(_) => "not_in_sync",
+            Self::NoOtherReplica => "no_other_replica",
+        }
+    }
+
+    /// Whether the move's original order has lost its meaning.
+    fn is_obsolete(self) -> bool {
+        matches!(self, Self::TopicDeleted | Self::Reassigned)
+    }
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::TopicDeleted => "the topic was deleted or recreated, or is hidden from this user",
+            Self::Reassigning => "a reassignment is in progress",
+            Self::Reassigned => "the replica set has changed since the plan was created",
+            Self::Reordered => "the replicas were reordered outside this plan",
+            Self::NotInSync(id) => return write!(f, "broker {id} is not in sync"),
+            Self::NoOtherReplica => "all replicas are on drained brokers",
+        })
+    }
+}

@@ -1,0 +1,54 @@
+use klamm_plan::FindingKind::{
+    BrokerDown, NoQuorum, Offline, UnderMinIsr, UnderReplicated, VoterLagging,
+};
+use klamm_plan::{BrokerId, Finding, FindingKind, Quorum, check_health, check_stop, regression};
+
+use crate::{cluster, ids};
+
+fn kinds(findings: impl IntoIterator<Item = Finding>) -> Vec<FindingKind> {
+    findings.into_iter().map(|finding| finding.kind).collect()
+}
+
+#[test]
+fn stop_check_protects_availability_and_min_isr() {
+    let mut cluster = cluster(4, &[&[1, 2, 3], &[4]]);
+    cluster.topics.get_mut("t").unwrap().min_isr = 2;
+    assert_eq!(check_health(&cluster, None), []);
+    let stop = |nodes: &[i32]| check_stop(&cluster, None, &ids(nodes)).map(kinds);
+    assert_eq!(stop(&[1]), Ok(vec![]));
+    assert_eq!(stop(&[1, 2, 4]), Ok(vec![Offline, UnderMinIsr]));
+    assert!(stop(&[9]).is_err());
+}
+
+#[test]
+fn stop_check_counts_only_caught_up_voters() {
+    let cluster = cluster(1, &[]);
+    let mut quorum = Quorum::default();
+    (quorum.voters, quorum.caught_up) = (ids(&[7, 8, 9]), ids(&[7, 8]));
+    let stop = |node| kinds(check_stop(&cluster, Some(&quorum), &ids(&[node])).unwrap());
+    assert_eq!(
+        [stop(1), stop(9), stop(8)],
+        [vec![], vec![], vec![NoQuorum]]
+    );
+    assert_eq!(kinds(check_health(&cluster, Some(&quorum))), [VoterLagging]);
+}
+
+#[test]
+fn only_new_problems_are_regressions() {
+    let before = cluster(3, &[&[1, 2, 3]]);
+    let mut after = before.clone();
+    after.partition_mut("t", 0).unwrap().isr = ids(&[1, 2]);
+    assert_eq!(kinds(regression(&before, &after)), [UnderReplicated]);
+    after.partition_mut("t", 0).unwrap().leader = None;
+    assert_eq!(kinds(regression(&before, &after)), [Offline]);
+    after.brokers.remove(&BrokerId(3));
+    assert_eq!(kinds(regression(&before, &after)), [BrokerDown]);
+    assert_eq!(kinds(check_health(&after, None)), [Offline, BrokerDown]);
+    assert_eq!(regression(&after, &after), None);
+    assert_eq!(regression(&after, &before), None);
+    assert_eq!(
+        regression(&before, &cluster(3, &[&[1, 2]])),
+        None,
+        "a completed reassignment"
+    );
+}

@@ -1,0 +1,208 @@
+use fastrand::Rng;
+use klamm_plan::{BrokerId, Cluster, Goal, Obstacle, Plan, PlanError, State, Step, transfer};
+
+use crate::balance::{brute_force, leaders, score};
+use crate::{apply, cluster, degraded, healthy, ids, partitions, partitions_mut, restore};
+
+fn drain(cluster: &Cluster, brokers: &[i32]) -> Plan {
+    klamm_plan::drain(cluster, &ids(brokers), &ids(&[]), None).unwrap()
+}
+
+fn steps(plan: &Plan, cluster: &Cluster) -> Vec<Step> {
+    plan.moves()
+        .iter()
+        .map(|change| plan.step(change, cluster))
+        .collect()
+}
+
+#[test]
+fn drain_demotes_everywhere_and_explains_each_remaining_leader() {
+    for seed in 0..500 {
+        let before = degraded(&mut Rng::with_seed(seed), 30);
+        let brokers = &[1, 3][..=seed as usize % 2];
+        let drained = |id: &BrokerId| brokers.contains(&id.0);
+        let mut plan = drain(&before, brokers);
+        let after = apply(&mut plan, &before);
+        for (old, (name, _, new)) in partitions(&before).zip(after.partitions()) {
+            assert!(
+                new.reassigning || new.replicas.iter().is_sorted_by_key(drained),
+                "seed {seed}"
+            );
+            assert!(
+                old.leader.iter().any(drained) || old.leader == new.leader,
+                "seed {seed}"
+            );
+            if new.leader.iter().any(drained) {
+                assert!(
+                    new.reassigning || new.isr.iter().all(drained),
+                    "seed {seed}"
+                );
+                let change = plan
+                    .moves()
+                    .iter()
+                    .find(|m| m.topic == *name && m.partition == new.index);
+                assert!(
+                    matches!(plan.step(change.unwrap(), &after), Step::Blocked(_)),
+                    "seed {seed}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn drain_spreads_leaders_as_evenly_as_brute_force() {
+    for seed in 0..300 {
+        let before = healthy(&mut Rng::with_seed(seed), 30);
+        let is_active = |id: &BrokerId| {
+            partitions(&before).any(|p| p.replicas.len() > 1 && p.replicas[0] == *id)
+        };
+        let best = brute_force(&before, Goal::default(), |partition| {
+            let mut others = partition
+                .replicas
+                .strip_prefix(&[BrokerId(1)])
+                .unwrap_or_default()
+                .to_vec();
+            if others.iter().any(is_active) {
+                others.retain(is_active);
+            }
+            others
+        });
+        let after = apply(&mut drain(&before, &[1]), &before);
+        assert_eq!(
+            score(&before, &leaders(&after), Goal::default()),
+            best,
+            "seed {seed}"
+        );
+    }
+}
+
+#[test]
+fn restore_inverts_a_drain_that_was_interrupted_and_replanned() {
+    for seed in 0..500 {
+        let rng = &mut Rng::with_seed(seed);
+        let before = healthy(rng, 30);
+        let (mut plan, mut now) = (drain(&before, &[1]), before.clone());
+        for _ in 0..seed % 4 {
+            plan.begin_apply(&now).unwrap();
+            let complete = plan.forecast(&now);
+            for (partition, goal) in partitions_mut(&mut now).zip(partitions(&complete)) {
+                match rng.u8(..3) {
+                    0 => partition.clone_from(goal),
+                    1 => partition.replicas.clone_from(&goal.replicas),
+                    _ => {}
+                }
+                partition
+                    .isr
+                    .retain(|&id| Some(id) == partition.leader || rng.u8(..4) > 0);
+            }
+            if rng.bool() {
+                plan.record(&now);
+            }
+            let previous = std::mem::replace(&mut plan, drain(&now, &[1]));
+            plan.supersede(&previous, &now).unwrap();
+        }
+        if rng.bool() {
+            now = apply(&mut plan, &now);
+        }
+        for (partition, original) in partitions_mut(&mut now).zip(partitions(&before)) {
+            partition.isr.clone_from(&original.isr);
+        }
+        assert_eq!(restore(&mut plan, &now), before, "seed {seed}");
+        assert_eq!(plan.state(), State::Restored);
+    }
+}
+
+#[test]
+fn overlapping_drains_restore_in_reverse_order_or_report_the_conflict() {
+    for seed in 0..500 {
+        let before = healthy(&mut Rng::with_seed(seed), 8);
+        let mut first = drain(&before, &[1]);
+        let one = apply(&mut first, &before);
+        let mut second = drain(&one, &[2]);
+        let both = apply(&mut second, &one);
+        let reversed = restore(&mut first.clone(), &restore(&mut second.clone(), &both));
+        assert_eq!(reversed, before, "seed {seed}");
+
+        let early = restore(&mut first, &both);
+        let is_refused = steps(&first, &early).contains(&Step::Blocked(Obstacle::Reordered));
+        assert_eq!(is_refused, first.state() != State::Restored, "seed {seed}");
+        let mut end = restore(&mut second, &early);
+        if is_refused {
+            end = restore(&mut first, &end);
+        }
+        assert_eq!(end, before, "seed {seed}");
+    }
+}
+
+#[test]
+fn drain_avoids_drained_and_excluded_brokers() {
+    let before = cluster(3, &[&[1, 2, 3], &[2, 1, 3], &[3, 1, 2]]);
+    let one = apply(&mut drain(&before, &[1]), &before);
+    assert_eq!(
+        apply(&mut drain(&one, &[2]), &one).leader_counts()[&BrokerId(3)],
+        3
+    );
+    let plan = klamm_plan::drain(&before, &ids(&[1]), &ids(&[2]), None).unwrap();
+    assert_eq!(plan.moves()[0].target, ids::<Vec<_>>(&[3, 2, 1]));
+}
+
+#[test]
+fn restore_leaves_changed_partitions_alone() {
+    let before = cluster(4, &[&[1, 2, 3][..]; 4]);
+    let mut plan = drain(&before, &[1]);
+    let mut now = apply(&mut plan, &before);
+    now.partition_mut("t", 0).unwrap().replicas = ids(&[2, 3, 4]);
+    now.partition_mut("t", 1).unwrap().replicas = ids(&[3, 1, 2]);
+    now.partition_mut("t", 2).unwrap().reassigning = true;
+    now.partition_mut("t", 3).unwrap().isr = ids(&[2, 3]);
+    assert_eq!(restore(&mut plan, &now), now);
+    let expected = [
+        Obstacle::Reassigned,
+        Obstacle::Reordered,
+        Obstacle::Reassigning,
+        Obstacle::NotInSync(BrokerId(1)),
+    ];
+    assert_eq!(steps(&plan, &now), expected.map(Step::Blocked));
+
+    now.topics.get_mut("t").unwrap().id = Some("AAAAAAAAAAAAAAAAAAAACA".parse().unwrap());
+    assert_eq!(
+        steps(&plan, &now),
+        [Step::Blocked(Obstacle::TopicDeleted); 4]
+    );
+}
+
+#[test]
+fn transfer_requires_an_in_sync_replica() {
+    let mut before = cluster(4, &[&[1, 2, 3]]);
+    before.partition_mut("t", 0).unwrap().isr = ids(&[1, 3]);
+    let to = |id| transfer(&before, "t", 0, BrokerId(id));
+    assert_eq!(
+        leaders(&apply(&mut to(3).unwrap(), &before)),
+        [Some(BrokerId(3))]
+    );
+    assert_eq!(apply(&mut to(2).unwrap(), &before), before);
+    assert!(matches!(to(4), Err(PlanError::NotAReplica { .. })));
+}
+
+#[test]
+fn resumed_drain_is_as_even_as_an_uninterrupted_one() {
+    for seed in 0..500 {
+        let rng = &mut Rng::with_seed(seed);
+        let before = healthy(rng, 12);
+        let first = drain(&before, &[1]);
+        let (complete, mut now) = (first.forecast(&before), before.clone());
+        for (partition, goal) in partitions_mut(&mut now).zip(partitions(&complete)) {
+            if rng.bool() {
+                partition.clone_from(goal);
+            }
+        }
+        let second = klamm_plan::drain(&now, &ids(&[1]), &ids(&[]), Some(&first)).unwrap();
+        let evenness = |after: &Cluster| score(&before, &leaders(after), Goal::default());
+        assert_eq!(
+            evenness(&second.forecast(&now)),
+            evenness(&complete),
+            "seed {seed}"
+        );
+    }
+}

@@ -1,0 +1,105 @@
+//! Properties of the planners on seeded random clusters, the health checks, and the file format.
+
+#![allow(clippy::unwrap_used, reason = "test helpers")]
+
+mod balance;
+mod check;
+mod drain;
+mod format;
+
+use std::collections::BTreeSet;
+
+use fastrand::Rng;
+use klamm_plan::{BrokerId, Cluster, Partition, Plan, Topic};
+
+fn ids<T: FromIterator<BrokerId>>(ids: &[i32]) -> T {
+    ids.iter().copied().map(BrokerId).collect()
+}
+
+/// Brokers 1 to `brokers`, in racks `even` and `odd`, and a healthy topic `t`.
+fn cluster(brokers: i32, assignment: &[&[i32]]) -> Cluster {
+    let mut cluster = Cluster::new("test");
+    let rack = |id| if id % 2 == 0 { "even" } else { "odd" };
+    cluster
+        .brokers
+        .extend((1..=brokers).map(|id| (BrokerId(id), Some(rack(id).into()))));
+    let partitions = (0..)
+        .zip(assignment)
+        .map(|(index, replicas)| Partition::new(index, ids(replicas)));
+    let id = "AAAAAAAAAAAAAAAAAAAABw".parse().unwrap();
+    cluster
+        .topics
+        .insert("t".into(), Topic::new(Some(id), partitions.collect()));
+    partitions_mut(&mut cluster).for_each(|partition| partition.isr.sort());
+    cluster
+}
+
+/// A healthy cluster with mixed replication factors and skewed placement.
+fn healthy(rng: &mut Rng, max_partitions: usize) -> Cluster {
+    let brokers = rng.i32(3..=5);
+    let mut cluster = cluster(brokers, &[]);
+    for _ in 0..rng.usize(..=max_partitions) {
+        let mut replicas: Vec<_> = (1..=rng.i32(2..=brokers)).map(BrokerId).collect();
+        rng.shuffle(&mut replicas);
+        replicas.truncate(rng.choice([1, 2, 2, 3, 3]).unwrap());
+        let name = rng.choice(["t", "u", "v"]).unwrap();
+        let topic = cluster
+            .topics
+            .entry(name.into())
+            .or_insert(Topic::new(None, Vec::new()));
+        let mut partition = Partition::new(topic.partitions.len() as i32, replicas);
+        partition.weight = rng.u64(..100).pow(2);
+        topic.partitions.push(partition);
+    }
+    cluster
+}
+
+/// Adds lagging replicas, displaced leaders, offline partitions and reassignments.
+fn degraded(rng: &mut Rng, max_partitions: usize) -> Cluster {
+    let mut cluster = healthy(rng, max_partitions);
+    for partition in partitions_mut(&mut cluster) {
+        partition.isr.retain(|_| rng.u8(..8) > 0);
+        partition.leader = rng.choice(&partition.isr).copied();
+        partition.reassigning = rng.u8(..15) == 0;
+    }
+    cluster
+}
+
+fn partitions(cluster: &Cluster) -> impl Iterator<Item = &Partition> {
+    cluster.partitions().map(|(_, _, partition)| partition)
+}
+
+fn partitions_mut(cluster: &mut Cluster) -> impl Iterator<Item = &mut Partition> {
+    cluster
+        .topics
+        .values_mut()
+        .flat_map(|topic| &mut topic.partitions)
+}
+
+/// Executes a started plan, and asserts the invariants that hold for every plan.
+fn execute(plan: &mut Plan, before: &Cluster) -> Cluster {
+    let after = plan.forecast(before);
+    for (old, new) in partitions(before).zip(partitions(&after)) {
+        assert_eq!(old.replicas.len(), new.replicas.len());
+        assert_eq!(
+            BTreeSet::from_iter(&old.replicas),
+            BTreeSet::from_iter(&new.replicas)
+        );
+        assert!(new.leader == old.leader || old.isr.contains(&new.leader.unwrap()));
+        assert!(!old.reassigning || old == new);
+    }
+    plan.record(&after);
+    assert_eq!(plan.forecast(&after), after, "a second run changes nothing");
+    assert_eq!(Plan::from_json(&plan.to_json()).unwrap(), *plan);
+    after
+}
+
+fn apply(plan: &mut Plan, cluster: &Cluster) -> Cluster {
+    plan.begin_apply(cluster).unwrap();
+    execute(plan, cluster)
+}
+
+fn restore(plan: &mut Plan, cluster: &Cluster) -> Cluster {
+    plan.begin_restore(cluster).unwrap();
+    execute(plan, cluster)
+}
