@@ -233,7 +233,7 @@ async fn the_cluster_refuses_as_a_whole() {
     expect![[r#"
         --- stderr
         error: no leader was elected
-          cause: 127.0.0.1:PORT: not authorized to elect leaders (CLUSTER_AUTHORIZATION_FAILED (31)); it takes the ALTER permission on the cluster
+          cause: 127.0.0.1:PORT: not authorized to elect leaders (CLUSTER_AUTHORIZATION_FAILED (31)); the ALTER permission on the cluster is required
           next step: This user is not authorized to elect leaders. Run as a user with ALTER on the cluster, or have an administrator grant it.
         --- exit 1
     "#]].assert_eq(&refused);

@@ -33,24 +33,26 @@ pub use topics::{
 };
 
 pub(crate) use topics::metadata;
+#[cfg(feature = "leadership")]
+pub(crate) use topics::metadata_from;
 
 use crate::client::Client;
 use crate::retry::Deadline;
 use crate::{ClientConfig, ClientError};
 
-/// Calls that look at a cluster or change it. Clones share connections.
+/// A client for Kafka's admin APIs. Clones share connections.
 ///
-/// A call fails as a whole with a [`ClientError`]; where a server answers for each topic,
-/// partition or resource, the call's result has one result each.
+/// A top-level failure is a [`ClientError`]. APIs that report an error for each topic, partition or
+/// resource return one result per item.
 #[derive(Clone)]
 pub struct Admin {
-    client: Client,
+    pub(crate) client: Client,
 }
 
 impl Admin {
-    /// Connects over TCP to the first server of the bootstrap list, in random order, that works.
-    /// The list is gone through a few times at most, within `default_api_timeout`; the error then
-    /// names each server with what happened there.
+    /// Connects over TCP to the first working bootstrap server, tried in random order. The list is
+    /// retried a few times within `default_api_timeout`; the error then gives each server's
+    /// failure.
     pub async fn connect(config: ClientConfig) -> Result<Self, ClientError> {
         let connector = TcpConnector {
             timeout: config.connect_timeout,
@@ -58,7 +60,7 @@ impl Admin {
         Self::connect_with(config, Arc::new(connector)).await
     }
 
-    /// Like [`Admin::connect`], with another way to reach servers.
+    /// Like [`Admin::connect`], with a custom [`Connector`].
     pub async fn connect_with(
         config: ClientConfig,
         connector: Arc<dyn Connector>,
@@ -68,7 +70,7 @@ impl Admin {
         })
     }
 
-    fn deadline(&self, timeout: Option<Duration>) -> Deadline {
+    pub(crate) fn deadline(&self, timeout: Option<Duration>) -> Deadline {
         Deadline::after(timeout.unwrap_or(self.client.config().default_api_timeout))
     }
 }

@@ -8,6 +8,8 @@ use klamm_protocol::messages::create_topics::CreateTopicsRequest;
 use klamm_protocol::messages::delete_topics::DeleteTopicsRequest;
 use klamm_protocol::messages::describe_cluster::DescribeClusterRequest;
 use klamm_protocol::messages::describe_configs::DescribeConfigsRequest;
+use klamm_protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
+use klamm_protocol::messages::describe_quorum::DescribeQuorumRequest;
 use klamm_protocol::messages::describe_topic_partitions::DescribeTopicPartitionsRequest;
 use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 use klamm_protocol::messages::fetch::FetchRequest;
@@ -60,4 +62,12 @@ pauses! {
     FetchRequest: client since 8,
     ListOffsetsRequest: client since 3,
     OffsetForLeaderEpochRequest: client since 2,
+    DescribeLogDirsRequest: client since 1,
+}
+
+impl ClientRequest for DescribeQuorumRequest {
+    fn pause(_version: i16, _response: &Self::Response) -> Duration {
+        // The response has no throttle time.
+        Duration::ZERO
+    }
 }

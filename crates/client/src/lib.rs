@@ -41,6 +41,8 @@ mod config;
 mod consumer;
 mod error;
 mod leaders;
+#[cfg(feature = "leadership")]
+pub mod leadership;
 mod metadata;
 mod pool;
 mod producer;

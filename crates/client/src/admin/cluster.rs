@@ -15,25 +15,25 @@ use crate::{Bootstrap, ClientError, ServerVersions};
 /// Options of [`Admin::describe_cluster`].
 #[derive(Clone, Debug, Default)]
 pub struct DescribeClusterOptions {
-    /// How long the call may take, `default_api_timeout` if `None`.
+    /// The call's timeout; `default_api_timeout` if `None`.
     pub timeout: Option<Duration>,
-    /// Whether fenced brokers are listed, too, where the server can (Kafka 4.0 and later).
+    /// Whether to include fenced brokers, if the server supports it (Kafka 4.0 and later).
     pub include_fenced: bool,
 }
 
 /// A cluster and its nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterDescription {
-    /// The cluster's id, where the server tells it.
+    /// The cluster id, if the server reports it.
     pub cluster_id: Option<SmallString>,
-    /// The controller: the active one where controllers were asked, else the broker that takes
-    /// calls for it.
+    /// The active controller when connected to controllers; otherwise a broker that accepts
+    /// controller requests.
     pub controller: Option<BrokerId>,
-    /// The brokers, or the controllers where those were asked, in order of their ids.
+    /// The brokers, or the controllers when connected to controllers, sorted by id.
     pub brokers: Vec<BrokerDescription>,
 }
 
-/// A node and how it is reached.
+/// A node and its advertised endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerDescription {
     /// The node's id.
@@ -42,18 +42,18 @@ pub struct BrokerDescription {
     pub host: SmallString,
     /// The port it advertises.
     pub port: i32,
-    /// Its rack, where it has one.
+    /// The rack, if configured.
     pub rack: Option<SmallString>,
-    /// Whether it is fenced; `None` where the server does not tell.
+    /// Whether the node is fenced; `None` if the server does not report it.
     pub fenced: Option<bool>,
 }
 
 /// Options of [`Admin::api_versions`].
 #[derive(Clone, Debug, Default)]
 pub struct ApiVersionsOptions {
-    /// How long the call may take, `default_api_timeout` if `None`.
+    /// The call's timeout; `default_api_timeout` if `None`.
     pub timeout: Option<Duration>,
-    /// The node to ask; `None` asks any.
+    /// The node to query; any node if `None`.
     pub node: Option<BrokerId>,
 }
 
@@ -67,7 +67,8 @@ impl Admin {
         match self.client.config().bootstrap {
             Bootstrap::Controllers(_) => self.describe_nodes(&options, true, deadline).await,
             Bootstrap::Brokers(_) => match self.describe_nodes(&options, false, deadline).await {
-                // Brokers before Kafka 2.8 say the same in Metadata.
+                // Brokers before Kafka 2.8 lack DescribeCluster, but Metadata has the same
+                // information.
                 Err(ClientError::Unsupported { offered, .. }) if offered.is_empty() => {
                     self.describe_by_metadata(deadline).await
                 }
@@ -76,7 +77,7 @@ impl Admin {
         }
     }
 
-    /// The API versions and features that a server offers.
+    /// Returns the API versions and features that a server supports.
     pub async fn api_versions(
         &self,
         options: ApiVersionsOptions,
@@ -95,9 +96,9 @@ impl Admin {
     ) -> Result<ClusterDescription, ClientError> {
         let mut call = Call::new(Route::Any, Effect::Read, deadline);
         if controllers {
-            call = call.needing(1, "asking controllers");
+            call = call.needing(1, "describing controllers");
         }
-        let answer = call
+        let reply = call
             .make(
                 &self.client,
                 |version, _timeout_ms| {
@@ -113,10 +114,10 @@ impl Admin {
                 |_version, response| Verdict::of(response.error_code),
             )
             .await?;
-        let response = answer.response;
+        let response = reply.response;
         let message = response.error_message.clone();
-        ClientError::check::<DescribeClusterRequest>(&answer.server, response.error_code, message)?;
-        Ok(from_cluster(response, answer.version))
+        ClientError::check::<DescribeClusterRequest>(&reply.server, response.error_code, message)?;
+        Ok(from_cluster(response, reply.version))
     }
 
     async fn describe_by_metadata(
@@ -124,16 +125,16 @@ impl Admin {
         deadline: Deadline,
     ) -> Result<ClusterDescription, ClientError> {
         let call = Call::new(Route::Any, Effect::Read, deadline)
-            .needing(NAMES_CONTROLLER.min, "naming the controller");
-        let answer = call
+            .needing(NAMES_CONTROLLER.min, "identifying the controller");
+        let reply = call
             .make(
                 &self.client,
                 |version, _timeout_ms| no_topics(version),
                 |_version, response| Verdict::of(response.error_code),
             )
             .await?;
-        let response = answer.response;
-        ClientError::check::<MetadataRequest>(&answer.server, response.error_code, None)?;
+        let response = reply.response;
+        ClientError::check::<MetadataRequest>(&reply.server, response.error_code, None)?;
         Ok(response.into())
     }
 }
@@ -152,7 +153,7 @@ fn from_cluster(response: DescribeClusterResponse, version: i16) -> ClusterDescr
     ClusterDescription {
         cluster_id: Some(response.cluster_id),
         controller: BrokerId(response.controller_id).known(),
-        brokers: in_order(brokers.collect()),
+        brokers: sorted_by_id(brokers.collect()),
     }
 }
 
@@ -171,18 +172,18 @@ impl From<MetadataResponse> for ClusterDescription {
         Self {
             cluster_id: response.cluster_id,
             controller: BrokerId(response.controller_id).known(),
-            brokers: in_order(brokers.collect()),
+            brokers: sorted_by_id(brokers.collect()),
         }
     }
 }
 
-fn in_order(mut brokers: Vec<BrokerDescription>) -> Vec<BrokerDescription> {
+fn sorted_by_id(mut brokers: Vec<BrokerDescription>) -> Vec<BrokerDescription> {
     brokers.sort_by_key(|broker| broker.id);
     brokers
 }
 
 impl BrokerDescription {
-    /// The address it advertises, unless it is none that can be connected to.
+    /// Returns the advertised address, or `None` if its port is out of range.
     pub fn address(&self) -> Option<ServerAddress> {
         let port = u16::try_from(self.port).ok()?;
         Some(ServerAddress::new(&*self.host, port))

@@ -17,12 +17,12 @@ use crate::client::Route;
 use crate::error::ItemError;
 use crate::retry::Deadline;
 
-/// What a configuration belongs to.
+/// A resource that has a configuration.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConfigResource {
     /// The kind of the resource.
     pub kind: ConfigResourceKind,
-    /// Its name: a topic's, a node's id, or empty for the default of all brokers.
+    /// The topic name or node id; empty for the cluster-wide broker default.
     pub name: SmallString,
 }
 
@@ -51,7 +51,7 @@ impl ConfigResource {
         }
     }
 
-    /// The node that keeps this configuration, where only one does.
+    /// The node that must serve requests for this resource, if it is node-specific.
     fn node(&self) -> Option<BrokerId> {
         match self.kind {
             ConfigResourceKind::Broker | ConfigResourceKind::BrokerLogger => {
@@ -72,13 +72,13 @@ impl fmt::Display for ConfigResource {
     }
 }
 
-/// The kinds of resources that have a configuration, with their numbers in the protocol.
+/// The type of a [`ConfigResource`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum ConfigResourceKind {
     /// A topic.
     Topic,
-    /// A broker or controller, or the default of all.
+    /// A broker or controller, or the cluster-wide default.
     Broker,
     /// A broker's log levels.
     BrokerLogger,
@@ -127,7 +127,7 @@ impl fmt::Display for ConfigResourceKind {
     }
 }
 
-/// Where a value comes from, with its number in the protocol.
+/// The source of a configuration value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ConfigSource {
@@ -167,57 +167,57 @@ impl ConfigSource {
     }
 }
 
-/// A key and its value.
+/// The value and attributes of a configuration key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigEntry {
-    /// The value; `None` where it is not set, or secret.
+    /// The value; `None` if it is unset or sensitive.
     pub value: Option<SmallString>,
-    /// Whether it cannot be changed at run time.
+    /// Whether the key cannot be changed dynamically.
     pub read_only: bool,
-    /// Whether it is secret.
+    /// Whether the value is sensitive, such as a password.
     pub sensitive: bool,
-    /// Where it comes from.
+    /// The source of the value.
     pub source: ConfigSource,
-    /// Every place that sets it, the one in force first, where that was asked for.
+    /// All sources of the value in order of precedence, if requested.
     pub synonyms: Vec<ConfigSynonym>,
-    /// What it means, where that was asked for.
+    /// The key's documentation, if requested.
     pub documentation: Option<SmallString>,
 }
 
-/// A place that sets a value.
+/// The value that one source defines for a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigSynonym {
-    /// The key there, which may be another.
+    /// The key in this source, which may have a different name.
     pub name: SmallString,
-    /// The value there.
+    /// The value in this source.
     pub value: Option<SmallString>,
-    /// The place.
+    /// The source.
     pub source: ConfigSource,
 }
 
 /// Options of [`Admin::describe_configs`].
 #[derive(Clone, Debug, Default)]
 pub struct DescribeConfigsOptions {
-    /// How long the call may take, `default_api_timeout` if `None`.
+    /// The call's timeout; `default_api_timeout` if `None`.
     pub timeout: Option<Duration>,
-    /// The keys to tell; `None` tells all.
+    /// The keys to describe; all if `None`.
     pub keys: Option<Vec<SmallString>>,
-    /// Whether to tell every place that sets a value.
+    /// Whether to include each key's synonyms.
     pub synonyms: bool,
-    /// Whether to tell what a key means.
+    /// Whether to include each key's documentation.
     pub documentation: bool,
 }
 
-/// What becomes of a key.
+/// An operation on a configuration key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigOperation {
-    /// It gets this value.
+    /// Sets the value.
     Set(SmallString),
-    /// It goes back to its default.
+    /// Reverts the key to its default.
     Delete,
-    /// This is added to its list.
+    /// Appends to a list value.
     Append(SmallString),
-    /// This is removed from its list.
+    /// Removes from a list value.
     Subtract(SmallString),
 }
 
@@ -226,21 +226,22 @@ pub enum ConfigOperation {
 pub struct ConfigChange {
     /// The key.
     pub name: SmallString,
-    /// What becomes of it.
+    /// The operation to apply.
     pub operation: ConfigOperation,
 }
 
 /// Options of [`Admin::incremental_alter_configs`].
 #[derive(Clone, Debug, Default)]
 pub struct AlterConfigsOptions {
-    /// How long the call may take, `default_api_timeout` if `None`.
+    /// The call's timeout; `default_api_timeout` if `None`.
     pub timeout: Option<Duration>,
-    /// Whether the request is only checked.
+    /// Whether to validate the request without applying it.
     pub validate_only: bool,
 }
 
 impl Admin {
-    /// Describes configurations. A node's own is asked of that node, all others of any.
+    /// Describes configurations. Node-specific resources are requested from their node, and others
+    /// from any node.
     pub async fn describe_configs(
         &self,
         resources: &[ConfigResource],
@@ -250,7 +251,7 @@ impl Admin {
         ClientError,
     > {
         let deadline = self.deadline(options.timeout);
-        let mut results = left_out(resources);
+        let mut results = placeholders(resources);
         for (route, resources) in by_route(resources, Route::Any) {
             self.describe_some(route, &resources, options, deadline, &mut results)
                 .await?;
@@ -258,7 +259,7 @@ impl Admin {
         Ok(results)
     }
 
-    /// Changes configurations (KIP-339), all keys of a resource or none.
+    /// Changes configurations (KIP-339), atomically for each resource.
     pub async fn incremental_alter_configs(
         &self,
         changes: &BTreeMap<ConfigResource, Vec<ConfigChange>>,
@@ -266,9 +267,9 @@ impl Admin {
     ) -> Result<BTreeMap<ConfigResource, Result<(), ItemError>>, ClientError> {
         let deadline = self.deadline(options.timeout);
         let resources: Vec<_> = changes.keys().cloned().collect();
-        let mut results = left_out(&resources);
+        let mut results = placeholders(&resources);
         for (route, resources) in by_route(&resources, Route::Controller) {
-            // Adding to a list that has the value, or taking it away where it is not, does nothing.
+            // Append and subtract are idempotent too, so retrying is safe.
             let effect = if options.validate_only {
                 Effect::Read
             } else {
@@ -278,7 +279,7 @@ impl Admin {
                 .iter()
                 .filter_map(|resource| Some(alterable(resource, changes.get(resource)?)))
                 .collect();
-            let answer = Call::new(route, effect, deadline)
+            let reply = Call::new(route, effect, deadline)
                 .make(
                     &self.client,
                     |_version, _timeout_ms| IncrementalAlterConfigsRequest {
@@ -291,7 +292,7 @@ impl Admin {
                     },
                 )
                 .await?;
-            results.extend(answer.response.responses.into_iter().map(|item| {
+            results.extend(reply.response.responses.into_iter().map(|item| {
                 let kind = ConfigResourceKind::from_wire(item.resource_type);
                 let resource = ConfigResource {
                     kind,
@@ -330,7 +331,7 @@ impl Admin {
         if options.documentation {
             call = call.needing(3, "documentation");
         }
-        let answer = call
+        let reply = call
             .make(
                 &self.client,
                 |_version, _timeout_ms| DescribeConfigsRequest {
@@ -344,7 +345,7 @@ impl Admin {
                 },
             )
             .await?;
-        results.extend(answer.response.results.into_iter().map(|item| {
+        results.extend(reply.response.results.into_iter().map(|item| {
             let kind = ConfigResourceKind::from_wire(item.resource_type);
             let resource = ConfigResource {
                 kind,
@@ -360,7 +361,7 @@ impl Admin {
     }
 }
 
-/// Groups resources by the server that they are asked of.
+/// Groups resources by the server that must receive their request.
 fn by_route(resources: &[ConfigResource], other: Route) -> Vec<(Route, Vec<ConfigResource>)> {
     let mut groups: Vec<(Route, Vec<ConfigResource>)> = Vec::new();
     for resource in resources {
@@ -373,7 +374,7 @@ fn by_route(resources: &[ConfigResource], other: Route) -> Vec<(Route, Vec<Confi
     groups
 }
 
-fn left_out<T>(resources: &[ConfigResource]) -> BTreeMap<ConfigResource, Result<T, ItemError>> {
+fn placeholders<T>(resources: &[ConfigResource]) -> BTreeMap<ConfigResource, Result<T, ItemError>> {
     resources
         .iter()
         .map(|resource| (resource.clone(), Err(ItemError::left_out())))

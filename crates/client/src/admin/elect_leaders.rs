@@ -17,18 +17,18 @@ use crate::error::PartitionError;
 use crate::types::TopicPartition;
 use run::{Decided, Run};
 
-/// The most partitions that one request names.
+/// The maximum number of partitions in one ElectLeaders request.
 ///
-/// Apache Kafka's controller refuses an operation of more than 10,000 changes as a whole; half of
-/// that leaves room for changes that come with an election.
+/// Apache Kafka's controller rejects an operation that produces more than 10,000 records. Half of
+/// that leaves room for records that accompany an election.
 pub const MAX_ELECTIONS_PER_REQUEST: usize = 5_000;
 
-/// Which replica is to lead (KIP-460).
+/// The type of a leader election (KIP-460).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ElectionType {
     /// The preferred leader, the first replica of the assignment, if it is in sync.
     Preferred,
-    /// Any live replica, where no replica in sync is live: records that it lacks are lost.
+    /// Any live replica, if no in-sync replica is live. Records that it lacks are lost.
     Unclean,
 }
 
@@ -40,8 +40,8 @@ impl ElectionType {
         }
     }
 
-    /// Whether a partition is one that an election of this type is for.
-    fn is_for(self, partition: &PartitionDescription) -> bool {
+    /// Whether the partition needs an election of this type.
+    fn applies_to(self, partition: &PartitionDescription) -> bool {
         match self {
             Self::Preferred => partition.leader != partition.preferred_leader(),
             Self::Unclean => partition.leader.is_none(),
@@ -58,19 +58,19 @@ impl fmt::Display for ElectionType {
     }
 }
 
-/// The partitions that an election is for.
+/// The partitions to elect leaders for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ElectionScope {
     /// Every partition of the cluster. Those that need no election are left out of the result.
     All,
-    /// These; naming one twice is the same as naming it once.
+    /// The listed partitions. Duplicates are ignored.
     Partitions(Vec<TopicPartition>),
 }
 
 /// Options of [`Admin::elect_leaders`].
 #[derive(Clone, Debug, Default)]
 pub struct ElectLeadersOptions {
-    /// How long the call may take, `default_api_timeout` if `None`.
+    /// The call's timeout; `default_api_timeout` if `None`.
     pub timeout: Option<Duration>,
 }
 
@@ -78,10 +78,10 @@ pub struct ElectLeadersOptions {
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum ElectLeadersError {
-    /// This client may not elect leaders: that takes ALTER on the cluster. Nothing was elected.
+    /// The client lacks the ALTER permission on the cluster. No leader was elected.
     #[error(
         "{server}: not authorized to elect leaders ({code}); \
-         it takes the ALTER permission on the cluster"
+         the ALTER permission on the cluster is required"
     )]
     NotAuthorized {
         /// The server.
@@ -89,11 +89,11 @@ pub enum ElectLeadersError {
         /// The authorization error code, CLUSTER_AUTHORIZATION_FAILED.
         code: ErrorCode,
     },
-    /// The controller refuses to elect so many partitions at once, and without brokers there is
-    /// nobody to ask which they are. Nothing was elected.
+    /// The election exceeds the controller's limit, and cannot be split because controllers do not
+    /// serve topic metadata. No leader was elected.
     #[error(
-        "{server}: the controller refuses to elect all partitions of a cluster this large at once; \
-         connect to brokers, which know the partitions, or name them"
+        "{server}: too many partitions for one cluster-wide election; \
+         connect to a broker, or list the partitions"
     )]
     TooManyPartitions {
         /// The server.
@@ -104,25 +104,25 @@ pub enum ElectLeadersError {
     Partition {
         /// The partition.
         partition: TopicPartition,
-        /// What the server says of it.
+        /// The error that the server returned.
         error: PartitionError,
     },
-    /// The partition is not in the result. Where all partitions were asked for, it needs no
-    /// election or does not exist.
-    #[error("{0} is not in the result: it was not asked for, needs no election, or does not exist")]
+    /// The partition is not in the result. With [`ElectionScope::All`], it needs no election or
+    /// does not exist.
+    #[error("{0} is not in the result: it was not requested, needs no election, or does not exist")]
     NotInResult(TopicPartition),
     /// The call failed.
     #[error("{cause}{}", decided_text(.decided))]
     Call {
-        /// Why.
+        /// The cause.
         cause: ClientError,
-        /// What was decided before. It stands.
+        /// The results received before the failure. These elections remain in effect.
         decided: BTreeMap<TopicPartition, Result<(), PartitionError>>,
     },
 }
 
 impl ElectLeadersError {
-    /// Whether the partition has the leader already that the election was to give it.
+    /// Whether the error is ELECTION_NOT_NEEDED: the partition already has the desired leader.
     pub fn is_election_not_needed(&self) -> bool {
         matches!(self, Self::Partition { error, .. } if error.is_election_not_needed())
     }
@@ -131,13 +131,13 @@ impl ElectLeadersError {
 fn decided_text(decided: &BTreeMap<TopicPartition, Result<(), PartitionError>>) -> String {
     match decided.len() {
         0 => String::new(),
-        1 => "; 1 partition was decided before".to_owned(),
-        count => format!("; {count} partitions were decided before"),
+        1 => "; 1 partition had already been processed".to_owned(),
+        count => format!("; {count} partitions had already been processed"),
     }
 }
 
-/// The result of [`Admin::elect_leaders`], which is under way or done. It may be awaited more than
-/// once, for one partition, all, or as a map. Dropping it does not stop the election.
+/// A handle to a running or completed [`Admin::elect_leaders`] call. It can be awaited repeatedly.
+/// Dropping it does not cancel the election.
 #[derive(Clone, Debug)]
 pub struct ElectLeadersResult {
     outcome: watch::Receiver<Option<Arc<Outcome>>>,
@@ -164,8 +164,8 @@ impl ElectLeadersResult {
         }
     }
 
-    /// Waits for all. The first partition in order that failed, one that needed no election
-    /// included, is the error.
+    /// Waits for all partitions, and returns the first error in partition order.
+    /// ELECTION_NOT_NEEDED counts as an error.
     pub async fn all(&self) -> Result<(), ElectLeadersError> {
         let outcome = self.outcome().await?;
         let results = outcome.0.as_ref().map_err(Clone::clone)?;
@@ -174,19 +174,19 @@ impl ElectLeadersResult {
             .try_for_each(|(partition, result)| one(partition, result))
     }
 
-    /// Waits for all, and says what became of each. Where all partitions were asked for, those
-    /// that need no election are left out.
+    /// Waits for all partitions, and returns the result of each. With [`ElectionScope::All`],
+    /// partitions that need no election are omitted.
     pub async fn partitions(
         &self,
     ) -> Result<BTreeMap<TopicPartition, Result<(), PartitionError>>, ElectLeadersError> {
         self.outcome().await?.0.clone()
     }
 
-    /// Sends no further request, and says what was decided so far.
+    /// Cancels the remaining requests, and returns the results received so far.
     ///
-    /// A request whose answer has not come may be carried out all the same. Requests name partitions
-    /// in order, at most [`MAX_ELECTIONS_PER_REQUEST`] each, one after the other: no others than
-    /// the first so many that are not in this result can have been asked for.
+    /// The request in flight may still take effect. Listed partitions are sent in order, one
+    /// request at a time, so it can contain only the first [`MAX_ELECTIONS_PER_REQUEST`] partitions
+    /// that are missing from the result.
     pub fn stop(&self) -> BTreeMap<TopicPartition, Result<(), PartitionError>> {
         self.task.abort();
         self.decided.lock().clone()
@@ -219,16 +219,17 @@ fn one(
 }
 
 impl Admin {
-    /// Elects leaders (KIP-183, KIP-460). The election starts at once; must be called within a
-    /// tokio runtime.
+    /// Elects leaders (KIP-183, KIP-460). The election starts immediately, so this must be called
+    /// within a tokio runtime.
     ///
-    /// Elections are asked for again after passing failures, until the deadline: a partition that
-    /// an earlier request elected before its answer was lost is then one that needs no election.
-    /// More than [`MAX_ELECTIONS_PER_REQUEST`] partitions are asked for in several requests, one
-    /// after the other. Where a server refuses to elect all partitions at once, those that need an
-    /// election are looked up and named.
+    /// Transient failures are retried until the deadline. If a response is lost, the retry reports
+    /// ELECTION_NOT_NEEDED for partitions that were already elected. More than
+    /// [`MAX_ELECTIONS_PER_REQUEST`] partitions are split into sequential requests. If the server
+    /// rejects a cluster-wide election as too large, the client finds the partitions in metadata
+    /// and lists them explicitly.
     ///
-    /// An unclean election is never sent to a server that only knows preferred ones (version 0).
+    /// An unclean election is never sent to a server that supports only version 0, which would run
+    /// a preferred election instead.
     pub fn elect_leaders(
         &self,
         election: ElectionType,
@@ -244,7 +245,7 @@ impl Admin {
             decided.clone(),
         );
         let task = tokio::spawn(async move {
-            // Nobody may be waiting.
+            // The caller may have dropped the result.
             let _ = sender.send(Some(Arc::new(Outcome(run.all(scope).await))));
         });
         ElectLeadersResult {

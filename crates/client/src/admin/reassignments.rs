@@ -19,9 +19,9 @@ use crate::types::{TopicPartition, broker_ids, by_topic};
 /// Options of [`Admin::alter_partition_reassignments`].
 #[derive(Clone, Debug)]
 pub struct AlterReassignmentsOptions {
-    /// How long the call may take, `default_api_timeout` if `None`.
+    /// The call's timeout; `default_api_timeout` if `None`.
     pub timeout: Option<Duration>,
-    /// Whether a partition may get more or fewer replicas than it has.
+    /// Whether a reassignment may change the replication factor.
     pub allow_replication_factor_change: bool,
 }
 
@@ -37,30 +37,30 @@ impl Default for AlterReassignmentsOptions {
 /// Options of [`Admin::list_partition_reassignments`].
 #[derive(Clone, Debug, Default)]
 pub struct ListReassignmentsOptions {
-    /// How long the call may take, `default_api_timeout` if `None`.
+    /// The call's timeout; `default_api_timeout` if `None`.
     pub timeout: Option<Duration>,
 }
 
-/// A reassignment that is under way.
+/// A reassignment in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OngoingReassignment {
-    /// All replicas now, those to be added and removed included.
+    /// The current replicas, including those being added or removed.
     pub replicas: Vec<BrokerId>,
     /// The replicas that are being added.
     pub adding: Vec<BrokerId>,
-    /// The replicas that go when the added ones are in sync.
+    /// The replicas to be removed once the added ones are in sync.
     pub removing: Vec<BrokerId>,
 }
 
 impl Admin {
-    /// Starts reassignments (KIP-455): each partition with its replicas, the preferred leader
-    /// first, or `None` to cancel the one that is under way.
+    /// Starts reassignments (KIP-455). Each partition maps to its target replicas, preferred leader
+    /// first, or to `None` to cancel its reassignment.
     pub async fn alter_partition_reassignments(
         &self,
         reassignments: &BTreeMap<TopicPartition, Option<Vec<BrokerId>>>,
         options: AlterReassignmentsOptions,
     ) -> Result<BTreeMap<TopicPartition, Result<(), PartitionError>>, ClientError> {
-        // The same target again changes nothing; a second cancellation is an error.
+        // Setting a target is idempotent, but a second cancellation is an error.
         let cancels = reassignments.values().any(Option::is_none);
         let effect = if cancels {
             Effect::Once
@@ -86,7 +86,7 @@ impl Admin {
             ..Default::default()
         })
         .collect();
-        let answer = call
+        let reply = call
             .make(
                 &self.client,
                 |_version, timeout_ms| AlterPartitionReassignmentsRequest {
@@ -98,10 +98,10 @@ impl Admin {
                 |_version, response| Verdict::of(response.error_code),
             )
             .await?;
-        let response = answer.response;
+        let response = reply.response;
         let message = response.error_message;
         ClientError::check::<AlterPartitionReassignmentsRequest>(
-            &answer.server,
+            &reply.server,
             response.error_code,
             message,
         )?;
@@ -119,7 +119,7 @@ impl Admin {
         Ok(results)
     }
 
-    /// Lists the reassignments that are under way, of these partitions or of all.
+    /// Lists the ongoing reassignments of the given partitions, or of all if `None`.
     pub async fn list_partition_reassignments(
         &self,
         partitions: Option<&[TopicPartition]>,
@@ -144,7 +144,7 @@ impl Admin {
                 })
                 .collect::<Vec<_>>()
         });
-        let answer = call
+        let reply = call
             .make(
                 &self.client,
                 |_version, timeout_ms| ListPartitionReassignmentsRequest {
@@ -155,10 +155,10 @@ impl Admin {
                 |_version, response| Verdict::of(response.error_code),
             )
             .await?;
-        let response = answer.response;
+        let response = reply.response;
         let message = response.error_message;
         ClientError::check::<ListPartitionReassignmentsRequest>(
-            &answer.server,
+            &reply.server,
             response.error_code,
             message,
         )?;

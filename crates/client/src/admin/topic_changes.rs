@@ -12,23 +12,23 @@ use klamm_protocol::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequ
 use klamm_protocol::{BrokerId, SmallString, Uuid};
 
 use super::Admin;
-use super::topics::left_out;
+use super::topics::placeholders;
 use crate::ClientError;
 use crate::call::{Call, Effect, Verdict};
 use crate::client::Route;
 use crate::error::ItemError;
 
-/// Where the replicas of a new topic go.
+/// The replica placement of a new topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Placement {
-    /// The controller decides; `None` takes the cluster's default.
+    /// The controller places the replicas. `None` selects the cluster default.
     Automatic {
-        /// How many partitions.
+        /// The number of partitions.
         partitions: Option<i32>,
-        /// How many replicas of each.
+        /// The replication factor.
         replication_factor: Option<i16>,
     },
-    /// These brokers for each partition, from partition 0, the preferred leader first.
+    /// The replicas of each partition, starting at partition 0, preferred leader first.
     Assigned(Vec<Vec<BrokerId>>),
 }
 
@@ -37,14 +37,14 @@ pub enum Placement {
 pub struct NewTopic {
     /// The topic's name.
     pub name: SmallString,
-    /// Where its replicas go.
+    /// The replica placement.
     pub placement: Placement,
-    /// Its configuration, where it is not the default.
+    /// The topic's configuration overrides.
     pub configs: BTreeMap<SmallString, SmallString>,
 }
 
 impl NewTopic {
-    /// A topic whose replicas go where the controller decides.
+    /// Creates a topic definition with automatic replica placement.
     pub fn new(name: impl Into<SmallString>, partitions: i32, replication_factor: i16) -> Self {
         Self {
             name: name.into(),
@@ -60,46 +60,46 @@ impl NewTopic {
 /// Options of [`Admin::create_topics`].
 #[derive(Clone, Debug, Default)]
 pub struct CreateTopicsOptions {
-    /// How long the call may take, `default_api_timeout` if `None`.
+    /// The call's timeout; `default_api_timeout` if `None`.
     pub timeout: Option<Duration>,
-    /// Whether the request is only checked.
+    /// Whether to validate the request without applying it.
     pub validate_only: bool,
 }
 
-/// A topic that was created, as far as the server tells.
+/// A created topic. Fields that the server does not report are `None`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreatedTopic {
     /// The topic's id.
     pub id: Option<Uuid>,
-    /// How many partitions it has.
+    /// The number of partitions.
     pub partitions: Option<i32>,
-    /// How many replicas each partition has.
+    /// The replication factor.
     pub replication_factor: Option<i16>,
 }
 
 /// Options of [`Admin::delete_topics`].
 #[derive(Clone, Debug, Default)]
 pub struct DeleteTopicsOptions {
-    /// How long the call may take, `default_api_timeout` if `None`.
+    /// The call's timeout; `default_api_timeout` if `None`.
     pub timeout: Option<Duration>,
 }
 
 /// Partitions to be added to a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewPartitions {
-    /// How many partitions the topic is to have in all.
+    /// The total number of partitions after the change.
     pub total: i32,
-    /// The brokers of each new partition, the preferred leader first; `None` leaves it to the
-    /// controller.
+    /// The replicas of each new partition, preferred leader first. If `None`, the controller places
+    /// them.
     pub assignments: Option<Vec<Vec<BrokerId>>>,
 }
 
 /// Options of [`Admin::create_partitions`].
 #[derive(Clone, Debug, Default)]
 pub struct CreatePartitionsOptions {
-    /// How long the call may take, `default_api_timeout` if `None`.
+    /// The call's timeout; `default_api_timeout` if `None`.
     pub timeout: Option<Duration>,
-    /// Whether the request is only checked.
+    /// Whether to validate the request without applying it.
     pub validate_only: bool,
 }
 
@@ -132,7 +132,7 @@ impl Admin {
             call = call.needing(4, "default partition counts and replication factors");
         }
         let wire: Vec<_> = topics.iter().map(creatable).collect();
-        let answer = call
+        let reply = call
             .make(
                 &self.client,
                 |_version, timeout_ms| CreateTopicsRequest {
@@ -146,8 +146,8 @@ impl Admin {
                 },
             )
             .await?;
-        let mut results = left_out(topics.iter().map(|topic| &topic.name));
-        results.extend(answer.response.topics.into_iter().map(created));
+        let mut results = placeholders(topics.iter().map(|topic| &topic.name));
+        results.extend(reply.response.topics.into_iter().map(created));
         Ok(results)
     }
 
@@ -162,7 +162,7 @@ impl Admin {
             Effect::Once,
             self.deadline(options.timeout),
         );
-        let answer = call
+        let reply = call
             .make(
                 &self.client,
                 |version, timeout_ms| delete_request(names, version, timeout_ms),
@@ -171,8 +171,8 @@ impl Admin {
                 },
             )
             .await?;
-        let mut results = left_out(names);
-        results.extend(answer.response.responses.into_iter().filter_map(|topic| {
+        let mut results = placeholders(names);
+        results.extend(reply.response.responses.into_iter().filter_map(|topic| {
             Some((
                 topic.name?,
                 ItemError::check(topic.error_code, topic.error_message),
@@ -211,7 +211,7 @@ impl Admin {
                 ..Default::default()
             })
             .collect();
-        let answer = call
+        let reply = call
             .make(
                 &self.client,
                 |_version, timeout_ms| CreatePartitionsRequest {
@@ -225,8 +225,8 @@ impl Admin {
                 },
             )
             .await?;
-        let mut results = left_out(topics.keys());
-        results.extend(answer.response.results.into_iter().map(|topic| {
+        let mut results = placeholders(topics.keys());
+        results.extend(reply.response.results.into_iter().map(|topic| {
             (
                 topic.name,
                 ItemError::check(topic.error_code, topic.error_message),

@@ -7,7 +7,7 @@ use klamm_protocol::messages::describe_topic_partitions::{
 };
 use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch, PartitionIndex, SmallString};
 
-use super::topics::left_out;
+use super::topics::placeholders;
 use super::{Admin, PartitionDescription, TopicDescription, TopicSelection};
 use crate::ClientError;
 use crate::call::{Call, Effect, Verdict};
@@ -18,15 +18,15 @@ use crate::types::broker_ids;
 /// Options of [`Admin::describe_topic_partitions`].
 #[derive(Clone, Debug)]
 pub struct DescribeTopicPartitionsOptions {
-    /// How long the call may take with all its pages, `default_api_timeout` if `None`.
+    /// The timeout for all pages together; `default_api_timeout` if `None`.
     pub timeout: Option<Duration>,
-    /// How many partitions a page has at most; the server may have a lower limit.
+    /// The maximum number of partitions per page. The server may have a lower limit.
     pub partitions_per_page: i32,
 }
 
 impl Default for DescribeTopicPartitionsOptions {
     fn default() -> Self {
-        // The schema's default, which is Apache's limit, too.
+        // The schema's default, which is also Apache Kafka's default limit.
         Self {
             timeout: None,
             partitions_per_page: 2_000,
@@ -35,8 +35,8 @@ impl Default for DescribeTopicPartitionsOptions {
 }
 
 impl Admin {
-    /// Describes topics with their eligible leader replicas (KIP-966), page by page. Kafka's own
-    /// topics are included.
+    /// Describes topics with their eligible leader replicas (KIP-966), following pagination.
+    /// Includes internal topics.
     pub async fn describe_topic_partitions(
         &self,
         topics: &TopicSelection,
@@ -44,17 +44,17 @@ impl Admin {
     ) -> Result<BTreeMap<SmallString, Result<TopicDescription, ItemError>>, ClientError> {
         let mut names = match topics {
             TopicSelection::All => Vec::new(),
-            // An empty list would stand for all topics.
+            // On the wire, an empty list means all topics.
             TopicSelection::Named(names) if names.is_empty() => return Ok(BTreeMap::new()),
             TopicSelection::Named(names) => names.clone(),
         };
         names.sort();
         names.dedup();
-        let mut results = left_out(&names);
+        let mut results = placeholders(&names);
         let call = Call::new(Route::Any, Effect::Read, self.deadline(options.timeout));
         let mut cursor: Option<RequestCursor> = None;
         loop {
-            // Pages are in order of topic name; those before the cursor's are done.
+            // Pages are sorted by topic name, so topics before the cursor are complete.
             if let Some(cursor) = &cursor {
                 names.retain(|name| *name >= cursor.topic_name);
             }
@@ -65,7 +65,7 @@ impl Admin {
                     ..Default::default()
                 })
                 .collect();
-            let answer = call
+            let reply = call
                 .make(
                     &self.client,
                     |_version, _timeout_ms| DescribeTopicPartitionsRequest {
@@ -77,15 +77,15 @@ impl Admin {
                     |_version, _response| Verdict::Take,
                 )
                 .await?;
-            for topic in answer.response.topics {
+            for topic in reply.response.topics {
                 add(&mut results, topic);
             }
-            let next = answer.response.next_cursor.map(|next| RequestCursor {
+            let next = reply.response.next_cursor.map(|next| RequestCursor {
                 topic_name: next.topic_name,
                 partition_index: next.partition_index,
                 ..Default::default()
             });
-            // A cursor that does not advance would never end.
+            // A cursor that does not advance would cause an infinite loop.
             if next.is_none() || !is_after(next.as_ref(), cursor.as_ref()) {
                 return Ok(results);
             }
@@ -99,7 +99,7 @@ fn is_after(next: Option<&RequestCursor>, last: Option<&RequestCursor>) -> bool 
     next.map(place) > last.map(place)
 }
 
-/// Adds a page's part of a topic.
+/// Merges one page of a topic into the results.
 fn add(
     results: &mut BTreeMap<SmallString, Result<TopicDescription, ItemError>>,
     topic: DescribeTopicPartitionsResponseTopic,

@@ -15,17 +15,17 @@ use crate::retry::Deadline;
 use crate::types::broker_ids;
 use crate::{ClientError, TopicPartition};
 
-/// Which topics a call is about.
+/// The topics to describe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TopicSelection {
-    /// Every topic that this client may see.
+    /// Every topic that the client is authorized to describe.
     All,
-    /// These.
+    /// The named topics.
     Named(Vec<SmallString>),
 }
 
 impl TopicSelection {
-    /// Topics by name.
+    /// Selects topics by name.
     pub fn named<T: Into<SmallString>>(names: impl IntoIterator<Item = T>) -> Self {
         Self::Named(names.into_iter().map(Into::into).collect())
     }
@@ -34,20 +34,20 @@ impl TopicSelection {
 /// Options of [`Admin::describe_topics`].
 #[derive(Clone, Debug, Default)]
 pub struct DescribeTopicsOptions {
-    /// How long the call may take, `default_api_timeout` if `None`.
+    /// The call's timeout; `default_api_timeout` if `None`.
     pub timeout: Option<Duration>,
-    /// Whether [`TopicSelection::All`] has Kafka's own topics in it, such as `__consumer_offsets`.
-    /// Topics asked for by name are always described.
+    /// Whether [`TopicSelection::All`] includes internal topics such as `__consumer_offsets`. Named
+    /// topics are always described.
     pub include_internal: bool,
 }
 
-/// What one broker knows of its cluster and of topics. Both come from one answer, and so fit
-/// together.
+/// One broker's view of the cluster and its topics. Both come from the same response, so they are
+/// consistent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterMetadata {
-    /// The cluster, and the brokers that are in service.
+    /// The cluster and its live brokers.
     pub cluster: ClusterDescription,
-    /// The topics that were asked for.
+    /// The requested topics.
     pub topics: BTreeMap<SmallString, Result<TopicDescription, ItemError>>,
 }
 
@@ -56,16 +56,16 @@ pub struct ClusterMetadata {
 pub struct TopicDescription {
     /// The topic's name.
     pub name: SmallString,
-    /// The topic's id, where the server tells it.
+    /// The topic id, if the server reports it.
     pub id: Option<Uuid>,
-    /// Whether it is one of Kafka's own topics.
+    /// Whether the topic is internal.
     pub internal: bool,
-    /// The partitions in order of their numbers.
+    /// The partitions, sorted by index.
     pub partitions: Vec<PartitionDescription>,
 }
 
 impl TopicDescription {
-    /// The partitions with the topic's name.
+    /// Iterates over the partitions, each with its [`TopicPartition`].
     pub fn topic_partitions(
         &self,
     ) -> impl Iterator<Item = (TopicPartition, &PartitionDescription)> {
@@ -78,36 +78,36 @@ impl TopicDescription {
     }
 }
 
-/// A partition: who leads it and where its replicas are.
+/// A partition's leader and replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionDescription {
-    /// The partition's number in the topic.
+    /// The partition index.
     pub index: PartitionIndex,
-    /// The leader, or `None` without one.
+    /// The leader, or `None` if the partition is offline.
     pub leader: Option<BrokerId>,
-    /// The leader epoch, where the server tells it.
+    /// The leader epoch, if the server reports it.
     pub leader_epoch: Option<LeaderEpoch>,
     /// The assigned replicas, the preferred leader first.
     pub replicas: Vec<BrokerId>,
     /// The replicas that are in sync.
     pub isr: Vec<BrokerId>,
-    /// The replicas that are not online.
+    /// The offline replicas.
     pub offline: Vec<BrokerId>,
-    /// The eligible leader replicas (KIP-966), where the server tells them.
+    /// The eligible leader replicas (KIP-966), if the server reports them.
     pub elr: Option<Vec<BrokerId>>,
-    /// The last known eligible leader replicas (KIP-966), where the server tells them.
+    /// The last known eligible leader replicas (KIP-966), if the server reports them.
     pub last_known_elr: Option<Vec<BrokerId>>,
-    /// What is wrong with the partition, such as LEADER_NOT_AVAILABLE.
+    /// The partition's error, such as LEADER_NOT_AVAILABLE.
     pub error: Option<ErrorCode>,
 }
 
 impl PartitionDescription {
-    /// The first replica of the assignment, which leads when it can.
+    /// Returns the first replica of the assignment.
     pub fn preferred_leader(&self) -> Option<BrokerId> {
         self.replicas.first().copied()
     }
 
-    /// Whether the preferred leader leads.
+    /// Whether the preferred replica is the current leader.
     pub fn is_led_by_preferred(&self) -> bool {
         self.leader.is_some() && self.leader == self.preferred_leader()
     }
@@ -125,7 +125,7 @@ impl PartitionDescription {
 }
 
 impl Admin {
-    /// Describes topics: leaders, replicas and what is in sync, from one broker's metadata.
+    /// Describes the leaders, replicas and ISRs of topics, from one broker's metadata.
     pub async fn describe_topics(
         &self,
         topics: &TopicSelection,
@@ -157,28 +157,38 @@ pub(crate) async fn metadata(
     topics: &TopicSelection,
     deadline: Deadline,
 ) -> Result<ClusterMetadata, ClientError> {
-    let call = Call::new(Route::Discovery, Effect::Read, deadline);
-    let answer = call
+    metadata_from(client, Route::Discovery, topics, deadline).await
+}
+
+/// Like [`metadata`], with a choice of broker.
+pub(crate) async fn metadata_from(
+    client: &Client,
+    route: Route,
+    topics: &TopicSelection,
+    deadline: Deadline,
+) -> Result<ClusterMetadata, ClientError> {
+    let call = Call::new(route, Effect::Read, deadline);
+    let reply = call
         .make(
             client,
             |version, _timeout_ms| metadata_request(topics, version),
             |_version, response| Verdict::of(response.error_code),
         )
         .await?;
-    let mut response = answer.response;
-    ClientError::check::<MetadataRequest>(&answer.server, response.error_code, None)?;
-    if NAMES_CONTROLLER.contains(answer.version) {
-        client.learned(Cluster::from_response(&answer.server, &response));
+    let mut response = reply.response;
+    ClientError::check::<MetadataRequest>(&reply.server, response.error_code, None)?;
+    if NAMES_CONTROLLER.contains(reply.version) {
+        client.learned(Cluster::from_response(&reply.server, &response));
     }
     let known = std::mem::take(&mut response.topics).into_iter();
     let mut described: BTreeMap<_, _> = known.filter_map(described).collect();
     if let TopicSelection::Named(names) = topics {
-        let mut named = left_out(names);
+        let mut named = placeholders(names);
         for name in names {
             if let Some(topic) = described.remove(name) {
                 named.insert(name.clone(), topic);
-            } else if answer.version < CREATES_NO_TOPICS {
-                // All topics were asked for.
+            } else if reply.version < AUTO_CREATE_FLAG_VERSION {
+                // The request covered all topics, so this one does not exist.
                 let code = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
                 named.insert(
                     name.clone(),
@@ -197,11 +207,11 @@ pub(crate) async fn metadata(
     })
 }
 
-/// The first version of Metadata in which a topic can be asked for without creating it.
-const CREATES_NO_TOPICS: i16 = 4;
+/// The first Metadata version that can disable automatic topic creation.
+const AUTO_CREATE_FLAG_VERSION: i16 = 4;
 
 fn metadata_request(topics: &TopicSelection, version: i16) -> MetadataRequest {
-    let allow_auto_topic_creation = version < CREATES_NO_TOPICS;
+    let allow_auto_topic_creation = version < AUTO_CREATE_FLAG_VERSION;
     let topics = match topics {
         TopicSelection::Named(names) if !allow_auto_topic_creation => {
             let names = names.iter().map(|name| MetadataRequestTopic {
@@ -210,7 +220,7 @@ fn metadata_request(topics: &TopicSelection, version: i16) -> MetadataRequest {
             });
             Some(names.collect())
         }
-        // Version 0 takes an empty list for all.
+        // In version 0, an empty list means all topics.
         _ if version == 0 => Some(Vec::new()),
         _ => None,
     };
@@ -257,8 +267,8 @@ fn described_partition(partition: &MetadataResponsePartition) -> PartitionDescri
     }
 }
 
-/// A result for each name that an answer may leave out.
-pub(super) fn left_out<'a, T>(
+/// Creates a placeholder error for each name, in case the response omits it.
+pub(super) fn placeholders<'a, T>(
     names: impl IntoIterator<Item = &'a SmallString>,
 ) -> BTreeMap<SmallString, Result<T, ItemError>> {
     names

@@ -72,7 +72,7 @@ async fn records_come_once_in_order_within_a_session() {
         assert_eq!(values(&mut consumer).await.unwrap(), ["1", "2", "3"]);
         let fetches = log.fetches();
         assert_eq!(fetches[..3], [(0, 0, 1), (9, 1, 1), (9, 2, 0)]);
-        assert_eq!(cluster.broker(2).versions_of(ApiKey::FETCH), []);
+        assert_eq!(cluster.broker(2).versions_of(ApiKey::FETCH), [0_i16; 0]);
     }
 }
 

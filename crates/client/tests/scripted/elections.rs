@@ -72,7 +72,7 @@ async fn a_result_is_awaited_for_one_for_all_or_as_a_map() {
     expect!["a-2: PREFERRED_LEADER_NOT_AVAILABLE (80): The preferred leader was not available."]
         .assert_eq(&error.to_string());
     let error = result.partition(&partition("c", 0)).await.unwrap_err();
-    expect!["c-0 is not in the result: it was not asked for, needs no election, or does not exist"]
+    expect!["c-0 is not in the result: it was not requested, needs no election, or does not exist"]
         .assert_eq(&error.to_string());
     let error = result.all().await.unwrap_err();
     assert!(
@@ -130,8 +130,8 @@ async fn no_authorization_is_told_from_a_partitions_error() {
         texts += &format!("{error}\n");
     }
     expect![[r#"
-        broker-1:9092: not authorized to elect leaders (CLUSTER_AUTHORIZATION_FAILED (31)); it takes the ALTER permission on the cluster
-        broker-1:9092: not authorized to elect leaders (CLUSTER_AUTHORIZATION_FAILED (31)); it takes the ALTER permission on the cluster
+        broker-1:9092: not authorized to elect leaders (CLUSTER_AUTHORIZATION_FAILED (31)); the ALTER permission on the cluster is required
+        broker-1:9092: not authorized to elect leaders (CLUSTER_AUTHORIZATION_FAILED (31)); the ALTER permission on the cluster is required
     "#]].assert_eq(&texts);
 }
 
@@ -313,7 +313,7 @@ async fn what_was_decided_before_the_controller_ran_out_of_time_stands() {
         .partitions()
         .await
         .unwrap_err();
-    expect!["broker-1:9092: ElectLeaders (43) failed with REQUEST_TIMED_OUT (7); increase the timeout, or check the controllers' logs; 1 partition was decided before"].assert_eq(&error.to_string());
+    expect!["broker-1:9092: ElectLeaders (43) failed with REQUEST_TIMED_OUT (7); increase the timeout, or check the controllers' logs; 1 partition had already been processed"].assert_eq(&error.to_string());
     let ElectLeadersError::Call { decided, .. } = error else {
         panic!("{error:?}")
     };

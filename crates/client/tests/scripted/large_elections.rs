@@ -105,9 +105,9 @@ async fn a_long_list_is_asked_for_in_parts() {
 #[tokio::test(start_paused = true)]
 async fn what_earlier_parts_elected_is_told_when_a_later_one_fails() {
     let text = second_part_refused(ErrorCode::UNKNOWN_SERVER_ERROR).await;
-    expect!["broker-1:9092: ElectLeaders (43) failed with UNKNOWN_SERVER_ERROR (-1); 5000 partitions were decided before"].assert_eq(&text);
+    expect!["broker-1:9092: ElectLeaders (43) failed with UNKNOWN_SERVER_ERROR (-1); 5000 partitions had already been processed"].assert_eq(&text);
     let text = second_part_refused(ErrorCode::CLUSTER_AUTHORIZATION_FAILED).await;
-    expect!["broker-1:9092: not authorized: ElectLeaders (43) failed with CLUSTER_AUTHORIZATION_FAILED (31); 5000 partitions were decided before"].assert_eq(&text);
+    expect!["broker-1:9092: not authorized: ElectLeaders (43) failed with CLUSTER_AUTHORIZATION_FAILED (31); 5000 partitions had already been processed"].assert_eq(&text);
 }
 
 /// What is said of an election in two parts whose second one is refused.
@@ -178,5 +178,5 @@ async fn controllers_alone_cannot_name_the_partitions() {
         .await
         .unwrap();
     let text = outcome(&elect_all(&admin, ElectionType::Preferred)).await;
-    expect!["broker-1:9092: the controller refuses to elect all partitions of a cluster this large at once; connect to brokers, which know the partitions, or name them"].assert_eq(&text);
+    expect!["broker-1:9092: too many partitions for one cluster-wide election; connect to a broker, or list the partitions"].assert_eq(&text);
 }

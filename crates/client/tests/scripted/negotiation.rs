@@ -135,7 +135,10 @@ async fn an_unclean_election_never_becomes_a_preferred_one() {
 
     let text = outcome(&elect_all(&admin, ElectionType::Unclean)).await;
     expect!["broker-1:9092: this server supports ElectLeaders (43) in version 0, but version 1 or later is needed for an unclean election; upgrade the server"].assert_eq(&text);
-    assert_eq!(cluster.broker(1).versions_of(ApiKey::ELECT_LEADERS), []);
+    assert_eq!(
+        cluster.broker(1).versions_of(ApiKey::ELECT_LEADERS),
+        [0_i16; 0]
+    );
 
     let text = outcome(&elect_all(&admin, ElectionType::Preferred)).await;
     assert_eq!(text, "a-0: elected\n");

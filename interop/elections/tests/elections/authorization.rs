@@ -95,7 +95,7 @@ pub(crate) fn refused(context: &mut Context) {
     expect![[r#"
         --- errors
         error: no leader was elected
-          cause: 127.0.0.1:PORT: not authorized to elect leaders (CLUSTER_AUTHORIZATION_FAILED (31)); it takes the ALTER permission on the cluster
+          cause: 127.0.0.1:PORT: not authorized to elect leaders (CLUSTER_AUTHORIZATION_FAILED (31)); the ALTER permission on the cluster is required
           next step: This user is not authorized to elect leaders. Run as a user with ALTER on the cluster, or have an administrator grant it.
         --- exit status 1
     "#]].assert_eq(&one.shown());
@@ -103,7 +103,7 @@ pub(crate) fn refused(context: &mut Context) {
     expect![[r#"
         --- errors
         error: no leader was elected
-          cause: 127.0.0.1:PORT: not authorized to elect leaders (CLUSTER_AUTHORIZATION_FAILED (31)); it takes the ALTER permission on the cluster
+          cause: 127.0.0.1:PORT: not authorized to elect leaders (CLUSTER_AUTHORIZATION_FAILED (31)); the ALTER permission on the cluster is required
           next step: This user is not authorized to elect leaders. Run as a user with ALTER on the cluster, or have an administrator grant it.
         --- exit status 1
     "#]].assert_eq(&all.shown());

@@ -92,7 +92,7 @@ pub(crate) fn ten_thousand(context: &mut Context) {
     expect![[r#"
         --- errors
         error: no leader was elected
-          cause: 127.0.0.1:PORT: the controller refuses to elect all partitions of a cluster this large at once; connect to brokers, which know the partitions, or name them
+          cause: 127.0.0.1:PORT: too many partitions for one cluster-wide election; connect to a broker, or list the partitions
         --- exit status 1
     "#]].assert_eq(&null_list.shown());
     // An explicit list goes in requests that are small enough.

@@ -16,11 +16,11 @@ use crate::retry::Deadline;
 use crate::types::{TopicPartition, by_topic};
 use crate::{Bootstrap, ClientError};
 
-/// How often the partitions that need an election are looked up, while the controller still refuses
-/// to elect all at once: the broker that is asked may be behind.
+/// The maximum number of metadata lookups while the controller rejects a cluster-wide election as
+/// too large. One may not suffice, because a broker's metadata can be stale.
 const MAX_LOOKUPS: usize = 3;
 
-/// What a run has decided so far, for whoever stops it.
+/// The results so far, shared with the handle that can cancel the election.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Decided(Arc<Mutex<BTreeMap<TopicPartition, Result<(), PartitionError>>>>);
 
@@ -33,7 +33,7 @@ impl Decided {
     }
 }
 
-/// An election under way.
+/// An election in progress.
 pub(super) struct Run {
     client: Client,
     election: ElectionType,
@@ -60,74 +60,77 @@ impl Run {
         self,
         scope: ElectionScope,
     ) -> Result<BTreeMap<TopicPartition, Result<(), PartitionError>>, ElectLeadersError> {
-        let ended = match scope {
+        let outcome = match scope {
             ElectionScope::Partitions(partitions) => self.named(partitions).await,
-            ElectionScope::All => self.every().await,
+            ElectionScope::All => self.elect_all().await,
         };
         let decided = self.decided.lock().clone();
-        match ended {
+        match outcome {
             Ok(()) => Ok(decided),
-            Err(End::NotAuthorized { server, code }) if decided.is_empty() => {
+            Err(Abort::NotAuthorized { server, code }) if decided.is_empty() => {
                 Err(ElectLeadersError::NotAuthorized { server, code })
             }
-            // The permission was taken away between two requests: what the first elected stands.
-            Err(End::NotAuthorized { server, code }) => Err(ElectLeadersError::Call {
+            // The permission was revoked between two requests. Earlier elections remain in effect.
+            Err(Abort::NotAuthorized { server, code }) => Err(ElectLeadersError::Call {
                 cause: ClientError::from_response(ElectLeadersRequest::KEY, &server, code, None),
                 decided,
             }),
-            Err(End::TooManyPartitions { server }) => {
+            Err(Abort::TooManyPartitions { server }) => {
                 Err(ElectLeadersError::TooManyPartitions { server })
             }
-            Err(End::Failed(cause)) => Err(ElectLeadersError::Call { cause, decided }),
+            Err(Abort::Failed(cause)) => Err(ElectLeadersError::Call { cause, decided }),
         }
     }
 
-    /// Asks for all partitions at once; where that is refused since they are too many, for each
-    /// that needs it by name, and then for all again, in case a broker did not know of some.
-    async fn every(&self) -> Result<(), End> {
-        let mut ended = self.request(None).await;
+    /// Requests a cluster-wide election. If it is too large, elects the partitions by name and then
+    /// repeats the cluster-wide request, in case the broker's metadata missed some.
+    async fn elect_all(&self) -> Result<(), Abort> {
+        let mut outcome = self.request(None).await;
         for _ in 0..MAX_LOOKUPS {
-            match ended {
-                Err(End::Failed(error)) if is_too_large(&error) => self.looked_up(error).await?,
-                ended => return ended,
+            match outcome {
+                Err(Abort::Failed(error)) if is_too_large(&error) => {
+                    self.elect_from_metadata(error).await?
+                }
+                outcome => return outcome,
             }
-            ended = self.request(None).await;
+            outcome = self.request(None).await;
         }
-        ended
+        outcome
     }
 
     /// Elects every partition that needs it, by name.
-    async fn looked_up(&self, refusal: ClientError) -> Result<(), End> {
+    async fn elect_from_metadata(&self, refusal: ClientError) -> Result<(), Abort> {
         if let (Bootstrap::Controllers(_), ClientError::Server { server, .. }) =
             (&self.client.config().bootstrap, refusal)
         {
-            return Err(End::TooManyPartitions { server });
+            return Err(Abort::TooManyPartitions { server });
         }
         let known = metadata(&self.client, &TopicSelection::All, self.deadline).await;
         let mut partitions = Vec::new();
-        let known = known.map_err(End::Failed)?;
+        let known = known.map_err(Abort::Failed)?;
         for topic in known.topics.into_values().flatten() {
             let needing = topic
                 .topic_partitions()
-                .filter(|(_, known)| self.election.is_for(known));
+                .filter(|(_, known)| self.election.applies_to(known));
             partitions.extend(needing.map(|(partition, _)| partition));
         }
         self.named(partitions).await?;
-        // As in an answer for all partitions.
+        // A cluster-wide response omits these partitions too.
         self.decided
             .lock()
             .retain(|_, result| !matches!(result, Err(error) if error.is_election_not_needed()));
         Ok(())
     }
 
-    async fn named(&self, partitions: Vec<TopicPartition>) -> Result<(), End> {
+    async fn named(&self, partitions: Vec<TopicPartition>) -> Result<(), Abort> {
         let partitions: Vec<_> = partitions
             .into_iter()
             .collect::<BTreeSet<_>>()
             .into_iter()
             .collect();
         if partitions.is_empty() {
-            // An empty list is not a null one: nothing is elected. The server still authorizes.
+            // Unlike a null list, an empty list elects nothing. The server still checks
+            // authorization.
             return self.request(Some(&[])).await;
         }
         for batch in partitions.chunks(MAX_ELECTIONS_PER_REQUEST) {
@@ -136,16 +139,16 @@ impl Run {
         Ok(())
     }
 
-    async fn request(&self, partitions: Option<&[TopicPartition]>) -> Result<(), End> {
+    async fn request(&self, partitions: Option<&[TopicPartition]>) -> Result<(), Abort> {
         let mut call = Call::new(Route::Controller, Effect::Repeatable, self.deadline);
         if self.election == ElectionType::Unclean {
             call = call.needing(1, "an unclean election");
         }
         let election_type = self.election.wire();
         let topics = partitions.map(topics);
-        // What an answer elected stays elected when the request is sent again for the rest.
+        // Remember successes, because a retry reports them as ELECTION_NOT_NEEDED.
         let mut elected = BTreeSet::new();
-        let answer = call
+        let reply = call
             .make(
                 &self.client,
                 |_version, timeout_ms| ElectLeadersRequest {
@@ -165,20 +168,20 @@ impl Run {
             )
             .await;
         let mut known = self.decided.lock();
-        let ended = answer.map_err(End::Failed).and_then(|answer| {
+        let outcome = reply.map_err(Abort::Failed).and_then(|reply| {
             let undecided = ErrorCode::REQUEST_TIMED_OUT;
-            let decided = results(&answer.response)
+            let decided = results(&reply.response)
                 .filter(|(_, result)| !matches!(result, Err(error) if error.code == undecided));
-            let code = ErrorCode(answer.response.error_code);
-            let lifted = lifted_authorization(&answer.response);
+            let code = ErrorCode(reply.response.error_code);
+            let lifted = partition_authorization_error(&reply.response);
             match lifted.unwrap_or(code) {
                 ErrorCode::NONE => {
-                    known.extend(results(&answer.response));
-                    fill_in(&mut known, partitions);
+                    known.extend(results(&reply.response));
+                    add_omitted(&mut known, partitions);
                     Ok(())
                 }
-                code if is_authorization(code) => Err(End::NotAuthorized {
-                    server: answer.server,
+                code if is_authorization(code) => Err(Abort::NotAuthorized {
+                    server: reply.server,
                     code,
                 }),
                 code => {
@@ -186,9 +189,9 @@ impl Run {
                         known.extend(decided);
                     }
                     let api = ElectLeadersRequest::KEY;
-                    Err(End::Failed(ClientError::from_response(
+                    Err(Abort::Failed(ClientError::from_response(
                         api,
-                        &answer.server,
+                        &reply.server,
                         code,
                         None,
                     )))
@@ -196,12 +199,12 @@ impl Run {
             }
         });
         known.extend(elected.into_iter().map(|partition| (partition, Ok(()))));
-        ended
+        outcome
     }
 }
 
-/// Names each partition that was asked for and that the answer leaves out.
-fn fill_in(
+/// Adds an error for each requested partition that the response omits.
+fn add_omitted(
     known: &mut BTreeMap<TopicPartition, Result<(), PartitionError>>,
     partitions: Option<&[TopicPartition]>,
 ) {
@@ -212,8 +215,8 @@ fn fill_in(
     }
 }
 
-/// Why a run ended early.
-enum End {
+/// Why an election stopped early.
+enum Abort {
     NotAuthorized {
         server: ServerAddress,
         code: ErrorCode,
@@ -224,7 +227,7 @@ enum End {
     Failed(ClientError),
 }
 
-/// Whether the cluster may be larger than one operation of the controller can be.
+/// Whether the error may mean that the election exceeds the controller's record limit.
 fn is_too_large(error: &ClientError) -> bool {
     error.code() == Some(ErrorCode::POLICY_VIOLATION)
 }
@@ -276,8 +279,8 @@ fn verdict(response: &ElectLeadersResponse) -> Verdict {
     }
 }
 
-/// Version 0 has no code for the whole: a client without authorization finds it at each partition.
-fn lifted_authorization(response: &ElectLeadersResponse) -> Option<ErrorCode> {
+/// Version 0 has no top-level error code, and reports an authorization failure on each partition.
+fn partition_authorization_error(response: &ElectLeadersResponse) -> Option<ErrorCode> {
     if response.error_code != 0 {
         return None;
     }

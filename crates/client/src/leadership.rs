@@ -1,0 +1,80 @@
+//! Executes the plans of [`klamm_plan`] against a cluster. Requires the `leadership` feature.
+//!
+//! ```no_run
+//! use klamm_client::leadership::{self, ExecuteOptions, Executor, PlanFile, plan};
+//! use klamm_client::{Admin, BrokerId};
+//!
+//! # async fn drain(admin: &Admin) -> Result<(), Box<dyn std::error::Error>> {
+//! let mut file = PlanFile::open("drain-1.json")?;
+//! let cluster = leadership::read_cluster(admin).await?;
+//! let mut drain = plan::drain(&cluster, &[BrokerId(1)].into(), &[].into(), file.plan())?;
+//! if let Some(previous) = file.plan() {
+//!     drain.supersede(previous, &cluster)?;
+//! }
+//! drain.begin_apply(&cluster)?;
+//! file.save(&drain)?;
+//!
+//! let mut executor = Executor::new(admin, drain, cluster);
+//! let result = executor.run(ExecuteOptions::default(), |event| println!("{event:?}")).await;
+//! file.save(&executor.finish().plan)?;
+//! # Ok(result?)
+//! # }
+//! ```
+
+mod executor;
+mod file;
+mod state;
+mod waves;
+mod weights;
+
+use std::time::Duration;
+
+use klamm_plan::{Finding, PlanError};
+use thiserror::Error;
+
+pub use executor::{ExecuteOptions, Execution, Executor, Outcome};
+pub use file::{PlanFile, PlanFileError};
+pub use klamm_plan as plan;
+pub use state::{read_cluster, read_min_isr, read_quorum};
+pub use waves::{Event, Poller, Waves};
+pub use weights::{weigh_by_rate, weigh_by_size};
+
+use crate::{ClientError, ElectLeadersError};
+
+/// Why reading a cluster or executing a plan failed.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum LeadershipError {
+    /// A request failed.
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    /// An ElectLeaders request failed.
+    #[error(transparent)]
+    Election(#[from] ElectLeadersError),
+    /// The plan does not match the cluster.
+    #[error(transparent)]
+    Plan(#[from] PlanError),
+    /// A response lacks information that cannot safely be assumed.
+    #[error("failed to read {subject}: {cause}")]
+    Unreadable {
+        /// The missing information.
+        subject: String,
+        /// Why it is missing.
+        cause: String,
+    },
+    /// The cluster got worse between two waves.
+    #[error("the cluster got worse: {0}")]
+    Degraded(Finding),
+    /// The controller accepted changes that the brokers' metadata does not show.
+    #[error("the accepted changes did not appear in the brokers' metadata within {0:?}")]
+    Unconfirmed(Duration),
+}
+
+impl LeadershipError {
+    fn unreadable(subject: impl Into<String>, cause: impl ToString) -> Self {
+        Self::Unreadable {
+            subject: subject.into(),
+            cause: cause.to_string(),
+        }
+    }
+}

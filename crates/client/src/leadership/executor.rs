@@ -1,0 +1,320 @@
+//! Executes a plan wave by wave: read the cluster, reorder, elect, confirm.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::time::Duration;
+
+use klamm_plan::{Cluster, Move, Obstacle, Plan, Step, regression};
+use tokio::task::JoinSet;
+
+use super::state::{read_cluster, read_metadata};
+use super::{Event, LeadershipError, Poller, Waves};
+use crate::client::Route;
+use crate::{
+    Admin, ElectLeadersResult, ElectionScope, ElectionType, MAX_ELECTIONS_PER_REQUEST,
+    PartitionError, TopicPartition, TopicSelection,
+};
+
+/// How long a slow or unreachable broker may delay the end of a run.
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Options of [`Executor::run`].
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct ExecuteOptions {
+    /// The number of partitions per wave. The default is 1,000.
+    pub batch_size: NonZeroUsize,
+    /// The pause between waves.
+    pub pause: Duration,
+    /// How long to wait for replicas to catch up before the first wave.
+    pub wait: Duration,
+}
+
+impl Default for ExecuteOptions {
+    fn default() -> Self {
+        Self {
+            batch_size: NonZeroUsize::new(1_000).expect("not zero"),
+            pause: Duration::ZERO,
+            wait: Duration::ZERO,
+        }
+    }
+}
+
+/// The result of one move.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// The partition reached the planned state.
+    Changed,
+    /// The partition was already in the planned state.
+    NotNeeded,
+    /// The partition cannot reach the planned state.
+    Skipped(Obstacle),
+    /// The controller rejected the change.
+    Failed(PartitionError),
+    /// A request was sent, but its effect was not observed.
+    Unknown,
+    /// No request was sent.
+    Pending,
+}
+
+/// The result of executing a plan, completely or in part.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Execution {
+    /// The plan with its progress recorded.
+    pub plan: Plan,
+    /// The cluster before the execution.
+    pub before: Cluster,
+    /// The cluster as it was last observed.
+    pub after: Cluster,
+    /// One outcome for each of [`Plan::moves`].
+    pub outcomes: Vec<Outcome>,
+}
+
+/// Executes a [`Plan`] in its current direction.
+#[derive(Debug)]
+pub struct Executor<'a> {
+    admin: &'a Admin,
+    plan: Arc<Plan>,
+    before: Cluster,
+    current: Cluster,
+    /// The partitions named in a request so far, and the error that each received.
+    requested: BTreeMap<TopicPartition, Option<PartitionError>>,
+}
+
+impl<'a> Executor<'a> {
+    /// Creates an executor. `cluster` is the snapshot on which the plan was begun.
+    pub fn new(admin: &'a Admin, plan: Plan, cluster: Cluster) -> Self {
+        Self {
+            admin,
+            plan: Arc::new(plan),
+            before: cluster.clone(),
+            current: cluster,
+            requested: BTreeMap::new(),
+        }
+    }
+
+    /// Predicts the result without sending a request.
+    pub fn forecast(&self) -> Execution {
+        self.execution(self.plan.forecast(&self.current))
+    }
+
+    /// Changes the cluster. Errors of single partitions do not stop the run; see
+    /// [`Executor::finish`]. Dropping the future cancels the run, and a later run completes it.
+    pub async fn run(
+        &mut self,
+        options: ExecuteOptions,
+        mut notify: impl FnMut(Event),
+    ) -> Result<(), LeadershipError> {
+        self.wait_for_replicas(options.wait, &mut notify).await?;
+        let plan = Arc::clone(&self.plan);
+        let mut open: Vec<_> = plan.moves().iter().collect();
+        open.retain(|change| matches!(self.step(change), Step::Change { .. }));
+
+        let mut baseline = self.current.clone();
+        let mut waves = Waves::new(&open, options.batch_size, options.pause, notify);
+        while let Some(wave) = waves.next().await {
+            self.refresh().await?;
+            if let Some(finding) = regression(&baseline, &self.current) {
+                return Err(LeadershipError::Degraded(finding));
+            }
+            baseline.clone_from(&self.current);
+            // The controller's limit on records per operation applies to reassignments as well.
+            for batch in wave.chunks(MAX_ELECTIONS_PER_REQUEST) {
+                self.execute(batch).await?;
+            }
+            waves.finish(
+                wave.iter()
+                    .filter(|change| self.step(change) != Step::Done)
+                    .count(),
+            );
+        }
+        // Elections are the last records of a wave, so prefer one as the marker.
+        let is_election = |change| {
+            matches!(
+                plan.step(change, &baseline),
+                Step::Change { elect: true, .. }
+            )
+        };
+        let done = open
+            .into_iter()
+            .filter(|change| self.step(change) == Step::Done);
+        let last = done.max_by_key(|&change| is_election(change));
+        if let Some(last) = last {
+            self.wait_for_propagation(last).await;
+        }
+        Ok(())
+    }
+
+    /// Returns the result so far. Save its plan, so that a restore can detect foreign changes.
+    pub fn finish(self) -> Execution {
+        self.execution(self.current.clone())
+    }
+
+    fn execution(&self, after: Cluster) -> Execution {
+        let outcome = |change| match (
+            self.plan.step(change, &after),
+            self.requested.get(&id(change)),
+        ) {
+            (Step::Done, _) if self.plan.step(change, &self.before) == Step::Done => {
+                Outcome::NotNeeded
+            }
+            (Step::Done, _) => Outcome::Changed,
+            (Step::Blocked(obstacle), _) => Outcome::Skipped(obstacle),
+            (Step::Change { .. }, Some(Some(error))) => Outcome::Failed(error.clone()),
+            (Step::Change { .. }, Some(None)) => Outcome::Unknown,
+            (Step::Change { .. }, None) => Outcome::Pending,
+        };
+        let outcomes = self.plan.moves().iter().map(outcome).collect();
+        let mut plan = Plan::clone(&self.plan);
+        plan.record(&after);
+        Execution {
+            plan,
+            before: self.before.clone(),
+            after,
+            outcomes,
+        }
+    }
+
+    fn step(&self, change: &Move) -> Step {
+        self.plan.step(change, &self.current)
+    }
+
+    fn was_accepted(&self, id: &TopicPartition) -> bool {
+        self.requested.get(id) == Some(&None)
+    }
+
+    async fn refresh(&mut self) -> Result<(), LeadershipError> {
+        let cluster = read_cluster(self.admin).await?;
+        self.plan.verify_cluster(&cluster)?;
+        self.current = cluster;
+        Ok(())
+    }
+
+    async fn wait_for_replicas(
+        &mut self,
+        timeout: Duration,
+        notify: &mut impl FnMut(Event),
+    ) -> Result<(), LeadershipError> {
+        let mut poller = Poller::new(timeout);
+        loop {
+            // Use the forecast, because a drain can reorder a partition that it cannot yet move.
+            let expected = self.plan.forecast(&self.current);
+            let lags = |change: &&Move| {
+                matches!(
+                    self.plan.step(change, &expected),
+                    Step::Blocked(Obstacle::NotInSync(_))
+                )
+            };
+            let lagging = self.plan.moves().iter().filter(lags).count();
+            if lagging == 0 || !poller.tick().await {
+                return Ok(());
+            }
+            notify(Event::Waiting(lagging));
+            self.refresh().await?;
+        }
+    }
+
+    async fn execute(&mut self, batch: &[&Move]) -> Result<(), LeadershipError> {
+        let (mut orders, mut elections) = (BTreeMap::new(), BTreeSet::new());
+        for change in batch {
+            if let Step::Change { reorder, elect } = self.step(change) {
+                self.requested.insert(id(change), None);
+                orders.extend(reorder.then(|| (id(change), Some(self.plan.goal(change).to_vec()))));
+                elections.extend(elect.then(|| id(change)));
+            }
+        }
+        if !orders.is_empty() {
+            let results = self
+                .admin
+                .alter_partition_reassignments(&orders, Default::default())
+                .await?;
+            self.record_errors(results);
+        }
+        // After a failed reorder, an election would choose the old preferred replica.
+        elections.retain(|id| self.was_accepted(id));
+        if !elections.is_empty() {
+            let scope = ElectionScope::Partitions(elections.iter().cloned().collect());
+            let election = StopOnDrop(self.admin.elect_leaders(
+                ElectionType::Preferred,
+                scope,
+                Default::default(),
+            ));
+            self.record_errors(election.0.partitions().await?);
+        }
+        self.confirm(batch, &elections).await
+    }
+
+    fn record_errors(&mut self, results: BTreeMap<TopicPartition, Result<(), PartitionError>>) {
+        for (id, result) in results {
+            self.requested.insert(
+                id,
+                result.err().filter(|error| !error.is_election_not_needed()),
+            );
+        }
+    }
+
+    /// Waits until a broker's metadata shows the accepted changes.
+    async fn confirm(
+        &mut self,
+        batch: &[&Move],
+        elections: &BTreeSet<TopicPartition>,
+    ) -> Result<(), LeadershipError> {
+        let timeout = self.admin.deadline(None).total();
+        let mut poller = Poller::new(timeout);
+        let mut unconfirmed = batch.to_vec();
+        unconfirmed.retain(|change| self.was_accepted(&id(change)));
+        while !unconfirmed.is_empty() {
+            if !poller.tick().await {
+                return Err(LeadershipError::Unconfirmed(timeout));
+            }
+            let names: BTreeSet<_> = unconfirmed
+                .iter()
+                .map(|change| change.topic.clone())
+                .collect();
+            let seen =
+                read_metadata(self.admin, Route::Discovery, &TopicSelection::named(names)).await?;
+            unconfirmed.retain(|change| {
+                if let Some(new) = seen.partition(&change.topic, change.partition)
+                    && let Some(old) = self.current.partition_mut(&change.topic, change.partition)
+                {
+                    old.clone_from(new);
+                }
+                matches!(self.plan.step(change, &seen), Step::Change { reorder, .. } if reorder || elections.contains(&id(change)))
+            });
+        }
+        Ok(())
+    }
+
+    /// Gives all brokers time to learn of the last change, and hence of the earlier ones, so that
+    /// the next command does not plan from stale metadata. The changes are committed either way.
+    async fn wait_for_propagation(&self, last: &Move) {
+        let mut brokers = JoinSet::new();
+        for &broker in self.current.brokers.keys() {
+            let (admin, plan, last) = (self.admin.clone(), Arc::clone(&self.plan), last.clone());
+            brokers.spawn(async move {
+                let topic = TopicSelection::named([last.topic.clone()]);
+                let mut poller = Poller::new(PROPAGATION_TIMEOUT);
+                while let Ok(seen) = read_metadata(&admin, Route::Node(broker), &topic).await
+                    && plan.step(&last, &seen) != Step::Done
+                    && poller.tick().await
+                {}
+            });
+        }
+        let _ = tokio::time::timeout(PROPAGATION_TIMEOUT, brokers.join_all()).await;
+    }
+}
+
+fn id(change: &Move) -> TopicPartition {
+    TopicPartition::new(change.topic.clone(), change.partition)
+}
+
+/// Keeps a cancelled run from retrying its election in the background.
+struct StopOnDrop(ElectLeadersResult);
+
+impl Drop for StopOnDrop {
+    fn drop(&mut self) {
+        self.0.stop();
+    }
+}

@@ -1,0 +1,115 @@
+//! Pacing: waves of changes, and polling for their effect.
+
+use std::num::NonZeroUsize;
+use std::slice::Chunks;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::retry::Deadline;
+
+/// A progress notification.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Event {
+    /// This many partitions wait for a replica to catch up.
+    Waiting(usize),
+    /// The work was divided into waves.
+    Scheduled {
+        /// The number of waves.
+        waves: usize,
+        /// The number of partitions in all waves.
+        partitions: usize,
+    },
+    /// The next wave starts after this pause.
+    Pausing(Duration),
+    /// The next wave has started.
+    WaveStarted,
+    /// The current wave has finished.
+    WaveFinished {
+        /// The number of partitions in the wave.
+        partitions: usize,
+        /// How many of them failed.
+        failed: usize,
+    },
+}
+
+/// Yields partitions in waves, pauses between them, and reports progress.
+#[derive(Debug)]
+pub struct Waves<'a, T, F> {
+    remaining: Chunks<'a, T>,
+    current: &'a [T],
+    pause: Duration,
+    notify: F,
+}
+
+impl<'a, T, F: FnMut(Event)> Waves<'a, T, F> {
+    /// Divides `partitions` into waves of `size`.
+    pub fn new(partitions: &'a [T], size: NonZeroUsize, pause: Duration, mut notify: F) -> Self {
+        let remaining = partitions.chunks(size.get());
+        notify(Event::Scheduled {
+            waves: remaining.len(),
+            partitions: partitions.len(),
+        });
+        Self {
+            remaining,
+            current: &[],
+            pause,
+            notify,
+        }
+    }
+
+    /// Returns the next wave, after the pause unless it is the first.
+    pub async fn next(&mut self) -> Option<&'a [T]> {
+        if !self.current.is_empty() && self.remaining.len() > 0 && !self.pause.is_zero() {
+            (self.notify)(Event::Pausing(self.pause));
+            sleep(self.pause).await;
+        }
+        self.current = self.remaining.next()?;
+        (self.notify)(Event::WaveStarted);
+        Some(self.current)
+    }
+
+    /// Reports the end of the current wave.
+    pub fn finish(&mut self, failed: usize) {
+        (self.notify)(Event::WaveFinished {
+            partitions: self.current.len(),
+            failed,
+        });
+    }
+}
+
+/// Spaces out repeated metadata requests until a deadline.
+///
+/// Most changes are visible within milliseconds, so the interval starts short and grows with the
+/// time spent waiting. It is never shorter than the previous request took, which keeps a large
+/// response from occupying a broker more than half of the time.
+#[derive(Debug)]
+pub struct Poller {
+    deadline: Deadline,
+    last_poll: Instant,
+}
+
+impl Poller {
+    const MIN_INTERVAL: Duration = Duration::from_millis(1);
+    const MAX_INTERVAL: Duration = Duration::from_secs(1);
+
+    /// Starts the timeout.
+    pub fn new(timeout: Duration) -> Self {
+        Self {
+            deadline: Deadline::after(timeout),
+            last_poll: Instant::now(),
+        }
+    }
+
+    /// Sleeps until the next poll is due. Returns `false` if the timeout has already expired.
+    pub async fn tick(&mut self) -> bool {
+        if self.deadline.is_over() {
+            return false;
+        }
+        let interval = (self.deadline.elapsed() / 4).clamp(Self::MIN_INTERVAL, Self::MAX_INTERVAL);
+        sleep_until(self.deadline.within(interval.max(self.last_poll.elapsed()))).await;
+        self.last_poll = Instant::now();
+        true
+    }
+}
