@@ -4,12 +4,14 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use crate::broker::BrokerArgs;
+use crate::check::CheckArgs;
 use crate::controller::ControllerArgs;
 use crate::drill::DrillArgs;
 use crate::duration;
 use crate::elect::ElectArgs;
 use crate::explain::ExplainArgs;
 use crate::leaders::LeadersArgs;
+use crate::leadership::{ApplyArgs, BalanceArgs, DrainArgs, RestoreArgs, TransferArgs};
 use crate::server::ServerArgs;
 use crate::storage::{FormatArgs, InfoArgs, RandomUuidArgs};
 use crate::up::UpArgs;
@@ -41,6 +43,12 @@ pub(crate) struct Cli {
 pub(crate) enum Command {
     Elect(ElectArgs),
     Leaders(LeadersArgs),
+    Drain(DrainArgs),
+    Restore(RestoreArgs),
+    Transfer(TransferArgs),
+    Balance(BalanceArgs),
+    Apply(ApplyArgs),
+    Check(CheckArgs),
     Explain(ExplainArgs),
     Format(FormatArgs),
     Info(InfoArgs),

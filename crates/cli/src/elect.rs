@@ -7,7 +7,6 @@ mod election;
 mod file;
 mod outcome;
 mod plan;
-mod progress;
 mod render;
 mod report;
 mod request;

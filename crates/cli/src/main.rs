@@ -5,6 +5,7 @@ mod area;
 mod args;
 mod argv;
 mod broker;
+mod check;
 mod cluster;
 mod connect;
 mod controller;
@@ -13,11 +14,13 @@ mod duration;
 mod elect;
 mod errors;
 mod escape;
+mod execution;
 mod exit;
 mod explain;
 mod input;
 mod interrupt;
 mod leaders;
+mod leadership;
 mod logging;
 mod metadata;
 mod node;
@@ -60,6 +63,12 @@ fn main() -> ExitCode {
     let result = match &cli.command {
         Command::Elect(args) => elect::run(args, &out),
         Command::Leaders(args) => leaders::run(args, &out),
+        Command::Drain(args) => leadership::drain(args, &out),
+        Command::Restore(args) => leadership::restore(args, &out),
+        Command::Transfer(args) => leadership::transfer(args, &out),
+        Command::Balance(args) => leadership::balance(args, &out),
+        Command::Apply(args) => leadership::apply(args, &out),
+        Command::Check(args) => check::run(args, &out),
         Command::Explain(args) => explain::run(args, &out),
         Command::Format(args) => storage::format(args, &out),
         Command::Info(args) => storage::info(args, &out),

@@ -14,6 +14,8 @@ mod full_disk;
 mod inputs;
 mod interrupts;
 mod leaders;
+#[cfg(unix)]
+mod leadership;
 mod logging;
 mod misuse;
 mod server;

@@ -38,8 +38,8 @@ async fn all_partitions() {
 
         Partitions of all topics that each broker leads:
         BROKER  LEADS BEFORE  LEADS AFTER  CHANGE
-             1             0            2      +2
-             2             4            2      -2
+             1             0            2      +2  ++
+             2             4            2      -2  ██--
              3             0            0       0
 
         PREFERRED_LEADER_NOT_AVAILABLE (80): 1 partition
@@ -99,8 +99,8 @@ async fn one_partition_that_works_ends_with_0() {
 
         Partitions of the selected topics that each broker leads:
         BROKER  LEADS BEFORE  LEADS AFTER  CHANGE
-             1             0            1      +1
-             2             1            0      -1
+             1             0            1      +1  +
+             2             1            0      -1  -
 
         preferred election: 1 elected, 0 not needed, 0 failed
         --- stderr
@@ -113,7 +113,7 @@ async fn one_partition_that_works_ends_with_0() {
 
         Partitions of the selected topics that each broker leads:
         BROKER  LEADS BEFORE  LEADS AFTER  CHANGE
-             1             1            1       0
+             1             1            1       0  █
              2             0            0       0
 
         preferred election: 0 elected, 1 not needed, 0 failed
@@ -226,10 +226,10 @@ async fn dry_runs_change_nothing() {
         payments-0   would elect              2           1
 
         Partitions of all topics that each broker leads:
-        BROKER  LEADS BEFORE  WOULD LEAD  CHANGE
-             1             0           2      +2
-             2             4           2      -2
-             3             0           0       0
+        BROKER  LEADS BEFORE  LEADS AFTER  CHANGE
+             1             0            2      +2  ++
+             2             4            2      -2  ██--
+             3             0            0       0
 
         PREFERRED_LEADER_NOT_AVAILABLE (80): 1 partition
           orders.us-0: preferred broker 3 is down
@@ -291,7 +291,7 @@ async fn unclean_elections_warn_and_do_not_ask_scripts() {
         Partitions of all topics that each broker leads:
         BROKER  LEADS BEFORE  LEADS AFTER  CHANGE
              1             0            0       0
-             2             0            1      +1
+             2             0            1      +1  +
              3             0            0       0
 
         ELIGIBLE_LEADERS_NOT_AVAILABLE (83): 1 partition

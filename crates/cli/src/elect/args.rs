@@ -1,10 +1,9 @@
 use std::path::PathBuf;
-use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
-use crate::args::{ConnectionArgs, Format};
-use crate::duration;
+use crate::args::ConnectionArgs;
+use crate::execution::ExecutionArgs;
 use crate::patterns::TopicArg;
 
 use super::request::PartitionSet;
@@ -68,36 +67,12 @@ pub(crate) struct ElectArgs {
     #[arg(long, value_name = "FILE", help_heading = "Partitions")]
     pub(crate) path_to_json_file: Option<PathBuf>,
 
-    /// Show the expected changes without running the election.
-    #[arg(long, help_heading = "Pace")]
-    pub(crate) dry_run: bool,
+    /// Save the plan of a preferred election here, for 'klamm apply'.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) plan: Option<PathBuf>,
 
-    /// Elect in waves of this many partitions, so that not all clients move at once.
-    #[arg(
-        long,
-        value_name = "COUNT",
-        help_heading = "Pace",
-        value_parser = clap::value_parser!(u32).range(1..)
-    )]
-    pub(crate) batch_size: Option<u32>,
-
-    /// Wait this long between waves: 500ms, 10s, 1m.
-    #[arg(
-        long,
-        value_name = "DURATION",
-        help_heading = "Pace",
-        requires = "batch_size",
-        value_parser = duration::parse
-    )]
-    pub(crate) pause: Option<Duration>,
-
-    /// Skip the confirmation prompt for an unclean election.
-    #[arg(long)]
-    pub(crate) yes: bool,
-
-    /// Output format.
-    #[arg(long, value_name = "FORMAT", default_value = "table")]
-    pub(crate) output: Format,
+    #[command(flatten)]
+    pub(crate) execution: ExecutionArgs,
 
     #[command(flatten)]
     pub(crate) connection: ConnectionArgs,

@@ -1,15 +1,18 @@
 use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
 use std::time::Duration;
 
+use klamm_client::leadership::{Poller, Waves};
 use klamm_client::{
     Admin, ClientError, ElectLeadersError, ElectLeadersOptions, ElectionScope, ErrorCode,
     MAX_ELECTIONS_PER_REQUEST, PartitionDescription, PartitionError, TopicPartition,
 };
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
 use crate::cluster::Cluster;
 use crate::connect::{Target, client_problem};
 use crate::errors::Problem;
+use crate::execution::Progress;
 use crate::interrupt::{Interrupt, Interrupted};
 use crate::metadata::Elr;
 use crate::output::Output;
@@ -17,18 +20,11 @@ use crate::output::Output;
 use super::advice::{CHECK_CONTROLLER, advice_for_code};
 use super::args::ElectionType;
 use super::outcome::{Failure, Outcome};
-use super::plan::Plan;
-use super::progress::Progress;
 use super::request::Request;
 use super::run::describe;
 
 /// How long to wait for the elections to appear in broker metadata.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Bounds of the backoff between metadata polls. Most elections propagate within milliseconds, but
-/// a broker that is applying thousands should not be polled constantly.
-const MIN_POLL_BACKOFF: Duration = Duration::from_millis(1);
-const MAX_POLL_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Timeout of the final metadata request after a signal.
 const FINAL_METADATA_TIMEOUT: Duration = Duration::from_secs(1);
@@ -64,32 +60,32 @@ impl<'a> Election<'a> {
         }
     }
 
-    /// Runs the plan's waves. `planned` lists the partitions that the plan is known to cover.
-    pub(super) async fn execute(
-        &mut self,
-        plan: &Plan,
-        planned: &[TopicPartition],
-        interrupt: &mut Interrupt,
-    ) {
-        if plan.is_all && plan.waves.is_empty() {
-            self.wave(ElectionScope::All, planned, interrupt).await;
-            return;
+    /// Runs the election. `planned` lists the partitions that it is known to cover.
+    pub(super) async fn execute(&mut self, planned: &[TopicPartition], interrupt: &mut Interrupt) {
+        if self.request.uses_null_list() {
+            return self.wave(ElectionScope::All, planned, interrupt).await;
         }
-        let pause = self
-            .request
-            .waves
-            .map_or(Duration::ZERO, |waves| waves.pause);
-        let progress = Progress::new(self.out, plan.waves.len(), plan.count());
-        for (index, wave) in plan.waves.iter().enumerate() {
-            if index > 0 {
-                progress.pause(index, pause);
-                if let Err(interrupted) = interrupt.race(sleep(pause)).await {
+        if planned.is_empty() {
+            // An empty list is still sent, to check authorization. It must not become a null list,
+            // which would elect the partitions of all hidden topics at once.
+            return self
+                .wave(ElectionScope::Partitions(Vec::new()), planned, interrupt)
+                .await;
+        }
+        let size = self.request.batch_size.unwrap_or(NonZeroUsize::MAX);
+        let mut progress = Progress::new(self.out);
+        let mut waves = Waves::new(planned, size, self.request.pause, |event| {
+            progress.update(event)
+        });
+        while let Some(next) = interrupt.race(waves.next()).await.transpose() {
+            let wave = match next {
+                Ok(wave) => wave,
+                Err(interrupted) => {
                     self.interrupted = Some(interrupted);
                     break;
                 }
-            }
-            progress.start_wave(index + 1);
-            self.wave(ElectionScope::Partitions(wave.clone()), wave, interrupt)
+            };
+            self.wave(ElectionScope::Partitions(wave.to_vec()), wave, interrupt)
                 .await;
             if self.interrupted.is_some() || self.problem.is_some() {
                 break;
@@ -99,9 +95,8 @@ impl<'a> Election<'a> {
                     .get(*tp)
                     .is_some_and(|outcome| outcome.failure().is_some())
             };
-            progress.finish_wave(index + 1, wave.len(), wave.iter().filter(failed).count());
+            waves.finish(wave.iter().filter(failed).count());
         }
-        progress.clear();
     }
 
     async fn wave(
@@ -253,10 +248,8 @@ impl<'a> Election<'a> {
         if self.changed_nothing(before) {
             return Some(before.clone());
         }
-        let until = Instant::now() + PROPAGATION_TIMEOUT;
-        let mut wait = MIN_POLL_BACKOFF;
+        let mut poller = Poller::new(PROPAGATION_TIMEOUT);
         loop {
-            let start = Instant::now();
             let refresh = interrupt
                 .race(describe(self.admin, &self.request.scope, Elr::NotWanted))
                 .await;
@@ -270,15 +263,11 @@ impl<'a> Election<'a> {
                     return None;
                 }
             };
-            let took = start.elapsed();
-            if Instant::now() + wait >= until || self.has_propagated(before, &after) {
+            if self.has_propagated(before, &after)
+                || interrupt.race(poller.tick()).await != Ok(true)
+            {
                 return Some(after);
             }
-            if interrupt.race(sleep(wait)).await.is_err() {
-                return Some(after);
-            }
-            // Large metadata requests must not occupy the broker more than half of the time.
-            wait = (wait * 2).min(MAX_POLL_BACKOFF).max(took);
         }
     }
 

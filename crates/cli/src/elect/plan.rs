@@ -134,64 +134,29 @@ pub(crate) fn candidates(election: ElectionType, cluster: &Cluster) -> Vec<Topic
         .collect()
 }
 
-/// The ElectLeaders calls to make.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Plan {
-    /// Whether the scope is the whole cluster.
-    pub(crate) is_all: bool,
-    /// The partitions of each call. Empty if a single call with a null list elects all.
-    pub(crate) waves: Vec<Vec<TopicPartition>>,
+/// The listed partitions, or the candidates of a cluster-wide election as far as they are known.
+pub(crate) fn resolve(
+    request: &Request,
+    cluster: Option<&Cluster>,
+) -> Result<Vec<TopicPartition>, Problem> {
+    match (&request.scope, cluster) {
+        (Scope::Listed(partitions), _) => Ok(partitions.clone()),
+        (Scope::Selected(selection), Some(cluster)) => selected(selection, cluster),
+        (Scope::All, Some(cluster)) => Ok(candidates(request.election, cluster)),
+        _ => Ok(Vec::new()),
+    }
 }
 
-impl Plan {
-    /// Splits a request into waves. Patterns and cluster-wide waves need `cluster`.
-    pub(crate) fn new(request: &Request, cluster: Option<&Cluster>) -> Result<Self, Problem> {
-        let is_all = request.scope == Scope::All;
-        let partitions = match (&request.scope, cluster) {
-            (Scope::Listed(partitions), _) => partitions.clone(),
-            (Scope::Selected(selection), Some(cluster)) => selected(selection, cluster)?,
-            (Scope::All, Some(cluster)) if request.waves.is_some() => {
-                candidates(request.election, cluster)
-            }
-            _ => {
-                return Ok(Self {
-                    is_all,
-                    waves: Vec::new(),
-                });
-            }
-        };
-        let size = request
-            .waves
-            .map_or(partitions.len(), |waves| waves.size)
-            .max(1);
-        let waves: Vec<_> = partitions.chunks(size).map(<[_]>::to_vec).collect();
-        // An empty list is still sent, to check authorization. It must not become a null list,
-        // which would elect the partitions of all hidden topics at once.
-        let waves = if waves.is_empty() {
-            vec![Vec::new()]
-        } else {
-            waves
-        };
-        Ok(Self { is_all, waves })
-    }
-
-    /// How many partitions the waves have.
-    pub(crate) fn count(&self) -> usize {
-        self.waves.iter().map(Vec::len).sum()
-    }
-
-    /// The listed partitions, or the candidates of a cluster-wide election.
-    pub(crate) fn partitions_or_candidates(
-        &self,
-        election: ElectionType,
-        cluster: &Cluster,
-    ) -> Vec<TopicPartition> {
-        if self.is_all {
-            candidates(election, cluster)
-        } else {
-            self.waves.concat()
-        }
-    }
+/// Counts the partitions whose preferred replica is down or out of sync.
+pub(crate) fn count_lagging(partitions: &[TopicPartition], cluster: &Cluster) -> usize {
+    partitions
+        .iter()
+        .filter_map(|tp| cluster.partitions.get(tp))
+        .filter(|p| {
+            p.preferred_leader()
+                .is_some_and(|id| !is_valid(cluster, p, id))
+        })
+        .count()
 }
 
 fn selected(selection: &Selection, cluster: &Cluster) -> Result<Vec<TopicPartition>, Problem> {

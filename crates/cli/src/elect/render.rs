@@ -5,11 +5,12 @@ use serde::Serialize;
 
 use crate::args::Format;
 use crate::escape::json_line;
+use crate::execution::{BrokerRow, chart};
 use crate::table::{Align, Cell, Look, Style, Table, closing, plural, printable, wrapped};
 
 use super::advice::advice;
 use super::outcome::{Failure, NOT_ASKED, OUTCOME_UNKNOWN, Outcome};
-use super::report::{BrokerRow, Counts, Report, Row};
+use super::report::{Counts, Report, Row};
 
 /// Maximum number of partitions listed under an error or before the prompt.
 const MAX_NAMED: usize = 10;
@@ -41,7 +42,7 @@ fn table(report: &Report, look: Look) -> String {
         };
         let caption = format!("Partitions of {scope} that each broker leads:\n");
         out.push_str(&caption);
-        out.push_str(&leaders(brokers, report.dry_run, look));
+        out.push_str(&chart(brokers, look));
         out.push('\n');
     }
     let advice = failures(report, look);
@@ -121,38 +122,6 @@ fn partitions(report: &Report, look: Look) -> String {
         table.row(cells);
     }
     table.render(look)
-}
-
-fn leaders(brokers: &[BrokerRow], dry_run: bool, look: Look) -> String {
-    let after = if dry_run { "WOULD LEAD" } else { "LEADS AFTER" };
-    let mut table = Table::new(&[
-        ("BROKER", Align::Right),
-        ("LEADS BEFORE", Align::Right),
-        (after, Align::Right),
-        ("CHANGE", Align::Right),
-    ]);
-    for row in brokers {
-        let BrokerRow {
-            broker,
-            leaders_before,
-            leaders_after,
-        } = *row;
-        table.row(vec![
-            broker.into(),
-            leaders_before.into(),
-            leaders_after.into(),
-            change(leaders_before, leaders_after).into(),
-        ]);
-    }
-    table.render(look)
-}
-
-fn change(before: usize, after: usize) -> String {
-    match after.cmp(&before) {
-        std::cmp::Ordering::Less => format!("-{}", before - after),
-        std::cmp::Ordering::Equal => "0".to_owned(),
-        std::cmp::Ordering::Greater => format!("+{}", after - before),
-    }
 }
 
 /// Renders the failures, grouped by error and with advice.

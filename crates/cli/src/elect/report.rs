@@ -3,6 +3,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::cluster::Cluster;
+use crate::execution::BrokerRow;
 use klamm_client::{BrokerId, ErrorCode, TopicPartition};
 
 use super::advice::detail;
@@ -46,14 +47,6 @@ pub(crate) enum Leader {
     /// The partition is leaderless.
     None,
     Broker(i32),
-}
-
-/// A broker's leader count over the topics in scope.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct BrokerRow {
-    pub(crate) broker: i32,
-    pub(crate) leaders_before: usize,
-    pub(crate) leaders_after: usize,
 }
 
 /// The number of partitions with each outcome.
@@ -140,7 +133,7 @@ pub(crate) fn report(
         dry_run: false,
         interrupted,
         is_all: request.scope == Scope::All,
-        visible_only: request.scope == Scope::All && request.waves.is_some(),
+        visible_only: request.scope == Scope::All && request.batch_size.is_some(),
         rows: results.into_iter().map(row).collect(),
         brokers: before
             .zip(after)
@@ -192,13 +185,12 @@ pub(crate) fn dry_run(
 
 /// Compares leader counts. Both snapshots must cover the same topics.
 fn broker_rows(before: &Cluster, after: &Cluster) -> Vec<BrokerRow> {
-    let (leads_before, leads_after) = (before.leads(), after.leads());
-    let mut ids = before.broker_ids();
-    ids.extend(after.broker_ids());
-    let row = |broker: BrokerId| BrokerRow {
-        broker: broker.0,
-        leaders_before: leads_before.get(&broker).copied().unwrap_or(0),
-        leaders_after: leads_after.get(&broker).copied().unwrap_or(0),
+    let counts = |cluster: &Cluster| {
+        let mut counts = cluster.leads();
+        for id in cluster.broker_ids() {
+            counts.entry(id).or_default();
+        }
+        counts
     };
-    ids.into_iter().map(row).collect()
+    BrokerRow::compare(&counts(before), &counts(after))
 }

@@ -1,3 +1,4 @@
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
@@ -15,7 +16,10 @@ pub(crate) struct Request {
     pub(crate) election: ElectionType,
     pub(crate) scope: Scope,
     pub(crate) dry_run: bool,
-    pub(crate) waves: Option<Waves>,
+    pub(crate) batch_size: Option<NonZeroUsize>,
+    pub(crate) pause: Duration,
+    pub(crate) wait: Option<Duration>,
+    pub(crate) plan_file: Option<PathBuf>,
 }
 
 /// The partitions to elect.
@@ -38,15 +42,6 @@ pub(crate) struct Selection {
     pub(crate) partitions: PartitionSet,
 }
 
-/// Batching options.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Waves {
-    /// Partitions in a wave; at least 1.
-    pub(crate) size: usize,
-    /// The time between two waves.
-    pub(crate) pause: Duration,
-}
-
 impl Request {
     /// Validates the combination of flags, following Apache Kafka's tool.
     pub(crate) fn new(args: &ElectArgs) -> Result<Self, Problem> {
@@ -54,13 +49,25 @@ impl Request {
         let request = Self {
             election: args.election_type,
             scope,
-            dry_run: args.dry_run,
-            waves: args.batch_size.map(|size| Waves {
-                size: usize::try_from(size).unwrap_or(usize::MAX),
-                pause: args.pause.unwrap_or_default(),
-            }),
+            dry_run: args.execution.dry_run,
+            batch_size: args.execution.batch_size,
+            pause: args.execution.pause.unwrap_or_default(),
+            wait: args.execution.wait,
+            plan_file: args.plan.clone(),
         };
+        if request.election == ElectionType::Unclean
+            && (request.wait.is_some() || request.plan_file.is_some())
+        {
+            return Err(Problem::misuse(
+                "--wait and --plan require --election-type preferred",
+            ));
+        }
         Ok(request)
+    }
+
+    /// Whether a single request with a null partition list covers the whole cluster.
+    pub(crate) fn uses_null_list(&self) -> bool {
+        self.scope == Scope::All && self.batch_size.is_none()
     }
 
     /// Rejects options that need topic metadata, which controllers do not serve.
@@ -68,11 +75,13 @@ impl Request {
         let broker = "use --bootstrap-server with a broker";
         let (what, next) = match &self.scope {
             _ if self.dry_run => ("--dry-run", broker.to_owned()),
+            _ if self.wait.is_some() => ("--wait", broker.to_owned()),
+            _ if self.plan_file.is_some() => ("--plan", broker.to_owned()),
             Scope::Selected(_) => (
                 "a topic pattern, or --topic without partition numbers,",
                 format!("{broker}, or name topics and partitions"),
             ),
-            Scope::All if self.waves.is_some() => (
+            Scope::All if self.batch_size.is_some() => (
                 "--batch-size with --all-topic-partitions",
                 format!("{broker}, or leave --batch-size out"),
             ),

@@ -1,22 +1,26 @@
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::time::Duration;
 
+use klamm_client::leadership::{Event, Poller, read_cluster};
 use klamm_client::{Admin, ClientError, TopicPartition, TopicSelection};
 
 use crate::args::Format;
 use crate::cluster::Cluster;
 use crate::connect::{Target, client_problem};
 use crate::errors::Problem;
+use crate::execution::Progress;
 use crate::exit::Exit;
 use crate::input;
 use crate::interrupt::{Interrupt, Interrupted};
+use crate::leadership::{Journal, plan_problem, read_problem};
 use crate::metadata::{Elr, cluster};
 use crate::output::{Output, WriteError};
 
 use super::args::{ElectArgs, ElectionType};
 use super::election::Election;
 use super::file;
-use super::plan::Plan;
+use super::plan::{count_lagging, resolve};
 use super::render;
 use super::report::{Report, dry_run, report};
 use super::request::{Request, Scope};
@@ -64,7 +68,7 @@ async fn confirm(
         Some(forecast) => out.talk(&render::preview(forecast, out.talk_look())),
         None => out.talk("No forecast is available: controllers do not serve topic metadata."),
     }
-    if request.scope == Scope::All && request.waves.is_none() {
+    if request.uses_null_list() {
         out.talk(
             "The election covers every partition that is leaderless when it runs, including \
                   those of topics that this user cannot describe.",
@@ -92,7 +96,7 @@ async fn elect(
     target: &Target,
     out: &Output,
 ) -> Result<Exit, Problem> {
-    let format = args.output;
+    let format = args.execution.output;
     let risks_data = request.election == ElectionType::Unclean && !request.dry_run;
     if risks_data {
         out.warn(
@@ -102,13 +106,19 @@ async fn elect(
         );
     }
     // As with Apache Kafka's tool, scripts are not prompted.
-    let prompts = risks_data && !args.yes && out.can_ask();
+    let prompts = risks_data && !args.execution.yes && out.can_ask();
     let mut interrupt = Interrupt::new();
     let interrupted = |by| Problem::interrupted(by, "nothing was elected");
     let admin = interrupt
         .race(target.connect())
         .await
         .map_err(interrupted)??;
+    if let Some(timeout) = request.wait.filter(|_| !request.dry_run) {
+        interrupt
+            .race(wait_for_preferred(&admin, request, timeout, out))
+            .await
+            .map_err(interrupted)??;
+    }
     let before = if target.is_controllers() {
         None
     } else {
@@ -122,24 +132,23 @@ async fn elect(
             .map_err(interrupted)?;
         Some(described.map_err(|error| client_problem("failed to fetch metadata", &error))?)
     };
-    let plan = Plan::new(request, before.as_ref())?;
+    let planned = resolve(request, before.as_ref())?;
+    if let Some(path) = &request.plan_file {
+        interrupt
+            .race(save_plan(&admin, &planned, path))
+            .await
+            .map_err(interrupted)??;
+    }
     if let (true, Some(before)) = (request.dry_run, &before) {
-        let waves = plan.waves.len();
-        let report = dry_run(
-            request,
-            &plan.partitions_or_candidates(request.election, before),
-            before,
-        );
-        show(&report, format, out)?;
+        show(&dry_run(request, &planned, before), format, out)?;
+        let waves = request
+            .batch_size
+            .map_or(1, |size| planned.len().div_ceil(size.get()));
         if waves > 1 {
             out.talk(&format!("It would take {waves} waves."));
         }
         return Ok(Exit::Done);
     }
-    let planned = match &before {
-        Some(before) => plan.partitions_or_candidates(request.election, before),
-        None => plan.waves.concat(),
-    };
     if prompts {
         let forecast = before
             .as_ref()
@@ -147,7 +156,7 @@ async fn elect(
         confirm(request, forecast, &mut interrupt, out).await?;
     }
     let mut election = Election::new(target, &admin, request, out);
-    election.execute(&plan, &planned, &mut interrupt).await;
+    election.execute(&planned, &mut interrupt).await;
     election.mark_unrequested(&planned);
     if election.results.is_empty() {
         if let Some(by) = election.interrupted {
@@ -181,6 +190,39 @@ async fn elect(
         None if election.problem.is_some() || report.counts().failed > 0 => Exit::Failed,
         None => Exit::Done,
     })
+}
+
+/// Polls until the preferred replicas are in sync or the timeout expires.
+async fn wait_for_preferred(
+    admin: &Admin,
+    request: &Request,
+    timeout: Duration,
+    out: &Output,
+) -> Result<(), Problem> {
+    let (mut poller, mut progress) = (Poller::new(timeout), Progress::new(out));
+    loop {
+        let cluster = describe(admin, &request.scope, Elr::NotWanted)
+            .await
+            .map_err(|error| client_problem("failed to fetch metadata", &error))?;
+        let lagging = count_lagging(&resolve(request, Some(&cluster))?, &cluster);
+        if lagging == 0 || !poller.tick().await {
+            return Ok(());
+        }
+        progress.update(Event::Waiting(lagging));
+    }
+}
+
+/// Saves the election for `klamm apply`. There is nothing to restore, so progress is not recorded.
+async fn save_plan(admin: &Admin, planned: &[TopicPartition], path: &Path) -> Result<(), Problem> {
+    let mut journal = Journal::open(path)?;
+    let cluster = read_cluster(admin).await.map_err(read_problem)?;
+    let mut plan = klamm_plan::elect(
+        &cluster,
+        planned.iter().map(|tp| (&*tp.topic, tp.partition.0)),
+    )
+    .map_err(plan_problem)?;
+    journal.admit(&mut plan, &cluster)?;
+    journal.save(&plan)
 }
 
 /// Fetches the state before the election. The ELR needs a slower, paginated API, so it is fetched

@@ -23,6 +23,12 @@ fn help_texts() {
     expect_file!["../../tests/snapshots/help.txt"].assert_eq(&help(&[]));
     expect_file!["../../tests/snapshots/help-elect.txt"].assert_eq(&help(&["elect"]));
     expect_file!["../../tests/snapshots/help-leaders.txt"].assert_eq(&help(&["leaders"]));
+    expect_file!["../../tests/snapshots/help-drain.txt"].assert_eq(&help(&["drain"]));
+    expect_file!["../../tests/snapshots/help-restore.txt"].assert_eq(&help(&["restore"]));
+    expect_file!["../../tests/snapshots/help-transfer.txt"].assert_eq(&help(&["transfer"]));
+    expect_file!["../../tests/snapshots/help-balance.txt"].assert_eq(&help(&["balance"]));
+    expect_file!["../../tests/snapshots/help-apply.txt"].assert_eq(&help(&["apply"]));
+    expect_file!["../../tests/snapshots/help-check.txt"].assert_eq(&help(&["check"]));
     expect_file!["../../tests/snapshots/help-explain.txt"].assert_eq(&help(&["explain"]));
     expect_file!["../../tests/snapshots/help-format.txt"].assert_eq(&help(&["format"]));
     expect_file!["../../tests/snapshots/help-info.txt"].assert_eq(&help(&["info"]));
@@ -44,6 +50,12 @@ fn man_pages() {
         "klamm",
         "klamm-elect",
         "klamm-leaders",
+        "klamm-drain",
+        "klamm-restore",
+        "klamm-transfer",
+        "klamm-balance",
+        "klamm-apply",
+        "klamm-check",
         "klamm-explain",
         "klamm-format",
         "klamm-info",
@@ -60,9 +72,9 @@ fn man_pages() {
     expect_file!["../../tests/snapshots/klamm.1"].assert_eq(&pages[0].text);
     expect_file!["../../tests/snapshots/klamm-elect.1"].assert_eq(&pages[1].text);
     expect_file!["../../tests/snapshots/klamm-leaders.1"].assert_eq(&pages[2].text);
-    expect_file!["../../tests/snapshots/klamm-explain.1"].assert_eq(&pages[3].text);
-    expect_file!["../../tests/snapshots/klamm-format.1"].assert_eq(&pages[4].text);
-    expect_file!["../../tests/snapshots/klamm-info.1"].assert_eq(&pages[5].text);
+    expect_file!["../../tests/snapshots/klamm-explain.1"].assert_eq(&pages[9].text);
+    expect_file!["../../tests/snapshots/klamm-format.1"].assert_eq(&pages[10].text);
+    expect_file!["../../tests/snapshots/klamm-info.1"].assert_eq(&pages[11].text);
 }
 
 #[test]

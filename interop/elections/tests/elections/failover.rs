@@ -68,10 +68,10 @@ pub(crate) fn preferred_after_a_restart(context: &mut Context) {
         orders-4   would elect              1           2
 
         Partitions of all topics that each broker leads:
-        BROKER  LEADS BEFORE  WOULD LEAD  CHANGE
-             1             3           2      -1
-             2             0           2      +2
-             3             3           2      -1
+        BROKER  LEADS BEFORE  LEADS AFTER  CHANGE
+             1             3            2      -1  ██-
+             2             0            2      +2  ++
+             3             3            2      -1  ██-
 
         dry run of the preferred election, nothing was changed: 2 would be elected, 0 not needed, 0 would fail
         --- errors
@@ -87,9 +87,9 @@ pub(crate) fn preferred_after_a_restart(context: &mut Context) {
 
         Partitions of all topics that each broker leads:
         BROKER  LEADS BEFORE  LEADS AFTER  CHANGE
-             1             3            2      -1
-             2             0            2      +2
-             3             3            2      -1
+             1             3            2      -1  ██-
+             2             0            2      +2  ++
+             3             3            2      -1  ██-
 
         preferred election: 2 elected, 0 not needed, 0 failed
         --- exit status 0
@@ -114,9 +114,9 @@ pub(crate) fn preferred_after_a_restart(context: &mut Context) {
         --- output
         Partitions of all topics that each broker leads:
         BROKER  LEADS BEFORE  LEADS AFTER  CHANGE
-             1             2            2       0
-             2             2            2       0
-             3             2            2       0
+             1             2            2       0  ██
+             2             2            2       0  ██
+             3             2            2       0  ██
 
         preferred election: no partition needs one
         --- exit status 0
@@ -157,7 +157,7 @@ pub(crate) fn unknown(context: &mut Context) {
 
         Partitions of the selected topics that each broker leads:
         BROKER  LEADS BEFORE  LEADS AFTER  CHANGE
-             1             1            1       0
+             1             1            1       0  █
              2             0            0       0
              3             0            0       0
 
@@ -244,7 +244,7 @@ pub(crate) fn preferred_replica_down_said(context: &mut Context) {
 
         Partitions of the selected topics that each broker leads:
         BROKER  LEADS BEFORE  LEADS AFTER  CHANGE
-             1             1            1       0
+             1             1            1       0  █
              2             0            0       0
              3             0            0       0
 

@@ -138,7 +138,7 @@ pub(crate) fn unclean_by_klamm(context: &mut Context) {
         BROKER  LEADS BEFORE  LEADS AFTER  CHANGE
              1             0            0       0
              2             0            0       0
-             3             0            1      +1
+             3             0            1      +1  +
 
         unclean election: 1 elected, 0 not needed, 0 failed
         --- errors

@@ -88,8 +88,8 @@ fn tables() {
 
             Partitions of the selected topics that each broker leads:
             BROKER  LEADS BEFORE  LEADS AFTER  CHANGE
-                 1            10           12      +2
-                 2             4            2      -2
+                 1            10           12      +2  ██████████++
+                 2             4            2      -2  ██--
                  3             0            0       0
 
             CLUSTER_AUTHORIZATION_FAILED (31): 1 partition
@@ -131,8 +131,8 @@ fn tables_of_successes_have_no_error_column() {
 
             Partitions of the selected topics that each broker leads:
             BROKER  LEADS BEFORE  LEADS AFTER  CHANGE
-                 1            10           12      +2
-                 2             4            2      -2
+                 1            10           12      +2  ██████████++
+                 2             4            2      -2  ██--
                  3             0            0       0
 
             preferred election: 1 elected, 0 not needed, 0 failed
@@ -179,8 +179,8 @@ fn narrow_terminals_with_colours() {
 
             Partitions of the selected topics that each broker leads:
             ^[1mBROKER^[0m  ^[1mLEADS BEFORE^[0m  ^[1mLEADS AFTER^[0m  ^[1mCHANGE^[0m
-                 1            10           12      +2
-                 2             4            2      -2
+                 1            10           12      +2  ██████████++
+                 2             4            2      -2  ██--
                  3             0            0       0
 
             ^[31mCLUSTER_AUTHORIZATION_FAILED (31): 1 partition^[0m
@@ -234,7 +234,6 @@ fn dry_runs_say_would() {
         payments-7   would fail               2           2  CLUSTER_AUTHORIZATION_FAILED (31)
         payments-8   would fail               2           1  OUTCOME_UNKNOWN
         payments-9   would fail               2           2  NOT_ASKED
-        BROKER  LEADS BEFORE  WOULD LEAD  CHANGE
         dry run of the preferred election, nothing was changed: 1 would be elected, 1 not needed, 5 would fail"#]].assert_eq(&lines.join("\n"));
 }
 

@@ -206,7 +206,7 @@ fn connections_and_pace() {
             --all-topic-partitions --pause 1s
               error: the following required arguments were not provided:
             --all-topic-partitions --batch-size 0
-              error: invalid value '0' for '--batch-size <COUNT>': 0 is not in 1..=4294967295
+              error: invalid value '0' for '--batch-size <COUNT>': must be a whole number of at least 1
             --all-topic-partitions --batch-size 5 --pause 10
               error: invalid value '10' for '--pause <DURATION>': the unit is missing: use 10ms or 10s
             --all-topic-partitions --timeout 0s
@@ -222,11 +222,8 @@ fn connections_and_pace() {
         .map(|args| Request::new(&args).expect("a request"))
         .expect("arguments");
     assert_eq!(
-        request.waves,
-        Some(Waves {
-            size: 5,
-            pause: Duration::from_secs(10)
-        })
+        (request.batch_size, request.pause),
+        (NonZeroUsize::new(5), Duration::from_secs(10))
     );
     assert_eq!(request.election, ElectionType::Unclean);
 }

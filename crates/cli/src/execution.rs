@@ -1,0 +1,48 @@
+//! The flags, progress display and chart shared by all commands that change leadership.
+
+mod chart;
+mod progress;
+
+use std::num::NonZeroUsize;
+use std::time::Duration;
+
+use clap::Args;
+
+pub(crate) use chart::{BrokerRow, chart};
+pub(crate) use progress::Progress;
+
+use crate::args::Format;
+use crate::duration;
+
+#[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Execution")]
+pub(crate) struct ExecutionArgs {
+    /// Show what would change, without changing the cluster.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+
+    /// Change this many partitions per wave, so that clients do not all move at once.
+    #[arg(long, value_name = "COUNT", value_parser = batch_size)]
+    pub(crate) batch_size: Option<NonZeroUsize>,
+
+    /// Pause between waves: 500ms, 10s, 1m.
+    #[arg(long, value_name = "DURATION", requires = "batch_size", value_parser = duration::parse)]
+    pub(crate) pause: Option<Duration>,
+
+    /// First wait up to this long for the new leaders to be in sync. A dry run does not wait.
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    pub(crate) wait: Option<Duration>,
+
+    /// Do not prompt for confirmation. There is no prompt without a terminal.
+    #[arg(long)]
+    pub(crate) yes: bool,
+
+    /// Output format.
+    #[arg(long, value_name = "FORMAT", default_value = "table")]
+    pub(crate) output: Format,
+}
+
+fn batch_size(text: &str) -> Result<NonZeroUsize, &'static str> {
+    text.parse()
+        .map_err(|_| "must be a whole number of at least 1")
+}

@@ -1,0 +1,222 @@
+//! The steps that all plan commands share: connect, plan, confirm, save, execute, report.
+
+use std::path::Path;
+use std::time::Duration;
+
+use klamm_client::Admin;
+use klamm_client::leadership::{
+    ExecuteOptions, Execution, Executor, LeadershipError, read_cluster,
+};
+use klamm_plan::{Cluster, Plan, State};
+
+use super::args::CommonArgs;
+use super::render::Report;
+use super::{Journal, plan_problem};
+use crate::args::{ConnectionArgs, Format};
+use crate::connect::{Target, client_problem};
+use crate::errors::Problem;
+use crate::execution::{ExecutionArgs, Progress};
+use crate::exit::Exit;
+use crate::interrupt::Interrupt;
+use crate::output::{Output, WriteError};
+
+const DEFAULT_RESTORE_WAIT: Duration = Duration::from_secs(300);
+const UNCHANGED: &str = "nothing was changed";
+
+/// Where a command's plan comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Source {
+    /// A planner.
+    New,
+    /// The plan file.
+    Stored,
+    /// The plan file, executed backwards.
+    Reversed,
+}
+
+pub(super) struct Session<'a> {
+    source: Source,
+    journal: Option<Journal<'a>>,
+    target: Target,
+    args: &'a ExecutionArgs,
+    out: &'a Output,
+}
+
+impl<'a> Session<'a> {
+    pub(super) fn new(
+        source: Source,
+        path: Option<&'a Path>,
+        args: &'a CommonArgs,
+        out: &'a Output,
+    ) -> Result<Self, Problem> {
+        Ok(Self {
+            source,
+            target: broker_target(&args.connection, out)?,
+            journal: path.map(Journal::open).transpose()?,
+            args: &args.execution,
+            out,
+        })
+    }
+
+    pub(super) fn run_stored(self) -> Result<Exit, Problem> {
+        let journal = self.journal.as_ref().expect("the command requires a file");
+        let Some(plan) = journal.stored().cloned() else {
+            return Err(
+                Problem::misuse(format!("plan {} does not exist", journal.path.display()))
+                    .next("pass a file that was saved with --plan"),
+            );
+        };
+        self.run(async |_, _, _| Ok(plan))
+    }
+
+    /// Runs the command. `planner` receives the cluster and the stored plan, if there is one.
+    pub(super) fn run(
+        mut self,
+        planner: impl AsyncFnOnce(&Admin, &Cluster, Option<&Plan>) -> Result<Plan, Problem>,
+    ) -> Result<Exit, Problem> {
+        crate::block_on(async {
+            let mut interrupt = Interrupt::new();
+            let interrupted = |by| Problem::interrupted(by, UNCHANGED);
+            let admin = interrupt
+                .race(self.target.connect())
+                .await
+                .map_err(interrupted)??;
+            let prepared = interrupt.race(async {
+                let cluster = read_cluster(&admin).await.map_err(read_problem)?;
+                let plan = planner(
+                    &admin,
+                    &cluster,
+                    self.journal.as_ref().and_then(Journal::stored),
+                )
+                .await?;
+                self.prepare(&admin, plan, cluster).await
+            });
+            match prepared.await.map_err(interrupted)?? {
+                Some(executor) => self.execute(executor, &mut interrupt).await,
+                None => Ok(Exit::Done),
+            }
+        })
+    }
+
+    /// Does everything that precedes the first change. Returns `None` if that completes the command.
+    async fn prepare<'b>(
+        &mut self,
+        admin: &'b Admin,
+        mut plan: Plan,
+        cluster: Cluster,
+    ) -> Result<Option<Executor<'b>>, Problem> {
+        plan.verify_cluster(&cluster).map_err(plan_problem)?;
+        if let (Source::New, Some(journal)) = (self.source, &mut self.journal) {
+            journal.admit(&mut plan, &cluster)?;
+            if self.args.dry_run {
+                journal.save_draft(&plan, self.out)?;
+            }
+        }
+        match (self.source, plan.state()) {
+            // A second restore could undo a later drain that happens to have the same targets.
+            (Source::Reversed, State::Restored) => {
+                self.out.talk("the plan has already been restored");
+                self.show(&Report::empty("restore", self.args.dry_run))?;
+                return Ok(None);
+            }
+            (Source::Reversed, _) => plan.begin_restore(&cluster).map_err(plan_problem)?,
+            _ => plan.begin_apply(&cluster).map_err(plan_problem)?,
+        }
+        let executor = Executor::new(admin, plan.clone(), cluster);
+        if self.args.dry_run {
+            self.show(&Report::new(&executor.forecast(), true))?;
+            return Ok(None);
+        }
+        if !self.args.yes && self.out.can_ask() {
+            self.confirm(&executor.forecast()).await?;
+        }
+        self.save(&plan)?;
+        Ok(Some(executor))
+    }
+
+    async fn confirm(&self, forecast: &Execution) -> Result<(), Problem> {
+        let Some(preview) = Report::new(forecast, true).preview(self.out.talk_look()) else {
+            return Ok(());
+        };
+        self.out.talk(&preview);
+        if self.out.confirm("Continue?").await {
+            return Ok(());
+        }
+        Err(Problem::failure(UNCHANGED).because("the plan was not confirmed"))
+    }
+
+    async fn execute(
+        &mut self,
+        mut executor: Executor<'_>,
+        interrupt: &mut Interrupt,
+    ) -> Result<Exit, Problem> {
+        let mut options = ExecuteOptions::default();
+        options.batch_size = self.args.batch_size.unwrap_or(options.batch_size);
+        options.pause = self.args.pause.unwrap_or_default();
+        let default_wait = (self.source == Source::Reversed).then_some(DEFAULT_RESTORE_WAIT);
+        options.wait = self.args.wait.or(default_wait).unwrap_or_default();
+
+        let mut progress = Progress::new(self.out);
+        let result = interrupt
+            .race(executor.run(options, move |event| progress.update(event)))
+            .await;
+        let execution = executor.finish();
+        let saved = self.save(&execution.plan);
+        let mut report = Report::new(&execution, false);
+        report.interrupted = result.is_err();
+        let written = saved.and(self.show(&report));
+
+        let what = "the plan is incomplete";
+        let stopped = match result {
+            Ok(Ok(())) if report.is_complete() => return written.map(|()| Exit::Done),
+            Ok(Ok(())) => return written.map(|()| Exit::Failed),
+            Ok(Err(error)) => Problem::failure(what).because(error.to_string()),
+            Err(by) => Problem::interrupted(by, what),
+        };
+        if let Err(problem) = written {
+            self.out.problem(&problem);
+        }
+        Err(stopped.next("run 'klamm check', then repeat this command to finish"))
+    }
+
+    fn save(&mut self, plan: &Plan) -> Result<(), Problem> {
+        self.journal
+            .as_mut()
+            .map_or(Ok(()), |journal| journal.save(plan))
+    }
+
+    fn show(&self, report: &Report<'_>) -> Result<(), Problem> {
+        let written = self
+            .out
+            .results(&report.render(self.args.output, self.out.look()));
+        if self.args.output != Format::Table || written.is_err() {
+            self.out
+                .talk(report.summary(self.out.talk_look()).trim_end());
+        }
+        match written {
+            Ok(()) | Err(WriteError::Closed) => Ok(()),
+            Err(WriteError::Problem(problem)) => Err(problem),
+        }
+    }
+}
+
+/// Resolves the connection arguments of a command that needs topic metadata.
+pub(crate) fn broker_target(args: &ConnectionArgs, out: &Output) -> Result<Target, Problem> {
+    let target = Target::new(args, out)?;
+    if target.is_controllers() {
+        return Err(
+            Problem::misuse("this command does not work with controllers")
+                .because("controllers do not serve topic metadata")
+                .next("use --bootstrap-server with a broker"),
+        );
+    }
+    Ok(target)
+}
+
+pub(crate) fn read_problem(error: LeadershipError) -> Problem {
+    let what = "failed to read the cluster's state";
+    match error {
+        LeadershipError::Client(error) => client_problem(what, &error),
+        error => Problem::failure(what).because(error.to_string()),
+    }
+}

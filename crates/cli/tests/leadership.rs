@@ -1,0 +1,589 @@
+//! The plan commands and `klamm check` against an embedded cluster.
+
+#![allow(clippy::unwrap_used, reason = "test helpers")]
+
+use std::fs;
+use std::time::Duration;
+
+use expect_test::expect;
+use klamm_client::leadership::{Poller, read_cluster};
+use klamm_client::{
+    Admin, Bootstrap, BrokerId, ClientConfig, NewTopic, Placement, Producer, ProducerRecord,
+    ServerAddress, TopicPartition,
+};
+use klamm_plan::{Cluster, Partition};
+use klamm_server::EmbeddedCluster;
+use serde_json::Value;
+use tokio::io::AsyncReadExt;
+use tokio::process::Child;
+
+use crate::support::{ENTER, Signal, Terminal, finish, klamm, signal, start};
+
+const PATIENCE: Duration = Duration::from_secs(120);
+const EVEN: &[&[i32]] = &[
+    &[1, 2, 3],
+    &[2, 3, 1],
+    &[3, 1, 2],
+    &[1, 3, 2],
+    &[2, 1, 3],
+    &[3, 2, 1],
+];
+const SKEWED: &[&[i32]] = &[&[1, 2, 3] as &[i32]; 12];
+
+/// Three brokers and a topic `t`. In commands, `@` stands for a scratch directory.
+struct Fixture {
+    cluster: EmbeddedCluster,
+    config: ClientConfig,
+    admin: Admin,
+}
+
+fn ids(ids: &[i32]) -> Vec<BrokerId> {
+    ids.iter().copied().map(BrokerId).collect()
+}
+
+fn config(servers: &str) -> ClientConfig {
+    ClientConfig::new(Bootstrap::Brokers(
+        ServerAddress::parse_list(servers).unwrap(),
+    ))
+}
+
+impl Fixture {
+    async fn new(assignment: &[&[i32]]) -> Self {
+        let builder = EmbeddedCluster::builder()
+            .property("min.insync.replicas", "2")
+            .property("broker.rack", "east");
+        let cluster = builder.start().await.unwrap();
+        let config = config(&cluster.bootstrap_servers());
+        let admin = Admin::connect(config.clone()).await.unwrap();
+        let fixture = Self {
+            cluster,
+            config,
+            admin,
+        };
+        fixture.create("t", assignment).await;
+        fixture
+    }
+
+    async fn create(&self, name: &str, assignment: &[&[i32]]) {
+        let placement = Placement::Assigned(assignment.iter().copied().map(ids).collect());
+        let topics = [NewTopic {
+            placement,
+            ..NewTopic::new(name, 1, 1)
+        }];
+        assert!(
+            self.admin
+                .create_topics(&topics, Default::default())
+                .await
+                .unwrap()[name]
+                .is_ok()
+        );
+        self.wait(|cluster| cluster.topics.contains_key(name)).await;
+    }
+
+    /// Waits until every running broker's metadata satisfies the condition.
+    async fn wait(&self, condition: impl Fn(&Cluster) -> bool) {
+        let mut poller = Poller::new(PATIENCE);
+        for server in self.cluster.bootstrap_servers().split(',') {
+            let admin = Admin::connect(config(server)).await.unwrap();
+            while !condition(&read_cluster(&admin).await.unwrap()) {
+                assert!(
+                    poller.tick().await,
+                    "timed out at {:?}",
+                    self.partitions().await
+                );
+            }
+        }
+    }
+
+    async fn kill(&mut self, id: i32) {
+        self.cluster.kill_broker(BrokerId(id)).await.unwrap();
+        self.wait(|cluster| !cluster.brokers.contains_key(&BrokerId(id)))
+            .await;
+    }
+
+    async fn revive(&mut self, id: i32) {
+        self.cluster.start_broker(BrokerId(id)).await.unwrap();
+        self.wait(|cluster| cluster.partitions().all(|(_, _, p)| p.isr == p.replicas))
+            .await;
+    }
+
+    async fn reassign(&self, partition: i32, replicas: &[i32]) {
+        let change = [(TopicPartition::new("t", partition), Some(ids(replicas)))].into();
+        self.admin
+            .alter_partition_reassignments(&change, Default::default())
+            .await
+            .unwrap();
+        self.wait(|cluster| cluster.partition("t", partition).unwrap().replicas == ids(replicas))
+            .await;
+    }
+
+    async fn partitions(&self) -> Vec<Partition> {
+        read_cluster(&self.admin).await.unwrap().topics["t"]
+            .partitions
+            .clone()
+    }
+
+    /// The number of partitions of `t` that brokers 1, 2 and 3 lead.
+    async fn counts(&self) -> [usize; 3] {
+        let partitions = self.partitions().await;
+        [1, 2, 3].map(|id| {
+            partitions
+                .iter()
+                .filter(|p| p.leader == Some(BrokerId(id)))
+                .count()
+        })
+    }
+
+    fn expand(&self, text: &str) -> String {
+        text.replace('@', &format!("{}/", self.cluster.dir().display()))
+    }
+
+    fn line(&self, command: &str) -> String {
+        format!(
+            "{} --bootstrap-server {}",
+            self.expand(command),
+            self.cluster.bootstrap_servers()
+        )
+    }
+
+    /// Runs a command, and asserts its exit status and a part of its output. Returns standard output.
+    async fn expect(&self, command: &str, status: i32, text: &str) -> String {
+        let finished = klamm(&self.line(command)).await;
+        assert!(
+            finished.code == Some(status) && finished.to_string().contains(text),
+            "{command}\n{finished}"
+        );
+        finished.stdout
+    }
+
+    async fn run(&self, command: &str) -> String {
+        self.expect(command, 0, "").await
+    }
+
+    /// Starts a command, and waits for `text` on its standard error.
+    async fn start_until(&self, command: &str, text: &str) -> Child {
+        let mut child = start(&self.line(command));
+        let mut seen = Vec::new();
+        while !String::from_utf8_lossy(&seen).contains(text) {
+            let read = child.stderr.as_mut().unwrap().read_buf(&mut seen);
+            let count = tokio::time::timeout(PATIENCE, read).await.unwrap().unwrap();
+            assert!(count > 0, "{command}: {}", String::from_utf8_lossy(&seen));
+        }
+        child
+    }
+
+    /// Runs a command's first wave, and then stops it with a signal.
+    async fn interrupt(&self, command: &str, with: Signal) {
+        let child = self
+            .start_until(&format!("{command} --batch-size 1 --pause 1h"), "wave 1 of")
+            .await;
+        signal(&child, with);
+        let finished = finish(child).await;
+        assert_eq!(
+            finished.code,
+            (with == Signal::INT).then_some(130),
+            "{finished}"
+        );
+        assert_eq!(
+            finished.stdout.contains("1 partition changed"),
+            with == Signal::INT,
+            "{finished}"
+        );
+    }
+
+    /// Freezes a command between two waves, and lets `change` act on the cluster.
+    async fn disturb(&mut self, command: &str, text: &str, change: impl AsyncFnOnce(&mut Self)) {
+        let child = self
+            .start_until(&format!("{command} --batch-size 4 --pause 3s"), "wave 1 of")
+            .await;
+        signal(&child, Signal::STOP);
+        change(self).await;
+        signal(&child, Signal::CONT);
+        let finished = finish(child).await;
+        assert!(
+            finished.code == Some(1) && finished.to_string().contains(text),
+            "{finished}"
+        );
+    }
+
+    async fn fail_broker_3_during(&mut self, command: &str) {
+        self.disturb(
+            command,
+            "the cluster got worse: broker 3 is down",
+            async |f| f.kill(3).await,
+        )
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restore_waits_for_the_drained_broker() {
+    let mut f = Fixture::new(EVEN).await;
+    let before = f.partitions().await;
+    expect![[r#"
+        PARTITION  RESULT   LEADER  REPLICAS
+        t-0        changed  1 -> 2  1,2,3 -> 2,3,1
+        t-2        changed  3       3,1,2 -> 3,2,1
+        t-3        changed  1 -> 3  1,3,2 -> 3,2,1
+        t-4        changed  2       2,1,3 -> 2,3,1
+
+        BROKER  LEADS BEFORE  LEADS AFTER  CHANGE
+             1             2            0      -2  --
+             2             2            3      +1  ██+
+             3             2            3      +1  ██+
+
+        drain: 4 partitions changed (2 new leaders)
+    "#]]
+    .assert_eq(&f.run("drain 1 --plan @p").await);
+    f.run("elect --election-type preferred --all-topic-partitions")
+        .await;
+    assert_eq!(f.counts().await, [0, 3, 3]);
+
+    f.kill(1).await;
+    f.expect(
+        "restore @p --wait 0s",
+        1,
+        "4 partitions skipped: broker 1 is not in sync",
+    )
+    .await;
+    let restore = f.start_until("restore @p", "waiting for replicas").await;
+    f.expect("apply @p", 1, "in use by another process").await;
+    f.revive(1).await;
+    assert_eq!(finish(restore).await.code, Some(0));
+    assert_eq!(f.partitions().await, before);
+
+    f.run("drain 1 --plan @later").await;
+    f.expect("restore @p", 0, "already been restored").await;
+    assert_eq!(f.counts().await, [0, 3, 3]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn second_run_completes_a_signalled_command() {
+    let f = Fixture::new(SKEWED).await;
+    let before = f.partitions().await;
+    for with in [Signal::INT, Signal::KILL] {
+        for (command, counts) in [
+            ("drain 1 --plan @p", [0, 6, 6]),
+            ("balance --plan @p", [4, 4, 4]),
+            ("apply @p", [4, 4, 4]),
+        ] {
+            f.interrupt(command, with).await;
+            f.run(command).await;
+            assert_eq!(f.counts().await, counts, "{command}");
+            f.interrupt("restore @p", with).await;
+            f.run("restore @p").await;
+            assert_eq!(f.partitions().await, before, "{command}");
+        }
+    }
+    f.interrupt("balance --max-moves 2 --plan @p", Signal::KILL)
+        .await;
+    f.wait(|cluster| cluster.leader_counts()[&BrokerId(1)] == 11)
+        .await;
+    f.run("balance --max-moves 2 --plan @p").await;
+    assert_eq!(f.counts().await, [10, 1, 1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn second_run_plans_around_a_failed_broker() {
+    let mut f = Fixture::new(SKEWED).await;
+    let before = f.partitions().await;
+    for (command, counts) in [
+        ("drain 1 --plan @p", [0, 12, 0]),
+        ("balance --plan @p", [6, 6, 0]),
+    ] {
+        f.fail_broker_3_during(command).await;
+        f.run(command).await;
+        assert_eq!(f.counts().await, counts, "{command}");
+        f.revive(3).await;
+        f.run("restore @p").await;
+        assert_eq!(f.partitions().await, before, "{command}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn apply_and_restore_resume_after_a_broker_failure() {
+    let mut f = Fixture::new(SKEWED).await;
+    let before = f.partitions().await;
+    f.run("drain 1 --dry-run --plan @p").await;
+    assert_eq!(f.partitions().await, before);
+    f.fail_broker_3_during("apply @p").await;
+    f.expect("apply @p", 1, "broker 3 is not in sync").await;
+    f.revive(3).await;
+    f.run("apply @p").await;
+    assert_eq!(f.counts().await, [0, 6, 6]);
+
+    f.fail_broker_3_during("restore @p").await;
+    f.run("restore @p").await;
+    f.revive(3).await;
+    assert_eq!(f.partitions().await, before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn second_run_completes_a_transfer() {
+    let mut f = Fixture::new(SKEWED).await;
+    let before = f.partitions().await;
+    let command = "transfer --topic t --partition 0 --to 3 --plan @p";
+    f.kill(3).await;
+    for with in [Signal::INT, Signal::KILL] {
+        let child = f
+            .start_until(&format!("{command} --wait 1h"), "waiting for replicas")
+            .await;
+        signal(&child, with);
+        assert_eq!(
+            finish(child).await.code,
+            (with == Signal::INT).then_some(130)
+        );
+    }
+    expect![[r#"
+        {"operation":"transfer","dry_run":false,"interrupted":false,"counts":{"changed":0,"not_needed":0,"skipped":1,"failed":0,"unknown":0,"pending":0},"partitions":[{"topic":"t","partition":0,"result":"skipped","reason":"not_in_sync","detail":"broker 3 is not in sync","leader_before":1,"leader_after":1,"replicas_before":[1,2,3],"replicas_after":[1,2,3]}],"brokers":[{"broker":1,"leaders_before":12,"leaders_after":12},{"broker":2,"leaders_before":0,"leaders_after":0}]}
+    "#]].assert_eq(&f.expect(&format!("{command} --output json"), 1, "").await);
+    f.revive(3).await;
+    // This is the state after a crash between the reorder and the election.
+    f.reassign(0, &[3, 1, 2]).await;
+    expect![[r#"
+        topic=t partition=0 result=changed reason=- leader_before=1 leader_after=3 replicas_before=3,1,2 replicas_after=3,1,2
+    "#]].assert_eq(&f.run(&format!("{command} --output plain")).await);
+    f.run("restore @p").await;
+    assert_eq!(f.partitions().await, before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn overlapping_drains_must_be_restored_in_reverse_order() {
+    let f = Fixture::new(&[EVEN, &EVEN[..1]].concat()).await;
+    // The second drain returns this partition to its original order.
+    f.reassign(6, &[1, 2]).await;
+    let before = f.partitions().await;
+    for wrong_order_first in [false, true] {
+        f.run("drain 1 --plan @one").await;
+        f.run("drain 2 --plan @two").await;
+        if wrong_order_first {
+            f.expect("restore @one", 1, "in reverse order").await;
+        }
+        assert_eq!(f.counts().await, [1, 0, 6]);
+        f.run("restore @two").await;
+        f.run("restore @one").await;
+        assert_eq!(f.partitions().await, before);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn concurrent_reassignments_are_left_alone() {
+    let mut f = Fixture::new(&[&[1, 2] as &[i32]; 8]).await;
+    f.kill(3).await;
+    f.disturb(
+        "drain 1 --plan @p",
+        "a reassignment is in progress",
+        async |f| {
+            f.reassign(6, &[1, 2, 3]).await;
+        },
+    )
+    .await;
+    assert!(f.partitions().await[6].reassigning);
+    f.revive(3).await;
+    f.expect("restore @p", 1, "the replica set has changed")
+        .await;
+    assert_eq!(f.partitions().await[6].replicas, ids(&[1, 2, 3]));
+    assert_eq!(f.counts().await, [8, 0, 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unusable_plans_and_arguments_change_nothing() {
+    let f = Fixture::new(EVEN).await;
+    f.run("drain 1 --plan @p").await;
+    let drained = f.partitions().await;
+    let intact = fs::read_to_string(f.expand("@p")).unwrap();
+    let mut foreign: Value = serde_json::from_str(&intact).unwrap();
+    foreign["cluster_id"] = "other".into();
+    foreign["checksum"].take();
+    for (content, status, text) in [
+        (String::new(), 2, "damaged"),
+        (intact[..intact.len() / 2].to_owned(), 2, "damaged"),
+        (intact.replace("[1,2,3]", "[2,1,3]"), 2, "checksum mismatch"),
+        (
+            r#"{"version":1,"partitions":[]}"#.to_owned(),
+            2,
+            "not a plan",
+        ),
+        (foreign.to_string(), 1, "the plan is for cluster other"),
+    ] {
+        fs::write(f.expand("@bad"), &content).unwrap();
+        for command in [
+            "restore @bad",
+            "apply @bad",
+            "drain 1 --plan @bad",
+            "balance --dry-run --plan @bad",
+        ] {
+            f.expect(command, status, text).await;
+            assert_eq!(fs::read_to_string(f.expand("@bad")).unwrap(), content);
+        }
+    }
+    for (command, status, text) in [
+        ("drain 2 --plan @p", 1, "unrestored plan (drain 1)"),
+        ("balance --plan @p", 1, "unrestored plan"),
+        (
+            "elect --election-type preferred --all-topic-partitions --plan @p",
+            1,
+            "unrestored plan",
+        ),
+        (
+            "elect --election-type unclean --all-topic-partitions --wait 1s",
+            2,
+            "preferred",
+        ),
+        ("drain 1 --dry-run --plan @p", 0, "not saved"),
+        ("restore @p --dry-run", 0, "4 partitions would change"),
+        ("drain 2 --plan @missing/p", 1, "failed to save"),
+        ("restore @missing", 2, "does not exist"),
+        ("restore @", 2, "regular file"),
+        ("drain 2", 2, "--plan"),
+        ("drain 9 --plan @q", 1, "unknown node 9"),
+        ("drain --rack west --plan @q", 1, "rack 'west'"),
+        (
+            "drain --rack east --plan @q",
+            1,
+            "no live broker would be left",
+        ),
+        ("drain 2 --topic x* --plan @q", 1, "no topic matches"),
+        (
+            "transfer --topic t --partition 6 --to 1",
+            1,
+            "does not exist",
+        ),
+        ("balance --sample 1s", 2, "requires --weight rate"),
+    ] {
+        f.expect(command, status, text).await;
+    }
+    assert_eq!(fs::read_to_string(f.expand("@p")).unwrap(), intact);
+    assert_eq!(f.partitions().await, drained);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn check_reports_what_a_stop_would_break() {
+    let mut f = Fixture::new(&[&[1, 2, 3]]).await;
+    f.expect("check", 0, "healthy").await;
+    f.expect("check --stop 1", 0, "safe to stop 1").await;
+    f.expect(
+        &format!("check --stop {}", EmbeddedCluster::CONTROLLER),
+        1,
+        "no controller majority",
+    )
+    .await;
+    f.expect("check --stop 9 --wait 1h", 1, "unknown node 9")
+        .await;
+    f.create("single", &[&[2]]).await;
+    expect![[r#"
+        PARTITION  PROBLEM AFTER STOPPING
+        single-0   offline: replicas [2], ISR []
+        t-0        under min ISR 2: replicas [1,2,3], ISR [3]
+
+        not safe to stop 1,2: 2 problems
+    "#]]
+    .assert_eq(&f.expect("check --stop 1 2", 1, "").await);
+    f.expect(
+        "drain 2 --topic s* --plan @p",
+        1,
+        "all replicas are on drained brokers",
+    )
+    .await;
+
+    f.kill(3).await;
+    expect![[r#"
+        {"ok":false,"stop":[],"partitions_checked":2,"quorum_checked":true,"problems":[{"kind":"broker_down","topic":null,"partition":null,"detail":"broker 3 is down"},{"kind":"under_replicated","topic":"t","partition":0,"detail":"under-replicated: replicas [1,2,3], ISR [1,2]"}]}
+    "#]].assert_eq(&f.expect("check --output json", 1, "").await);
+    f.expect(
+        "check --stop 1 --output plain",
+        1,
+        "kind=under_min_isr topic=t partition=0",
+    )
+    .await;
+    let check = f.start_until("check --wait 2m", "waiting up to 2m").await;
+    f.revive(3).await;
+    assert_eq!(finish(check).await.code, Some(0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn elect_waits_for_preferred_replicas_and_saves_plans() {
+    let mut f = Fixture::new(EVEN).await;
+    let elect = "elect --election-type preferred --all-topic-partitions";
+    f.kill(3).await;
+    f.expect(
+        &format!("{elect} --wait 10ms"),
+        1,
+        "PREFERRED_LEADER_NOT_AVAILABLE",
+    )
+    .await;
+    f.run(&format!("{elect} --dry-run --plan @p")).await;
+    let waiting = f
+        .start_until(
+            "elect --election-type preferred --topic t --partition 2 --wait 2m",
+            "waiting",
+        )
+        .await;
+    f.revive(3).await;
+    assert_eq!(finish(waiting).await.code, Some(0));
+    f.wait(|cluster| cluster.leader_counts()[&BrokerId(3)] == 1)
+        .await;
+    f.expect(
+        "apply @p",
+        0,
+        "1 partition changed (1 new leader), 1 not needed",
+    )
+    .await;
+    assert_eq!(f.counts().await, [2, 2, 2]);
+    f.expect("restore @p", 1, "cannot be restored").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn weights_spread_only_the_busy_partitions() {
+    let f = Fixture::new(SKEWED).await;
+    f.expect("balance --weight size", 0, "weight 0").await;
+    let producer = Producer::connect(f.config.clone(), Default::default())
+        .await
+        .unwrap();
+    let produce = async || {
+        for partition in 0..3 {
+            let record = ProducerRecord::new("t").partition(partition).value("value");
+            producer.send(record).await.unwrap().await.unwrap();
+        }
+    };
+    produce().await;
+    f.run("balance --weight size --plan @p").await;
+    assert_eq!(f.counts().await, [10, 1, 1]);
+    f.run("restore @p").await;
+    f.expect("balance --weight rate --sample 10ms", 0, "weight 0")
+        .await;
+
+    // On a slow machine a sample may miss a partition, so repeat until one sees all three.
+    let balance = tokio::time::timeout(PATIENCE, async {
+        while f.counts().await != [10, 1, 1] {
+            f.run("balance --weight rate --sample 500ms").await;
+        }
+    });
+    tokio::select! {
+        result = balance => result.unwrap(),
+        () = async { loop { produce().await } } => {}
+    }
+    assert!(
+        f.partitions().await[3..]
+            .iter()
+            .all(|p| p.leader == Some(BrokerId(1)))
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn terminal_prompts_before_the_first_change() {
+    let f = Fixture::new(EVEN).await;
+    for (reply, counts) in [("n", [2, 2, 2]), ("y", [0, 3, 3])] {
+        let mut terminal = Terminal::start(&f.line("drain 1 --plan @p --batch-size 2"), (80, 24));
+        terminal.expect("Continue? [y/N]").await;
+        assert!(!fs::exists(f.expand("@p")).unwrap());
+        terminal.press(&format!("{reply}{ENTER}")).await;
+        let (status, screen) = terminal.end().await;
+        assert_eq!(
+            [status.success(), screen.contains("2/4 partitions")],
+            [reply == "y"; 2],
+            "{screen}"
+        );
+        assert_eq!(f.counts().await, counts);
+    }
+}
