@@ -18,6 +18,7 @@ mod limit;
 mod phantoms;
 mod reassigning;
 mod refusals;
+mod rolling;
 mod seen;
 mod wire;
 
@@ -132,6 +133,10 @@ enum For {
 use For::{All, Apache, Klamm};
 
 const TESTS: &[(For, Test<Context>)] = &[
+    (
+        Apache,
+        Test("rolling::documented_restart_script", rolling::restart),
+    ),
     (
         All,
         Test("answers::already_preferred", answers::already_preferred),
