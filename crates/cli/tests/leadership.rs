@@ -305,6 +305,7 @@ async fn apply_and_restore_resume_after_a_broker_failure() {
     let mut f = Fixture::new(SKEWED).await;
     let before = f.partitions().await;
     f.run("drain 1 --dry-run --plan @p").await;
+    f.expect("restore @p", 1, "never been applied").await;
     assert_eq!(f.partitions().await, before);
     f.fail_broker_3_during("apply @p").await;
     f.expect("apply @p", 1, "broker 3 is not in sync").await;

@@ -212,7 +212,10 @@ impl Plan {
         }
         self.state = State::Restoring;
         for change in &mut self.moves {
-            change.applied &= change.locate(cluster) == Err(Obstacle::Reordered);
+            change.applied &= matches!(
+                change.locate(cluster),
+                Err(Obstacle::Reordered | Obstacle::TopicDeleted)
+            );
         }
         Ok(())
     }
@@ -228,12 +231,15 @@ impl Plan {
                 Step::Blocked(Obstacle::TopicDeleted) => true,
                 Step::Blocked(obstacle) => self.is_restore() && obstacle.is_obsolete(),
             });
-        if !self.is_restore() {
-            for change in &mut self.moves {
-                change.applied |= change
-                    .locate(cluster)
-                    .is_ok_and(|p| p.replicas == change.target);
-            }
+        for index in 0..self.moves.len() {
+            let change = &self.moves[index];
+            // A restore may have a request in flight for any partition that is not blocked.
+            let is_settled =
+                !self.is_restore() || matches!(self.step(change, cluster), Step::Blocked(_));
+            let is_at_target = change
+                .locate(cluster)
+                .is_ok_and(|p| p.replicas == change.target);
+            self.moves[index].applied |= is_settled && is_at_target;
         }
         if is_complete {
             self.state = if self.is_restore() {

@@ -119,6 +119,10 @@ impl<'a> Session<'a> {
                 self.show(&Report::empty("restore", self.args.dry_run))?;
                 return Ok(None);
             }
+            (Source::Reversed, State::Planned) => {
+                return Err(Problem::failure("this plan has never been applied")
+                    .next("restore the plan file of the command that made the change"));
+            }
             (Source::Reversed, _) => plan.begin_restore(&cluster).map_err(plan_problem)?,
             _ => plan.begin_apply(&cluster).map_err(plan_problem)?,
         }

@@ -12,8 +12,8 @@ use super::state::{read_cluster, read_metadata};
 use super::{Event, LeadershipError, Poller, Waves};
 use crate::client::Route;
 use crate::{
-    Admin, ElectLeadersResult, ElectionScope, ElectionType, MAX_ELECTIONS_PER_REQUEST,
-    PartitionError, TopicPartition, TopicSelection,
+    Admin, AlterReassignmentsOptions, ClientError, ElectLeadersResult, ElectionScope, ElectionType,
+    MAX_ELECTIONS_PER_REQUEST, PartitionError, TopicPartition, TopicSelection,
 };
 
 /// How long a slow or unreachable broker may delay the end of a run.
@@ -79,6 +79,8 @@ pub struct Executor<'a> {
     plan: Arc<Plan>,
     before: Cluster,
     current: Cluster,
+    /// Whether `current` has passed [`Self::verify`]. Progress is recorded only then.
+    is_verified: bool,
     /// The partitions named in a request so far, and the error that each received.
     requested: BTreeMap<TopicPartition, Option<PartitionError>>,
 }
@@ -91,6 +93,7 @@ impl<'a> Executor<'a> {
             plan: Arc::new(plan),
             before: cluster.clone(),
             current: cluster,
+            is_verified: false,
             requested: BTreeMap::new(),
         }
     }
@@ -107,6 +110,8 @@ impl<'a> Executor<'a> {
         options: ExecuteOptions,
         mut notify: impl FnMut(Event),
     ) -> Result<(), LeadershipError> {
+        self.verify(&self.current).await?;
+        self.is_verified = true;
         self.wait_for_replicas(options.wait, &mut notify).await?;
         let plan = Arc::clone(&self.plan);
         let mut open: Vec<_> = plan.moves().iter().collect();
@@ -168,7 +173,9 @@ impl<'a> Executor<'a> {
         };
         let outcomes = self.plan.moves().iter().map(outcome).collect();
         let mut plan = Plan::clone(&self.plan);
-        plan.record(&after);
+        if self.is_verified {
+            plan.record(&after);
+        }
         Execution {
             plan,
             before: self.before.clone(),
@@ -185,9 +192,29 @@ impl<'a> Executor<'a> {
         self.requested.get(id) == Some(&None)
     }
 
+    /// Checks that the snapshot is of the plan's cluster, and that missing topics are really deleted.
+    /// Brokers omit unauthorized topics from a listing, but report an error if they are named.
+    async fn verify(&self, cluster: &Cluster) -> Result<(), LeadershipError> {
+        self.plan.verify_cluster(cluster)?;
+        let names = self.plan.moves().iter().map(|change| &change.topic);
+        let missing: BTreeSet<_> = names
+            .filter(|name| !cluster.topics.contains_key(*name))
+            .cloned()
+            .collect();
+        if !missing.is_empty() {
+            read_metadata(
+                self.admin,
+                Route::Discovery,
+                &TopicSelection::named(missing),
+            )
+            .await?;
+        }
+        Ok(())
+    }
+
     async fn refresh(&mut self) -> Result<(), LeadershipError> {
         let cluster = read_cluster(self.admin).await?;
-        self.plan.verify_cluster(&cluster)?;
+        self.verify(&cluster).await?;
         self.current = cluster;
         Ok(())
     }
@@ -226,10 +253,23 @@ impl<'a> Executor<'a> {
             }
         }
         if !orders.is_empty() {
-            let results = self
+            // Where the controller supports it, this rejects a stale list of a different length.
+            let guarded = AlterReassignmentsOptions {
+                allow_replication_factor_change: false,
+                ..Default::default()
+            };
+            let results = match self
                 .admin
-                .alter_partition_reassignments(&orders, Default::default())
-                .await?;
+                .alter_partition_reassignments(&orders, guarded)
+                .await
+            {
+                Err(ClientError::Unsupported { .. }) => {
+                    self.admin
+                        .alter_partition_reassignments(&orders, Default::default())
+                        .await?
+                }
+                result => result?,
+            };
             self.record_errors(results);
         }
         // After a failed reorder, an election would choose the old preferred replica.

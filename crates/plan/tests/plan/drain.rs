@@ -206,3 +206,16 @@ fn resumed_drain_is_as_even_as_an_uninterrupted_one() {
         );
     }
 }
+
+#[test]
+fn blocked_restore_still_detects_a_later_drain() {
+    let before = cluster(2, &[&[1, 2]]);
+    let mut first = drain(&before, &[1]);
+    let one = apply(&mut first, &before);
+    let mut lagging = one.clone();
+    lagging.partition_mut("t", 0).unwrap().isr = ids(&[2]);
+    restore(&mut first, &lagging);
+    let both = apply(&mut drain(&one, &[2]), &one);
+    restore(&mut first, &both);
+    assert_eq!(steps(&first, &both), [Step::Blocked(Obstacle::Reordered)]);
+}
