@@ -11,13 +11,19 @@ use klamm_client::{
     Admin, Bootstrap, BrokerId, ClientConfig, NewTopic, Placement, Producer, ProducerRecord,
     ServerAddress, TopicPartition,
 };
+use klamm_net::testing::{FakeServer, Reply};
 use klamm_plan::{Cluster, Partition};
+use klamm_protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
+use klamm_protocol::messages::metadata::{
+    MetadataRequest, MetadataResponse, MetadataResponseTopic,
+};
+use klamm_protocol::{ErrorCode, Request};
 use klamm_server::EmbeddedCluster;
 use serde_json::Value;
 use tokio::io::AsyncReadExt;
 use tokio::process::Child;
 
-use crate::support::{ENTER, Signal, Terminal, finish, klamm, signal, start};
+use crate::support::{ENTER, Signal, Terminal, file, finish, klamm, signal, start};
 
 const PATIENCE: Duration = Duration::from_secs(120);
 const EVEN: &[&[i32]] = &[
@@ -586,5 +592,50 @@ async fn terminal_prompts_before_the_first_change() {
             "{screen}"
         );
         assert_eq!(f.counts().await, counts);
+    }
+}
+
+#[tokio::test]
+async fn restore_distinguishes_hidden_topics_from_deleted_ones() {
+    let plan = r#"{"klamm_plan_version": 1, "cluster_id": "c", "operation": "drain",
+        "drained_brokers": [1], "state": "applied", "partitions": [{"topic": "t", "partition": 0,
+        "original": [1, 2], "target": [2, 1], "elect": true, "applied": true}]}"#;
+    let path = file("hidden-topic-plan.json", plan);
+    let server = FakeServer::offering(&[
+        (MetadataRequest::KEY, MetadataRequest::STABLE),
+        (
+            ListPartitionReassignmentsRequest::KEY,
+            ListPartitionReassignmentsRequest::STABLE,
+        ),
+    ]);
+    server.on(|_, _: ListPartitionReassignmentsRequest| Reply::Answer(Default::default()));
+    let command = format!(
+        "restore {} --bootstrap-server {}",
+        path.display(),
+        server.listen().await
+    );
+    for (code, status, state) in [
+        (ErrorCode::TOPIC_AUTHORIZATION_FAILED, 1, "restoring"),
+        (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, 0, "restored"),
+    ] {
+        server.on(move |_, request: MetadataRequest| {
+            let topics = request
+                .topics
+                .into_iter()
+                .flatten()
+                .map(|topic| MetadataResponseTopic {
+                    error_code: code.0,
+                    name: topic.name,
+                    ..Default::default()
+                });
+            Reply::Answer(MetadataResponse {
+                cluster_id: Some("c".into()),
+                topics: topics.collect(),
+                ..Default::default()
+            })
+        });
+        let finished = klamm(&command).await;
+        assert_eq!(finished.code, Some(status), "{finished}");
+        assert!(fs::read_to_string(&path).unwrap().contains(state));
     }
 }
