@@ -102,15 +102,37 @@ impl<'a> NodeConfig<'a> {
             candidates.map(move |text| key.parse(&synonym.convert(text?)).ok())
         };
         let own = own.map(|text| key.parse(text).ok());
+        let has_own = matches!(own, Some(Some(_)));
         let inherited = key.synonyms.iter().flat_map(inherit);
         let mut candidates = own.into_iter().chain(inherited).peekable();
         if candidates.peek().is_none() {
             return Explicit::Unset;
         }
-        candidates
-            .flatten()
-            .next()
-            .map_or(Explicit::Invalid, Explicit::Value)
+        let is_inherited_retention = key.name == "retention.ms" && !has_own;
+        match candidates.flatten().next() {
+            Some(ConfigValue::Number(millis))
+                if is_inherited_retention && self.skips_retention_above(millis) =>
+            {
+                Explicit::Invalid
+            }
+            value => value.map_or(Explicit::Invalid, Explicit::Value),
+        }
+    }
+
+    /// Whether a stored `log.retention.minutes` or `.hours` would keep records longer than `millis`.
+    ///
+    /// These keys are not dynamic, but release 5a1ea95 applied them. Falling back to a shorter
+    /// value from the file would delete records on upgrade.
+    fn skips_retention_above(&self, millis: i64) -> bool {
+        let exceeds = |name, unit: i64| {
+            let stored = self.node.get(name).or(self.cluster.get(name));
+            let count = stored.and_then(|text| text.trim().parse::<i64>().ok());
+            count.is_some_and(|count| count < 0 || count.saturating_mul(unit) > millis)
+        };
+        millis >= 0
+            && self.value("log.retention.ms").is_none()
+            && (exceeds("log.retention.minutes", 60_000)
+                || exceeds("log.retention.hours", 3_600_000))
     }
 
     /// Validates changes to the dynamic configs of a scope; a value of `None` deletes its key.

@@ -120,6 +120,30 @@ fn invalid_value_yields_to_the_next_explicit_one_or_suspends_retention() {
     }
 }
 
+#[test]
+fn skipping_a_stored_retention_never_shortens_retention() {
+    let week = [("log.retention.hours", "168")];
+    for (key, value, is_suspended) in [
+        ("log.retention.hours", "720", true),
+        ("log.retention.hours", "-1", true),
+        ("log.retention.minutes", "10081", true),
+        ("log.retention.minutes", "10080", false),
+        ("log.retention.hours", "1", false),
+    ] {
+        for node in ["", "1"] {
+            let stored = (NODE, node, key, value);
+            let suspended_by = settings(&[stored], &week).retention_suspended_by;
+            assert_eq!(suspended_by.is_some(), is_suspended, "{stored:?}");
+            for higher in [
+                (NODE, "", "log.retention.ms", "5"),
+                (TOPIC, "orders", "retention.ms", "5"),
+            ] {
+                assert_eq!(settings(&[stored, higher], &week), settings(&[higher], &[]));
+            }
+        }
+    }
+}
+
 /// A file with the codec that a compression level needs in order to take effect.
 fn file_for(key: &str) -> Vec<(&str, &str)> {
     let codec = key
