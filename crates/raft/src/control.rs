@@ -1,3 +1,5 @@
+//! Encoding and decoding of KRaft control records.
+
 use bytes::Bytes;
 use klamm_protocol::data::clients::{KRaftVersionRecord, LeaderChangeMessage, VotersRecord};
 use klamm_protocol::records::{
@@ -9,7 +11,7 @@ use thiserror::Error;
 
 use crate::{KRaftVersion, VoterSet};
 
-/// A control record of the metadata log that tells KRaft something.
+/// A metadata log control record that affects KRaft state.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ControlRecord {
     /// The finalized level of `kraft.version`.
@@ -20,27 +22,27 @@ pub enum ControlRecord {
     LeaderChange(LeaderChangeMessage),
 }
 
-/// A control record cannot be read.
+/// An error decoding a control record.
 #[derive(Debug, Error)]
 pub enum ControlError {
-    /// The batch is damaged.
+    /// The batch is corrupt.
     #[error(transparent)]
     Batch(#[from] RecordsError),
-    /// The record's value is not what its kind says.
+    /// The value does not match the schema of the control type.
     #[error("{kind} control record at offset {offset}: {source}")]
     Value {
-        /// What the record should be.
+        /// The control type in the record's key.
         kind: ControlType,
-        /// Where it is.
+        /// The record's offset.
         offset: Offset,
-        /// What is wrong with it.
+        /// The decoding error.
         source: DecodeError,
     },
 }
 
 impl ControlRecord {
-    /// The records of a control batch that matter here, with their offsets. Kinds that belong to
-    /// snapshots or transactions are left out, and so are kinds that are not known.
+    /// Decodes the KRaft records of a control batch, with their offsets. Skips snapshot markers,
+    /// transaction markers and unknown types.
     pub fn read(batch: &RecordBatch) -> Result<Vec<(Offset, Self)>, ControlError> {
         let mut found = Vec::new();
         for record in &batch.records(DecompressLimit::DEFAULT)? {
@@ -84,9 +86,9 @@ impl ControlRecord {
         for record in records {
             record
                 .append_to(&mut builder, timestamp_ms)
-                .expect("control records go into a control batch, and voters are few");
+                .expect("the batch is a control batch and the voter set is small");
         }
-        let batch = builder.finish().expect("a batch with a record in it");
+        let batch = builder.finish().expect("the batch is not empty");
         batch.into_bytes()
     }
 
@@ -121,10 +123,10 @@ impl ControlRecord {
 }
 
 fn value<M: Message>(message: &M, version: i16) -> Bytes {
-    encode(message, version).expect("KRaft's own records fit their versions")
+    encode(message, version).expect("KRaft control records are encodable in their versions")
 }
 
-/// Reads a value in the version that its first field names, or in the latest one that is known.
+/// Decodes a value using the version in its first field, clamped to the supported range.
 fn value_of<M: Message>(value: &Bytes) -> Result<M, DecodeError> {
     let version = value
         .first_chunk()

@@ -1,17 +1,19 @@
+//! The persistent election state.
+
 use klamm_protocol::data::raft::QuorumStateData;
 use klamm_protocol::data::raft::quorum_state_data::Voter;
 use klamm_protocol::{BrokerId, LeaderEpoch, Uuid};
 
 use crate::{KRaftVersion, ReplicaKey, VoterSet};
 
-/// What a node must remember across a restart: the file `quorum-state`.
+/// The election state that survives a restart, stored in the `quorum-state` file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ElectionState {
     /// The latest epoch that the node has seen.
     pub epoch: LeaderEpoch,
     /// The leader of that epoch, once it is known.
     pub leader: Option<BrokerId>,
-    /// Whom the node voted for in that epoch.
+    /// The candidate that the node voted for in that epoch.
     pub voted: Option<ReplicaKey>,
 }
 
@@ -27,8 +29,8 @@ impl ElectionState {
         }
     }
 
-    /// The content of the file in the version that goes with `version`. Version 0 also lists the
-    /// voters and has no directory id.
+    /// Converts to the file format that `version` requires. Format 0 also lists the voters and has
+    /// no directory id.
     pub fn to_data(self, version: KRaftVersion, voters: &VoterSet) -> QuorumStateData {
         let dynamic = version.has_dynamic_voters();
         let directory = self.voted.map(ReplicaKey::directory_or_zero);
@@ -58,7 +60,7 @@ mod tests {
     use klamm_protocol::VersionRange;
 
     #[test]
-    fn each_version_keeps_what_it_has_room_for() {
+    fn each_version_preserves_its_supported_fields() {
         let directory = Uuid::from_bytes([7; 16]);
         let voter = |id| Voter {
             key: ReplicaKey::new(BrokerId(id), directory),

@@ -1,3 +1,5 @@
+//! Network endpoints of quorum nodes.
+
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -6,7 +8,7 @@ use klamm_protocol::BrokerId;
 /// A host and port to connect to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Endpoint {
-    /// A name or an address.
+    /// A host name or IP address.
     pub host: String,
     /// The TCP port.
     pub port: u16,
@@ -18,14 +20,14 @@ impl fmt::Display for Endpoint {
     }
 }
 
-/// Where a node listens, by listener name. Names are compared without regard to case, as Kafka does.
+/// A node's endpoints by listener name. As in Kafka, names are case-insensitive.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Endpoints {
     by_listener: BTreeMap<String, Endpoint>,
 }
 
 impl Endpoints {
-    /// One endpoint.
+    /// Creates a set with a single endpoint.
     pub fn one(listener: &str, endpoint: Endpoint) -> Self {
         [(listener.to_owned(), endpoint)].into_iter().collect()
     }
@@ -35,7 +37,7 @@ impl Endpoints {
         self.by_listener.get(&listener.to_uppercase())
     }
 
-    /// How many listeners there are.
+    /// The number of listeners.
     pub fn len(&self) -> usize {
         self.by_listener.len()
     }
@@ -45,7 +47,7 @@ impl Endpoints {
         self.by_listener.is_empty()
     }
 
-    /// Names in upper case with their endpoints, in the order of the names.
+    /// Iterates over upper-cased listener names and their endpoints, in name order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Endpoint)> {
         self.by_listener
             .iter()
@@ -66,8 +68,8 @@ impl FromIterator<(String, Endpoint)> for Endpoints {
 /// A node to send a request to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// Its id; less than -1 for a bootstrap server, whose id is not known.
+    /// The node id, or a placeholder below -1 for a bootstrap server.
     pub id: BrokerId,
-    /// Where it listens for controllers.
+    /// The endpoint of the node's controller listener.
     pub endpoint: Endpoint,
 }

@@ -1,3 +1,5 @@
+//! The `kraft.version` feature.
+
 use std::fmt;
 
 /// The finalized level of the feature `kraft.version`.

@@ -1,11 +1,26 @@
-//! KRaft, the consensus of Apache Kafka's controllers, as a state machine without input or output.
+//! KRaft, the consensus protocol of Apache Kafka's controllers, as a state machine without I/O.
 //!
-//! [`Raft`] takes requests, responses, ticks and news of the log, and says what to send, to write
-//! and to answer; its documentation has the contract. A quorum of one is the same machine.
+//! [`Raft`] consumes requests, responses, ticks and flush notifications, and emits the messages to
+//! send and the writes to perform. Its documentation defines the caller's contract. A single-voter
+//! quorum runs the same code.
 //!
-//! Sources: KIP-595 (the protocol), KIP-630 (snapshots), KIP-853 (voters in the log), KIP-996
-//! (pre-vote), KIP-1166 (the high watermark in Fetch requests). Which checks are made in which
-//! order, and which error codes answer them, is as in Apache Kafka.
+//! # Design
+//!
+//! - The state machine holds no records, only the log's bounds and epochs ([`LogShape`]). A Fetch
+//!   response specifies the range that the caller must read into it.
+//! - Only flushed records count towards the high watermark, on leader and followers alike. Apache
+//!   Kafka counts the leader's records before they are flushed.
+//! - A delayed Fetch from a voter completes when records are appended. One from an observer
+//!   completes when they are committed, which saves a round trip. Apache Kafka completes both on
+//!   append.
+//! - Persistent state is emitted before any output that depends on it.
+//! - The caller owns the snapshot files. The state machine decides which chunk to send or write,
+//!   and when a fetched snapshot replaces the log.
+//! - A misbehaving peer causes an [`Incident`], never a panic or the loss of committed records.
+//!
+//! Sources: KIP-595 (protocol), KIP-630 (snapshots), KIP-853 (dynamic voters), KIP-996 (pre-vote),
+//! KIP-1166 (high watermark in Fetch requests). Validation order and error codes match Apache
+//! Kafka.
 //!
 //! This crate is pure: no clock, socket, file, thread or randomness.
 

@@ -1,24 +1,26 @@
+//! Tracking of log offsets, leader epochs and snapshots.
+
 use std::collections::{BTreeMap, VecDeque};
 
 use klamm_protocol::{LeaderEpoch, Offset};
 
 use crate::{AppendId, OffsetAndEpoch};
 
-/// What KRaft has to know of the log: where it begins and ends, and which epoch each part is of.
+/// A summary of the log: its start and end offsets, leader epochs and snapshots.
 ///
-/// The machine keeps it up to date by itself, since it orders every append and truncation; the
-/// caller only makes it once, of what it finds on the disk.
+/// The caller builds it once from disk at startup. The state machine then maintains it, because it
+/// initiates every append and truncation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogShape {
     start: Offset,
     end: Offset,
     flushed: Offset,
-    /// Appends that are not durable yet, and where they end.
+    /// Unflushed appends and their end offsets.
     unflushed: VecDeque<(AppendId, Offset)>,
     last_append: u64,
     /// The first offset of each epoch that has records, ascending.
     epochs: Vec<(LeaderEpoch, Offset)>,
-    /// The snapshots and how many bytes they have.
+    /// Snapshot sizes in bytes, by snapshot id.
     snapshots: BTreeMap<OffsetAndEpoch, u64>,
 }
 
@@ -27,15 +29,15 @@ pub struct LogShape {
 pub(crate) enum Position {
     /// The replica has a prefix of the log.
     Valid,
-    /// Its log has to be cut: here, at the latest, the logs part.
+    /// The replica must truncate: the logs diverge at or before this point.
     Diverging(OffsetAndEpoch),
-    /// What it needs is only in this snapshot.
+    /// The replica must fetch this snapshot.
     Snapshot(OffsetAndEpoch),
 }
 
 impl LogShape {
-    /// A log whose epochs and snapshots are told in order with [`LogShape::append`] and
-    /// [`LogShape::add_snapshot`]. All that is told so is taken for durable.
+    /// Creates an empty log, to be populated in order with [`LogShape::append`] and
+    /// [`LogShape::add_snapshot`]. Everything added before startup is assumed durable.
     pub fn new(start: Offset) -> Self {
         Self {
             start,
@@ -45,8 +47,8 @@ impl LogShape {
         }
     }
 
-    /// Adds records of one epoch up to an end offset. What a log on a disk has is added before the
-    /// machine starts; every epoch once is enough.
+    /// Extends the log to `end` with records of `epoch`. To describe an existing log at startup,
+    /// one call per epoch is enough.
     pub fn append(&mut self, epoch: LeaderEpoch, end: Offset) {
         if self.epochs.last().is_none_or(|(last, _)| *last < epoch) {
             self.epochs.push((epoch, self.end));
@@ -54,12 +56,12 @@ impl LogShape {
         self.end = end;
     }
 
-    /// Adds a snapshot that is complete on the disk, of that many bytes.
+    /// Registers a complete on-disk snapshot of `len` bytes.
     pub fn add_snapshot(&mut self, id: OffsetAndEpoch, len: u64) {
         self.snapshots.insert(id, len);
     }
 
-    /// The first offset.
+    /// The log start offset.
     pub fn start(&self) -> Offset {
         self.start
     }
@@ -91,7 +93,7 @@ impl LogShape {
         self.snapshots.last_key_value().map(|(id, _)| *id)
     }
 
-    /// The end, for comparing logs.
+    /// The last epoch and log end offset, used to compare logs.
     pub(crate) fn tip(&self) -> OffsetAndEpoch {
         OffsetAndEpoch {
             epoch: self.last_epoch(),
@@ -103,15 +105,15 @@ impl LogShape {
         self.flushed >= self.end
     }
 
-    /// Names the append that has led to the present end.
-    pub(crate) fn name_append(&mut self) -> AppendId {
+    /// Assigns an id to the append that produced the current log end offset.
+    pub(crate) fn register_append(&mut self) -> AppendId {
         self.last_append += 1;
         let id = AppendId(self.last_append);
         self.unflushed.push_back((id, self.end));
         id
     }
 
-    /// Notes that an append is durable, and all before it.
+    /// Marks an append and all earlier ones as flushed.
     pub(crate) fn flushed_append(&mut self, id: AppendId) {
         while let Some((first, end)) = self.unflushed.front() {
             if *first > id {
@@ -126,7 +128,7 @@ impl LogShape {
         self.flushed = self.end;
     }
 
-    /// The last epoch up to `epoch` that the log has, and where it ends.
+    /// The largest epoch in the log that does not exceed `epoch`, and its end offset.
     pub(crate) fn end_of(&self, epoch: LeaderEpoch) -> OffsetAndEpoch {
         let after = self.epochs.partition_point(|(of, _)| *of <= epoch);
         let Some((_, next_start)) = self.epochs.get(after) else {
@@ -134,7 +136,7 @@ impl LogShape {
         };
         let epoch_before = match after.checked_sub(1) {
             Some(index) => self.epochs[index].0,
-            // Below the first epoch of the log there is the one of the snapshot that it continues.
+            // Before the log's first epoch, use the epoch of the preceding snapshot.
             None => self
                 .snapshots
                 .keys()
@@ -147,7 +149,7 @@ impl LogShape {
         }
     }
 
-    /// Where a replica stands whose log ends with `tip`.
+    /// Validates a replica's fetch offset and last fetched epoch against this log.
     pub(crate) fn locate(&self, tip: OffsetAndEpoch) -> Position {
         if self.start == Offset(0) && tip.offset == Offset(0) {
             return Position::Valid;
@@ -169,8 +171,8 @@ impl LogShape {
         Position::Valid
     }
 
-    /// Where to cut this log, which parts from the leader's at `diverging` at the latest.
-    pub(crate) fn cut_for(&self, diverging: OffsetAndEpoch) -> Offset {
+    /// The offset to truncate to, given the diverging epoch reported by the leader.
+    pub(crate) fn truncation_offset(&self, diverging: OffsetAndEpoch) -> Offset {
         if diverging.epoch == LeaderEpoch(0) {
             return diverging.offset.min(self.end);
         }
@@ -182,13 +184,13 @@ impl LogShape {
         }
     }
 
-    /// How many bytes a snapshot has; `None` if there is no such snapshot.
+    /// The size of a snapshot in bytes, if it exists.
     pub(crate) fn snapshot_len(&self, id: OffsetAndEpoch) -> Option<u64> {
         self.snapshots.get(&id).copied()
     }
 
-    /// Whether `id` is the id of a snapshot of all records before its offset.
-    pub(crate) fn is_place(&self, id: OffsetAndEpoch) -> bool {
+    /// Whether the epoch of `id` matches that of the record before its offset.
+    pub(crate) fn is_valid_snapshot_id(&self, id: OffsetAndEpoch) -> bool {
         let of_record = self.epochs.iter().rfind(|(_, start)| *start < id.offset);
         match of_record {
             Some((epoch, _)) => id.offset <= self.end && *epoch == id.epoch,
@@ -196,14 +198,14 @@ impl LogShape {
         }
     }
 
-    /// Forgets the log before a snapshot, and the snapshots before it.
+    /// Drops the log prefix that a snapshot covers, and all older snapshots.
     pub(crate) fn trim(&mut self, id: OffsetAndEpoch) {
         self.start = id.offset;
         self.snapshots = self.snapshots.split_off(&id);
         let kept = self
             .epochs
             .partition_point(|(_, start)| *start <= id.offset);
-        // The epoch that goes on across the start begins there now.
+        // An epoch that spans the new start offset now starts there.
         if let Some((epoch, _)) = kept.checked_sub(1).map(|index| self.epochs[index]) {
             self.epochs.drain(..kept);
             if self.end > id.offset {
@@ -212,7 +214,7 @@ impl LogShape {
         }
     }
 
-    /// Forgets all for a snapshot that the log is to go on from.
+    /// Resets to an empty log that starts at the snapshot's end offset.
     pub(crate) fn restart(&mut self, id: OffsetAndEpoch, len: u64) {
         let last_append = self.last_append;
         *self = Self::new(id.offset);
@@ -220,7 +222,7 @@ impl LogShape {
         self.snapshots.insert(id, len);
     }
 
-    /// Forgets everything from an offset on.
+    /// Truncates the log to `end`.
     pub(crate) fn truncate(&mut self, end: Offset) {
         self.epochs.retain(|(_, start)| *start < end);
         self.end = self.end.min(end);

@@ -1,3 +1,5 @@
+//! Raft requests and responses.
+
 use klamm_protocol::messages::add_raft_voter::{AddRaftVoterRequest, AddRaftVoterResponse};
 use klamm_protocol::messages::begin_quorum_epoch::{
     BeginQuorumEpochRequest, BeginQuorumEpochResponse,
@@ -18,33 +20,33 @@ use klamm_protocol::{ApiKey, Request as _, Uuid};
 /// The topic that holds the metadata log.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
 
-/// That topic's id, the same in every cluster.
+/// The metadata topic's id, the same in every cluster.
 pub const METADATA_TOPIC_ID: Uuid = {
     let mut bytes = [0; 16];
     bytes[15] = 1;
     Uuid::from_bytes(bytes)
 };
 
-/// A request that KRaft answers or sends.
+/// A request that KRaft handles or sends.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Request {
-    /// A candidate asks for a vote, or whether it would get one.
+    /// A candidate requests a vote or pre-vote.
     Vote(VoteRequest),
-    /// A leader tells a voter of its election.
+    /// A leader announces its election to a voter.
     BeginQuorumEpoch(BeginQuorumEpochRequest),
     /// A leader resigns.
     EndQuorumEpoch(EndQuorumEpochRequest),
-    /// A replica asks for records after those it has.
+    /// A replica fetches records from its log end offset.
     Fetch(FetchRequest),
-    /// A replica asks for a part of a snapshot.
+    /// A replica fetches a snapshot chunk.
     FetchSnapshot(FetchSnapshotRequest),
-    /// Somebody wants to know how the quorum does.
+    /// A client requests the quorum's status.
     DescribeQuorum(DescribeQuorumRequest),
-    /// Somebody wants another voter.
+    /// A client requests the addition of a voter.
     AddRaftVoter(AddRaftVoterRequest),
-    /// Somebody wants a voter less.
+    /// A client requests the removal of a voter.
     RemoveRaftVoter(RemoveRaftVoterRequest),
-    /// A voter tells where it listens and what it supports.
+    /// A voter reports its endpoints and supported `kraft.version` range.
     UpdateRaftVoter(UpdateRaftVoterRequest),
 }
 
@@ -68,52 +70,52 @@ impl Request {
 /// The response to a [`Request`] of the same name.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Response {
-    /// To a Vote request.
+    /// A Vote response.
     Vote(VoteResponse),
-    /// To a BeginQuorumEpoch request.
+    /// A BeginQuorumEpoch response.
     BeginQuorumEpoch(BeginQuorumEpochResponse),
-    /// To an EndQuorumEpoch request.
+    /// An EndQuorumEpoch response.
     EndQuorumEpoch(EndQuorumEpochResponse),
-    /// To a Fetch request.
+    /// A Fetch response.
     Fetch(FetchResponse),
-    /// To a FetchSnapshot request.
+    /// A FetchSnapshot response.
     FetchSnapshot(FetchSnapshotResponse),
-    /// To a DescribeQuorum request.
+    /// A DescribeQuorum response.
     DescribeQuorum(DescribeQuorumResponse),
-    /// To an AddRaftVoter request.
+    /// An AddRaftVoter response.
     AddRaftVoter(AddRaftVoterResponse),
-    /// To a RemoveRaftVoter request.
+    /// A RemoveRaftVoter response.
     RemoveRaftVoter(RemoveRaftVoterResponse),
-    /// To an UpdateRaftVoter request.
+    /// An UpdateRaftVoter response.
     UpdateRaftVoter(UpdateRaftVoterResponse),
 }
 
-/// A request that came in, with what its answer depends on.
+/// An inbound request and the context needed to respond to it.
 #[derive(Clone, Debug)]
 pub struct Inbound {
-    /// The caller's name for the request, which comes back with the answer.
+    /// A caller-assigned id, returned with the response.
     pub id: AnswerId,
-    /// The name of the listener that it came in by: endpoints in the answer are for this listener.
+    /// The listener that received the request. It selects the endpoints in the response.
     pub listener: String,
-    /// The version of the request, and so of its answer.
+    /// The API version of the request and its response.
     pub version: i16,
     /// The request.
     pub request: Request,
 }
 
-/// The caller's name for a request that waits for an answer.
+/// A caller-assigned id that correlates an inbound request with its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AnswerId(pub u64);
 
-/// The machine's name for a request that it sends.
+/// The id that the state machine assigns to an outbound request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(pub u64);
 
-/// Why a request that the machine sends gets no response.
+/// Why an outbound request received no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SendError {
-    /// The node cannot be reached, or the connection is gone.
+    /// The node is unreachable, or the connection was closed.
     Unreachable,
-    /// The node offers no version of the API that can carry the request.
+    /// The node supports no API version that can encode the request.
     UnsupportedVersion,
 }

@@ -1,10 +1,12 @@
+//! Log positions and snapshot ids.
+
 use std::fmt;
 
 use klamm_protocol::{LeaderEpoch, Offset};
 
-/// A place in the log, or a snapshot's id: an end offset and the epoch of the record before it.
+/// A log position or snapshot id: an end offset and the epoch of the preceding record.
 ///
-/// They are ordered as Raft compares logs: by epoch first.
+/// Values are ordered as Raft compares logs: by epoch, then by offset.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OffsetAndEpoch {
     /// The epoch of the last record before the offset; 0 for an empty log.
@@ -14,7 +16,8 @@ pub struct OffsetAndEpoch {
 }
 
 impl OffsetAndEpoch {
-    /// The bootstrap snapshot, which is never replicated: its content gets into the log.
+    /// The id of the bootstrap snapshot. It is never replicated; the leader copies its content into
+    /// the log.
     pub const BOOTSTRAP: Self = Self {
         epoch: LeaderEpoch(0),
         offset: Offset(0),
@@ -22,7 +25,7 @@ impl OffsetAndEpoch {
 }
 
 impl fmt::Display for OffsetAndEpoch {
-    /// The form that snapshot files are named after.
+    /// Formats the id as in snapshot file names.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:020}-{:010}", self.offset.0, self.epoch.0)
     }

@@ -1,3 +1,5 @@
+//! Outputs and errors of the state machine.
+
 use bytes::Bytes;
 use klamm_protocol::{ApiKey, BrokerId, ErrorCode, LeaderEpoch, Offset};
 use thiserror::Error;
@@ -6,155 +8,155 @@ use crate::{
     AnswerId, ControlError, ElectionState, Node, OffsetAndEpoch, Request, RequestId, Response,
 };
 
-/// The id of the first bootstrap server until it says who it is; those of others count down.
+/// The placeholder node id of the first bootstrap server. Further servers count downwards.
 pub(crate) const FIRST_BOOTSTRAP_ID: i32 = -2;
 
-/// What the machine wants done. Outputs are carried out in the order they come.
+/// An action for the caller to perform. Outputs must be processed in order.
 #[derive(Debug)]
 pub enum Output {
-    /// Write the file `quorum-state`. It is durable before any later output is carried out.
+    /// Write the `quorum-state` file. It must be durable before any later output is processed.
     Persist(ElectionState),
-    /// Append these batches to the log, and tell with [`Raft::flushed`](crate::Raft::flushed) when
-    /// they are durable. Later outputs need not wait for that.
+    /// Append these batches to the log, and call [`Raft::flushed`](crate::Raft::flushed) once they
+    /// are durable. Later outputs need not wait for the flush.
     Append(Append),
-    /// Remove all records from this offset on.
+    /// Truncate the log to this offset.
     Truncate(Offset),
-    /// Send a request, and give what becomes of it to
+    /// Send a request and pass the result to
     /// [`Raft::handle_response`](crate::Raft::handle_response).
     Send(Send),
-    /// Answer a request.
+    /// Respond to an inbound request.
     Answer(Answer),
-    /// Write a part of a snapshot that comes from the leader. A part at position 0 begins anew:
-    /// what was written of any snapshot before is not wanted any more.
+    /// Write a snapshot chunk fetched from the leader. A chunk at position 0 starts a new download
+    /// and discards any partial one.
     WriteSnapshot(SnapshotPart),
-    /// The snapshot with this id is written: make it complete and durable, remove the whole log,
-    /// and begin it anew at the snapshot's end. The next input has to be
-    /// [`Raft::snapshot_installed`](crate::Raft::snapshot_installed); the machine waits for it.
+    /// Finalize and fsync the downloaded snapshot, then replace the log with an empty one that
+    /// starts at the snapshot's end offset. The next input must be
+    /// [`Raft::snapshot_installed`](crate::Raft::snapshot_installed).
     InstallSnapshot(OffsetAndEpoch),
     /// Records before this offset are committed.
     HighWatermark(Offset),
-    /// There is a new epoch, or its leader is known now.
+    /// The epoch or its known leader changed.
     Leadership(Leadership),
-    /// Something for the log of the process. The machine goes on.
+    /// A non-fatal problem that the caller should log.
     Incident(Incident),
 }
 
-/// Batches to append. Offsets and epochs in them are right.
+/// Batches to append, with offsets and epochs already assigned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Append {
-    /// The machine's name for the append; a later one is greater.
+    /// A monotonically increasing id for an append.
     pub id: AppendId,
-    /// The first record's offset, which is the end of the log so far.
+    /// The first record's offset, equal to the previous log end offset.
     pub base: Offset,
-    /// The end of the log with these batches.
+    /// The log end offset after the append.
     pub end: Offset,
     /// The batches.
     pub batches: Bytes,
 }
 
-/// The machine's name for an append.
+/// A monotonically increasing id for an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AppendId(pub u64);
 
 /// A request to send.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Send {
-    /// The machine's name for the request.
+    /// The id that the state machine assigns to an outbound request.
     pub id: RequestId,
-    /// Where to.
+    /// The destination.
     pub to: Node,
-    /// The request, which goes out in the latest version that both sides have.
+    /// The request, to be sent in the highest version that both nodes support.
     pub request: Request,
 }
 
-/// The answer to a request.
+/// The response to an inbound request.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Answer {
-    /// The request's name.
+    /// The id of the inbound request.
     pub id: AnswerId,
-    /// The answer, complete but for the records.
+    /// The response, without record data.
     pub response: Response,
-    /// Records to put in the answer.
+    /// The data that the caller must read into the response.
     pub read: Option<Read>,
 }
 
-/// What to read for the records of an answer.
+/// The data that the caller must read into the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Read {
-    /// Whole batches of the log, for a Fetch answer.
+    /// Complete log batches, for a Fetch response.
     Log {
         /// The offset that the first batch contains.
         from: Offset,
-        /// How many bytes at most; the first batch is read even if it is longer.
+        /// The size limit in bytes. The first batch is read even if it is larger.
         max_bytes: u32,
     },
-    /// Bytes of a snapshot, for a FetchSnapshot answer.
+    /// Snapshot bytes, for a FetchSnapshot response.
     Snapshot {
-        /// Which snapshot.
+        /// The snapshot id.
         id: OffsetAndEpoch,
-        /// From which byte on.
+        /// The byte position to read from.
         position: u64,
-        /// How many bytes at most.
+        /// The size limit in bytes.
         max_bytes: u32,
     },
 }
 
-/// A part of a snapshot.
+/// A chunk of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotPart {
-    /// Which snapshot.
+    /// The snapshot id.
     pub id: OffsetAndEpoch,
-    /// Where in the snapshot the part belongs, in bytes: the parts come in order.
+    /// The chunk's byte position in the snapshot. Chunks arrive in order.
     pub position: u64,
-    /// The part.
+    /// The chunk's data.
     pub bytes: Bytes,
 }
 
-/// A snapshot cannot be taken over.
+/// An error registering a snapshot or trimming the log to one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum SnapshotError {
-    /// Its records are not all committed.
-    #[error("snapshot {0} goes beyond what is committed")]
+    /// The snapshot includes uncommitted records.
+    #[error("snapshot {0} ends beyond the high watermark")]
     NotCommitted(OffsetAndEpoch),
-    /// The log has no record of that epoch before that offset.
-    #[error("snapshot {0} is of no place in the log")]
+    /// The snapshot's offset and epoch do not match the log.
+    #[error("snapshot {0} does not match an offset and epoch in the log")]
     NoPlace(OffsetAndEpoch),
-    /// There is no such snapshot, so the log before it is needed still.
-    #[error("there is no snapshot {0}")]
+    /// The snapshot does not exist, so the log cannot be trimmed to it.
+    #[error("snapshot {0} does not exist")]
     Unknown(OffsetAndEpoch),
 }
 
-/// An epoch and who leads it.
+/// An epoch and its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leadership {
     /// The epoch.
     pub epoch: LeaderEpoch,
     /// Its leader, if it is known.
     pub leader: Option<BrokerId>,
-    /// If this node is the leader: the offset its epoch starts at. It has seen all committed
-    /// records when the high watermark is beyond.
+    /// The epoch start offset, if this node is the leader. Once the high watermark exceeds it, the
+    /// node has seen all committed records.
     pub start: Option<Offset>,
 }
 
-/// What a peer did wrong, or what an operator should know.
+/// A peer's protocol violation, or another event that an operator should see.
 #[derive(Debug, Error)]
 pub enum Incident {
-    /// Two leaders are said to be in one epoch.
+    /// Two different leaders were reported for one epoch.
     #[error(
-        "{said:?} is said to lead epoch {epoch} of the metadata quorum, which {known:?} leads; \
-         check that no two nodes have one node.id"
+        "conflicting metadata quorum leaders in epoch {epoch}: reported {said:?}, known {known:?}; \
+         check that every node has a unique node.id"
     )]
     InconsistentLeader {
         /// The epoch.
         epoch: LeaderEpoch,
-        /// Who leads as far as this node knows.
+        /// The leader known to this node.
         known: Option<BrokerId>,
-        /// Who is said to.
+        /// The leader reported by the peer.
         said: Option<BrokerId>,
     },
-    /// A leader wants committed records removed. They are kept.
+    /// Following the leader would truncate committed records, so the node refuses.
     #[error(
-        "leader {leader} of epoch {epoch} has a log that parts from this node's at {to:?}, below \
+        "the log of leader {leader} (epoch {epoch}) diverges from the local log at {to:?}, below \
          the high watermark {high_watermark}: a voter has lost committed records"
     )]
     CommittedRecordsDiverge {
@@ -162,9 +164,9 @@ pub enum Incident {
         leader: BrokerId,
         /// Its epoch.
         epoch: LeaderEpoch,
-        /// Where the logs part.
+        /// The diverging epoch and its end offset.
         to: OffsetAndEpoch,
-        /// What is committed.
+        /// The local high watermark.
         high_watermark: Offset,
     },
     /// A leader sent records that do not continue the log.
@@ -172,34 +174,34 @@ pub enum Incident {
     BadRecords {
         /// The leader.
         leader: BrokerId,
-        /// What is wrong with them.
+        /// The validation error.
         reason: AppendError,
     },
-    /// An error that the answer to this request should not have.
-    #[error("{} answered {api} with {error}{}", name(*.node), advice(*.error))]
+    /// A response contained an unexpected error code.
+    #[error("{} responded to {api} with {error}{}", name(*.node), advice(*.error))]
     UnexpectedError {
-        /// Who answered.
+        /// The responding node.
         node: BrokerId,
-        /// What was asked.
+        /// The API of the request.
         api: ApiKey,
         /// The error.
         error: ErrorCode,
     },
-    /// An answer that does not belong to the request or misses what it must have.
-    #[error("{} gave an answer that does not fit the request", name(*.node))]
+    /// A response does not match its request or lacks required fields.
+    #[error("{} sent a malformed or mismatched response", name(*.node))]
     Malformed {
-        /// Who answered.
+        /// The responding node.
         node: BrokerId,
     },
-    /// The leader has not heard from a majority for too long, and resigns.
-    #[error("no majority of the voters has fetched in time in epoch {epoch}; resigning")]
+    /// The leader resigns because a majority of voters did not fetch in time.
+    #[error("resigning as leader of epoch {epoch}: a majority of voters did not fetch in time")]
     QuorumLost {
-        /// The epoch that ends.
+        /// The epoch in which the leader resigns.
         epoch: LeaderEpoch,
     },
 }
 
-/// A peer as an operator knows it.
+/// Describes a peer for log messages.
 fn name(node: BrokerId) -> String {
     match i64::from(FIRST_BOOTSTRAP_ID) - i64::from(node.0) {
         index @ 0.. => format!("bootstrap server {}", index + 1),
@@ -207,49 +209,49 @@ fn name(node: BrokerId) -> String {
     }
 }
 
-/// What to look at.
+/// A troubleshooting hint for the error, or an empty string.
 fn advice(error: ErrorCode) -> &'static str {
     match error {
         ErrorCode::INCONSISTENT_CLUSTER_ID => {
-            "; it is of another cluster: check controller.quorum.bootstrap.servers (or \
+            "; it belongs to another cluster: check controller.quorum.bootstrap.servers (or \
              controller.quorum.voters), and the cluster.id in meta.properties"
         }
         _ => "",
     }
 }
 
-/// Records cannot be appended.
+/// An error appending records.
 #[derive(Debug, Error)]
 pub enum AppendError {
-    /// This node does not lead the epoch.
+    /// This node is not the leader of the epoch.
     #[error("not the leader of epoch {0}")]
     NotLeader(LeaderEpoch),
     /// A batch does not start where the log ends.
-    #[error("a batch starts at offset {base}, the log ends at {end}")]
+    #[error("batch base offset {base} does not match log end offset {end}")]
     Gap {
         /// The batch's first offset.
         base: Offset,
-        /// The end of the log.
+        /// The log end offset.
         end: Offset,
     },
-    /// A batch has an epoch that it cannot have here.
-    #[error("a batch at offset {base} has epoch {epoch}")]
+    /// A batch's leader epoch is invalid at this position in the log.
+    #[error("batch at offset {base} has unexpected leader epoch {epoch}")]
     Epoch {
         /// The batch's first offset.
         base: Offset,
         /// Its epoch.
         epoch: LeaderEpoch,
     },
-    /// A batch is of a format that the metadata log never has.
-    #[error("a batch of format {0}")]
+    /// A batch has a magic value that the metadata log does not support.
+    #[error("unsupported record batch magic {0}")]
     Format(i8),
-    /// A control batch from outside of KRaft.
-    #[error("control records are written by KRaft alone")]
+    /// The caller tried to append KRaft control records.
+    #[error("only the Raft layer may append control records")]
     Control,
-    /// No whole batch.
-    #[error("no whole batch")]
+    /// The data contains no complete batch.
+    #[error("no complete record batch")]
     Empty,
-    /// A batch is damaged.
+    /// The batch is corrupt.
     #[error(transparent)]
     Damaged(#[from] ControlError),
 }
@@ -265,7 +267,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_operator_reads_who_answered_and_what_to_look_at() {
+    fn unexpected_error_names_the_peer_and_a_remedy() {
         let said = |node, error| {
             let api = ApiKey::FETCH;
             let node = BrokerId(node);
@@ -273,7 +275,7 @@ mod tests {
         };
         let other = said(-3, ErrorCode::INCONSISTENT_CLUSTER_ID);
         assert!(
-            other.starts_with("bootstrap server 2 answered Fetch (1) with "),
+            other.starts_with("bootstrap server 2 responded to Fetch (1) with "),
             "{other}"
         );
         assert!(
@@ -283,7 +285,7 @@ mod tests {
         let unknown = said(100, ErrorCode::UNKNOWN_SERVER_ERROR);
         assert_eq!(
             unknown,
-            "node 100 answered Fetch (1) with UNKNOWN_SERVER_ERROR (-1)"
+            "node 100 responded to Fetch (1) with UNKNOWN_SERVER_ERROR (-1)"
         );
     }
 }

@@ -1,3 +1,5 @@
+//! Request timeouts and retry backoff.
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -6,8 +8,7 @@ use klamm_protocol::BrokerId;
 use crate::time::Now;
 use crate::{Node, RequestId};
 
-/// Which nodes have a request of this one, and which are left alone for a while. A node gets one
-/// request at a time.
+/// In-flight requests and retry backoff per node. A node has at most one request in flight.
 #[derive(Debug, Default)]
 pub(crate) struct Peers {
     states: BTreeMap<BrokerId, Peer>,
@@ -26,19 +27,19 @@ impl Peers {
         !self.states.contains_key(&node)
     }
 
-    /// Whether a node is left alone because of a failure.
+    /// Whether a node is in retry backoff.
     pub(crate) fn is_backing_off(&self, node: BrokerId) -> bool {
         matches!(self.states.get(&node), Some(Peer::BackingOff { .. }))
     }
 
-    /// Whether any node has a request.
+    /// Whether any request is in flight.
     pub(crate) fn any_waiting(&self) -> bool {
         self.states
             .values()
             .any(|peer| matches!(peer, Peer::Waiting { .. }))
     }
 
-    /// Notes a request to a node and names it.
+    /// Registers an in-flight request and returns its id.
     pub(crate) fn sent(&mut self, node: &Node, until: Duration) -> RequestId {
         let id = RequestId(self.next_id);
         self.next_id += 1;
@@ -46,7 +47,7 @@ impl Peers {
         id
     }
 
-    /// Who has the request with this name, if its response is still wanted.
+    /// The destination of the request, if it is still in flight.
     pub(crate) fn waiting(&self, request: RequestId) -> Option<BrokerId> {
         self.states.iter().find_map(|(node, peer)| match peer {
             Peer::Waiting { id, .. } if *id == request => Some(*node),
@@ -54,7 +55,7 @@ impl Peers {
         })
     }
 
-    /// Notes the end of a request; after a failure the node is left alone until then.
+    /// Completes a request. After a failure, `backoff` is the earliest retry time.
     pub(crate) fn finished(&mut self, request: RequestId, backoff: Option<Duration>) {
         let Some(node) = self.waiting(request) else {
             return;
@@ -65,7 +66,7 @@ impl Peers {
         };
     }
 
-    /// Ends waits that have become too long. A request that was not answered in time is a failure.
+    /// Clears elapsed backoffs, and starts a backoff for each timed-out request.
     pub(crate) fn expire(&mut self, now: Now, backoff: Duration) {
         self.states.retain(|_, peer| match peer {
             Peer::BackingOff { until } => !now.is_past(*until),
@@ -79,12 +80,12 @@ impl Peers {
         }
     }
 
-    /// Forgets all requests: their responses belong to a role that the node has left.
+    /// Drops all in-flight requests after a role change, so that their responses are ignored.
     pub(crate) fn reset(&mut self) {
         self.states.clear();
     }
 
-    /// When [`Peers::expire`] has something to do.
+    /// When to call [`Peers::expire`] next.
     pub(crate) fn deadline(&self) -> Option<Duration> {
         self.states
             .values()

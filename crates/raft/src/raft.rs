@@ -1,3 +1,5 @@
+//! The Raft state machine and its public interface.
+
 mod answers;
 mod describe;
 mod epoch;
@@ -32,23 +34,22 @@ use crate::{
 
 /// One node of the metadata quorum.
 ///
-/// # The contract
+/// # Contract
 ///
-/// The machine does nothing by itself and holds no records. The caller
+/// The state machine performs no I/O and holds no records. The caller must:
 ///
-/// - makes it with [`Raft::new`] of what the disk has,
-/// - gives it inputs: [`Raft::handle_request`], [`Raft::handle_response`], [`Raft::append`],
-///   [`Raft::flushed`], [`Raft::tick`], [`Raft::resign`], [`Raft::snapshot_made`], [`Raft::trim`],
-/// - after every input takes [`Raft::poll_output`] until there is none, and carries the outputs out
-///   in that order: a response that follows [`Output::Persist`] is only sent once that is durable,
-///   and a record is in the log before an answer that reads it,
-/// - calls [`Raft::tick`] when [`Raft::deadline`] has come. A tick too early or too often does no
-///   harm.
+/// - Create it from the on-disk state with [`Raft::new`].
+/// - Feed it inputs: [`Raft::handle_request`], [`Raft::handle_response`], [`Raft::append`],
+///   [`Raft::flushed`], [`Raft::tick`], [`Raft::resign`], [`Raft::snapshot_made`], [`Raft::trim`].
+/// - Drain [`Raft::poll_output`] after every input and process the outputs in order. A response
+///   that follows [`Output::Persist`] must wait until that write is durable, and records must be
+///   appended before a response reads them.
+/// - Call [`Raft::tick`] at [`Raft::deadline`]. Early or extra ticks are harmless.
 ///
-/// Appending need not wait for the disk: [`Raft::flushed`] tells later what is durable, and nothing
-/// is committed by this node, or counted for it by the leader, before that.
+/// Appends may be flushed asynchronously. This node's records count towards the high watermark only
+/// after [`Raft::flushed`] reports them durable.
 ///
-/// Input from peers never makes it panic. What they do wrong comes out as [`Output::Incident`].
+/// Input from peers never causes a panic. Protocol violations are reported as [`Output::Incident`].
 #[derive(Debug)]
 pub struct Raft {
     settings: Settings,
@@ -56,23 +57,23 @@ pub struct Raft {
     log: LogShape,
     epoch: LeaderEpoch,
     role: Role,
-    /// What is committed as far as this node knows. It never goes back.
+    /// The highest known high watermark. It never decreases.
     high_watermark: Option<Offset>,
     peers: Peers,
     random: Random,
     outputs: VecDeque<Output>,
-    /// What the file `quorum-state` says.
+    /// The current content of the `quorum-state` file.
     persisted: ElectionState,
     announced: Option<Leadership>,
-    /// The snapshot that the caller is to put in the place of the log.
+    /// The snapshot that the caller is installing in place of the log.
     installing: Option<OffsetAndEpoch>,
-    /// Fetches that waited for this node as a leader, until the next role is settled.
+    /// Delayed fetches from a former leadership, to be failed after the role transition.
     refused: Vec<Parked>,
-    /// The same of an update of a voter.
+    /// A pending voter update, to be failed after the role transition.
     refused_update: Option<VoterUpdate>,
 }
 
-/// What a node finds on its disk, or in its configuration, when it starts.
+/// The on-disk state and configuration that a node starts with.
 #[derive(Clone, Debug, Default)]
 pub struct Start {
     /// The file `quorum-state`, if there is one.
@@ -82,14 +83,13 @@ pub struct Start {
     /// The control records of the latest snapshot and of the log after it, in order. Those of a
     /// snapshot have the offset before its end, -1 for the bootstrap snapshot.
     pub control: Vec<(Offset, ControlRecord)>,
-    /// `controller.quorum.voters`: the voters while the log has none.
+    /// `controller.quorum.voters`, used until the log contains a voter set.
     pub static_voters: VoterSet,
 }
 
 impl Raft {
-    /// A node that starts. It takes up the role that it may have had before, except that a leader
-    /// resigns: it may have lost records that it had not flushed, and one offset must never have
-    /// two records in one epoch.
+    /// Creates a node and restores its previous role. A former leader starts as resigned: it may
+    /// have lost unflushed records, and must not reuse their offsets in the same epoch.
     pub fn new(settings: Settings, start: Start, now: Now) -> Self {
         let mut voters = VoterHistory::new(start.static_voters);
         for (offset, record) in &start.control {
@@ -97,7 +97,7 @@ impl Raft {
         }
         let mut log = start.log;
         log.all_flushed();
-        // A snapshot has committed records alone.
+        // A snapshot contains only committed records.
         let snapshot = log.latest_snapshot().map(|id| id.offset);
         let mut raft = Self {
             random: Random::new(settings.seed),
@@ -124,7 +124,7 @@ impl Raft {
         raft
     }
 
-    /// Takes a request. Its answer comes out as [`Output::Answer`], at once or later.
+    /// Handles a request. The response is emitted as [`Output::Answer`], immediately or later.
     pub fn handle_request(&mut self, inbound: Inbound, now: Now) {
         match inbound.request {
             Request::Vote(ref request) => self.vote_request(&inbound, request, now),
@@ -146,7 +146,7 @@ impl Raft {
         self.advance(now);
     }
 
-    /// Takes what became of a request that the machine has sent.
+    /// Handles the response to an outbound request, or its failure.
     pub fn handle_response(
         &mut self,
         id: RequestId,
@@ -154,32 +154,32 @@ impl Raft {
         now: Now,
     ) {
         let Some(node) = self.peers.waiting(id) else {
-            // The role that asked is gone.
+            // The request timed out or belongs to a previous role.
             return;
         };
         let is_good = match response {
-            Ok(response) => self.take_response(node, response, now),
-            Err(error) => self.not_answered(error, now),
+            Ok(response) => self.dispatch_response(node, response, now),
+            Err(error) => self.handle_send_error(error, now),
         };
         let backoff = (!is_good).then(|| now.after(self.settings.retry_backoff));
         self.peers.finished(id, backoff);
         self.advance(now);
     }
 
-    /// Notes that an append is durable, and with it all before. What was truncated since then
-    /// does not count.
+    /// Marks an append and all earlier ones as durable, except for records truncated since.
     pub fn flushed(&mut self, append: AppendId, now: Now) {
         self.log.flushed_append(append);
-        self.own_end_moved();
+        self.update_local_end_offset();
         self.advance(now);
     }
 
-    /// Does what its time has come for.
+    /// Processes expired timers.
     pub fn tick(&mut self, now: Now) {
         self.advance(now);
     }
 
-    /// Stops leading, if the node leads this epoch, and asks the other voters to elect one of them.
+    /// Resigns if this node is the leader of `epoch`, and prompts the other voters to elect a
+    /// successor.
     pub fn resign(&mut self, epoch: LeaderEpoch, now: Now) {
         if epoch == self.epoch && self.is_leader() {
             self.become_resigned(now);
@@ -187,12 +187,12 @@ impl Raft {
         }
     }
 
-    /// The next thing to do.
+    /// Removes and returns the next output.
     pub fn poll_output(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }
 
-    /// When to call [`Raft::tick`], as time since the start that [`Now::elapsed`] counts from.
+    /// When to call [`Raft::tick`], on the clock of [`Now::elapsed`].
     pub fn deadline(&self) -> Option<Duration> {
         self.next_deadline()
     }
@@ -202,19 +202,19 @@ impl Raft {
         self.epoch
     }
 
-    /// The leader of the epoch, if it is known. A leader that resigned is named until there is a
-    /// later epoch.
+    /// The leader of the current epoch, if known. A resigned leader is still returned until the
+    /// epoch changes.
     pub fn leader(&self) -> Option<BrokerId> {
         self.role.leader(self.settings.id)
     }
 
-    /// The same with the place where it listens for controllers, if that is known, too.
+    /// The leader and its controller listener endpoint, if both are known.
     pub fn leader_node(&self) -> Option<Node> {
         let (id, endpoint) = self.leader_endpoint(&self.settings.listener)?;
         Some(Node { id, endpoint })
     }
 
-    /// Whether this node leads, so that it may append.
+    /// Whether this node is the leader and may append.
     pub fn is_leader(&self) -> bool {
         matches!(self.role, Role::Leader(_))
     }
@@ -229,7 +229,7 @@ impl Raft {
         self.high_watermark
     }
 
-    /// Where the log begins and ends.
+    /// The log's offsets, epochs and snapshots.
     pub fn log(&self) -> &LogShape {
         &self.log
     }
@@ -248,7 +248,7 @@ impl Raft {
         self.outputs.push_back(Output::Incident(incident));
     }
 
-    /// Writes down what must outlive a crash, if it has changed.
+    /// Persists the election state if it changed.
     fn persist(&mut self) {
         let state = ElectionState {
             epoch: self.epoch,
@@ -261,7 +261,7 @@ impl Raft {
         }
     }
 
-    /// Tells the caller of a new epoch or leader.
+    /// Notifies the caller of a new epoch or leader.
     fn announce(&mut self) {
         let start = match &self.role {
             Role::Leader(leader) => Some(leader.epoch_start),
@@ -269,7 +269,7 @@ impl Raft {
         };
         let leadership = Leadership {
             epoch: self.epoch,
-            // A leader that resigned does not lead, whatever it has to answer to voters.
+            // A resigned leader still names itself to voters, but not to the caller.
             leader: self
                 .leader()
                 .filter(|_| !matches!(self.role, Role::Resigned(_))),
@@ -281,7 +281,7 @@ impl Raft {
         }
     }
 
-    /// Lets the high watermark grow.
+    /// Advances the high watermark.
     fn commit(&mut self, offset: Offset) {
         if self.high_watermark.is_none_or(|known| known < offset) {
             self.high_watermark = Some(offset);
@@ -293,7 +293,7 @@ impl Raft {
         id.is_none_or(|id| id == self.settings.cluster_id)
     }
 
-    /// The checks of a request that only the leader of an epoch can answer.
+    /// Validates a request that only the leader of `epoch` can serve.
     fn check_leader(&self, epoch: LeaderEpoch) -> Result<(), ErrorCode> {
         if epoch < self.epoch {
             Err(ErrorCode::FENCED_LEADER_EPOCH)
@@ -306,7 +306,7 @@ impl Raft {
         }
     }
 
-    /// The checks of a request that establishes a leader.
+    /// Validates the sender and epoch of an election request.
     fn check_voter(&self, from: BrokerId, epoch: LeaderEpoch) -> Result<(), ErrorCode> {
         if epoch < self.epoch {
             Err(ErrorCode::FENCED_LEADER_EPOCH)

@@ -1,3 +1,5 @@
+//! Replica identity.
+
 use std::fmt;
 
 use klamm_protocol::{BrokerId, Uuid};
@@ -12,7 +14,7 @@ pub struct ReplicaKey {
 }
 
 impl ReplicaKey {
-    /// A key from what is on the wire, where a zero directory id means that it is not known.
+    /// Creates a key from wire values. A zero directory id means unknown.
     pub fn new(id: BrokerId, directory: Uuid) -> Self {
         Self {
             id,
@@ -25,7 +27,7 @@ impl ReplicaKey {
         self.directory.unwrap_or(Uuid::ZERO)
     }
 
-    /// Whether this key, which may leave the directory open, stands for `replica`.
+    /// Whether this key matches `replica`. An unknown directory id matches any directory.
     pub fn stands_for(self, replica: Self) -> bool {
         self.id == replica.id && (self.directory.is_none() || self.directory == replica.directory)
     }

@@ -1,5 +1,5 @@
-//! What a node is in the quorum. A node that is not a voter is an observer: it is `Unattached` or a
-//! `Follower`, never has an election timeout and so never votes for itself.
+//! The roles of a node. An observer (a non-voter) is always `Unattached` or `Follower`. It has no
+//! election timeout, so it never becomes a candidate.
 
 mod leader;
 mod votes;
@@ -23,18 +23,17 @@ pub(crate) enum Role {
     Resigned(Resigned),
 }
 
-/// The node knows an epoch, and waits to hear from its leader or for an election. Having voted is
-/// a part of this state.
+/// The node is waiting to discover the leader or to start an election. It may have voted.
 #[derive(Debug)]
 pub(crate) struct Unattached {
-    /// The epoch's leader, where it is known but not how to reach it.
+    /// The epoch's leader, if its id is known but its endpoint is not.
     pub(crate) leader: Option<BrokerId>,
     pub(crate) voted: Option<ReplicaKey>,
     /// When to start an election; `None` for an observer.
     pub(crate) election_at: Option<Duration>,
 }
 
-/// The node asks whether it would be elected, and leaves everybody's epoch alone (KIP-996).
+/// The node is requesting pre-votes, without bumping the epoch (KIP-996).
 #[derive(Debug)]
 pub(crate) struct Prospective {
     pub(crate) leader: Option<BrokerId>,
@@ -44,14 +43,14 @@ pub(crate) struct Prospective {
     pub(crate) election_at: Duration,
 }
 
-/// The node has begun an epoch and asks for votes.
+/// The node has bumped the epoch and is requesting votes.
 #[derive(Debug)]
 pub(crate) struct Candidate {
     pub(crate) votes: Votes,
     pub(crate) election_at: Duration,
     /// How many elections it has tried in a row, this one included.
     pub(crate) retries: u32,
-    /// The election is lost: when to try again.
+    /// The retry time after a lost election.
     pub(crate) backoff_until: Option<Duration>,
 }
 
@@ -61,26 +60,27 @@ pub(crate) struct Follower {
     pub(crate) leader: BrokerId,
     pub(crate) endpoints: Endpoints,
     pub(crate) voted: Option<ReplicaKey>,
-    /// When a voter that has got no answer from the leader starts an election.
+    /// The fetch deadline, after which a voter starts an election.
     pub(crate) fetch_until: Duration,
-    /// Whether the leader has answered a Fetch in this epoch: then there is no need for another.
+    /// Whether a Fetch has succeeded in this epoch. If so, pre-votes are rejected.
     pub(crate) has_fetched: bool,
-    /// The snapshot that is fetched instead of records, and how many bytes of it there are.
+    /// The snapshot being fetched and the number of bytes received.
     pub(crate) snapshot: Option<(OffsetAndEpoch, u64)>,
 }
 
-/// The node has led this epoch and does not any more.
+/// The node has resigned as leader of this epoch.
 #[derive(Debug)]
 pub(crate) struct Resigned {
-    /// Whom to tell so still.
-    pub(crate) untold: Vec<BrokerId>,
-    /// Who should be elected, best first.
+    /// The voters that have not acknowledged EndQuorumEpoch.
+    pub(crate) unacknowledged: Vec<BrokerId>,
+    /// The preferred successors, best first.
     pub(crate) successors: Vec<ReplicaKey>,
     pub(crate) election_at: Duration,
 }
 
 impl Role {
-    /// The epoch's leader. A leader that resigned is still that, since there is no other.
+    /// The leader of the current epoch, if known. A resigned leader is still returned until the
+    /// epoch changes.
     pub(crate) fn leader(&self, local: BrokerId) -> Option<BrokerId> {
         match self {
             Self::Unattached(role) => role.leader,
@@ -91,8 +91,8 @@ impl Role {
         }
     }
 
-    /// Whom the node voted for in this epoch. A leader's own vote is no matter any more, and Apache
-    /// Kafka does not write it down.
+    /// The node's vote in this epoch. As in Apache Kafka, a leader's vote for itself is not
+    /// persisted.
     pub(crate) fn voted(&self, local: ReplicaKey) -> Option<ReplicaKey> {
         match self {
             Self::Unattached(role) => role.voted,
@@ -103,7 +103,7 @@ impl Role {
         }
     }
 
-    /// Whether a replica gets this node's vote, or would get it.
+    /// Whether to grant a vote or pre-vote to `candidate`.
     pub(crate) fn grants(&self, candidate: ReplicaKey, pre_vote: bool, up_to_date: bool) -> bool {
         let (leader, voted) = match self {
             Self::Leader(_) => return false,

@@ -1,45 +1,47 @@
+//! Raft configuration.
+
 use std::time::Duration;
 
 use klamm_protocol::{BrokerId, Uuid, VersionRange};
 
 use crate::{Endpoint, Endpoints, ReplicaKey};
 
-/// Who a node is, and how long it waits for what.
+/// A node's identity, timeouts and fetch limits.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// `node.id`.
     pub id: BrokerId,
     /// The id of the directory that holds the metadata log.
     pub directory: Uuid,
-    /// The cluster's id, as `meta.properties` has it.
+    /// The cluster id from `meta.properties`.
     pub cluster_id: String,
-    /// The first of `controller.listener.names`: controllers reach each other by it.
+    /// The first of `controller.listener.names`, used between controllers.
     pub listener: String,
-    /// Where this node listens for controllers.
+    /// This node's controller listener endpoints.
     pub endpoints: Endpoints,
     /// The levels of `kraft.version` that this node supports.
     pub kraft_versions: VersionRange,
-    /// `controller.quorum.bootstrap.servers`, or the addresses of the static voters: whom to ask
-    /// for the leader while it is not known.
+    /// `controller.quorum.bootstrap.servers`, or the static voters' addresses. Used to discover the
+    /// leader.
     pub bootstrap: Vec<Endpoint>,
     /// `controller.quorum.election.timeout.ms`: how long to wait for an election.
     pub election_timeout: Duration,
     /// `controller.quorum.election.backoff.max.ms`: the longest wait after a lost election.
     pub election_backoff_max: Duration,
-    /// `controller.quorum.fetch.timeout.ms`: how long to wait for the leader to answer a Fetch.
+    /// `controller.quorum.fetch.timeout.ms`: the maximum time without a successful Fetch.
     pub fetch_timeout: Duration,
-    /// `controller.quorum.request.timeout.ms`: how long to wait for any answer.
+    /// `controller.quorum.request.timeout.ms`: how long to wait for a response.
     pub request_timeout: Duration,
-    /// `controller.quorum.retry.backoff.ms`: how long to leave a node alone after a failure.
+    /// `controller.quorum.retry.backoff.ms`: the delay before retrying a failed request.
     pub retry_backoff: Duration,
-    /// `controller.quorum.fetch.max.bytes`: the most records that this node asks for at a time. A
-    /// batch that is longer comes whole.
+    /// `controller.quorum.fetch.max.bytes`: the size limit per Fetch. A larger batch is still
+    /// returned whole.
     pub fetch_max_bytes: u32,
-    /// `controller.quorum.fetch.snapshot.max.bytes`: the most of a snapshot that it asks for.
+    /// `controller.quorum.fetch.snapshot.max.bytes`: the size limit per FetchSnapshot.
     pub fetch_snapshot_max_bytes: u32,
-    /// How long the leader may keep a Fetch of this node that has nothing to bring.
+    /// How long the leader may delay this node's Fetch when there is no data.
     pub fetch_max_wait: Duration,
-    /// What the spread of the timeouts starts from. Nodes need different seeds.
+    /// The seed for timeout jitter. It must differ between nodes.
     pub seed: u64,
 }
 
@@ -66,7 +68,7 @@ impl Settings {
         }
     }
 
-    /// The replica that this node is.
+    /// This node's replica key.
     pub fn replica(&self) -> ReplicaKey {
         ReplicaKey::new(self.id, self.directory)
     }

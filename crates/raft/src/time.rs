@@ -1,11 +1,13 @@
+//! Caller-supplied time and timeout jitter.
+
 use core::time::Duration;
 
 /// The time at which an input arrives, measured by the caller.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Now {
-    /// Time since an arbitrary start. It never goes back; every timeout is measured with it.
+    /// Monotonic time since an arbitrary origin, used for all timeouts.
     pub elapsed: Duration,
-    /// Milliseconds since 1970, for what is written to the log or shown to people. It may jump.
+    /// Wall-clock time in Unix milliseconds, for record timestamps and reports. It may jump.
     pub timestamp_ms: i64,
 }
 
@@ -15,13 +17,13 @@ impl Now {
         self.elapsed.saturating_add(wait)
     }
 
-    /// Whether a moment has come.
+    /// Whether `moment` has been reached.
     pub(crate) fn is_past(self, moment: Duration) -> bool {
         self.elapsed >= moment
     }
 }
 
-/// A small generator (splitmix64) for timeouts. Its seed is a setting, so that a run repeats.
+/// A splitmix64 generator for timeout jitter. The seed is configured, so runs are reproducible.
 #[derive(Clone, Debug)]
 pub(crate) struct Random(u64);
 
@@ -46,7 +48,7 @@ impl Random {
         }
     }
 
-    /// A wait from `base` to twice that, so that nodes do not start elections at one time.
+    /// A random duration between `base` and twice `base`, so that elections rarely collide.
     pub(crate) fn spread(&mut self, base: Duration) -> Duration {
         let micros = u64::try_from(base.as_micros()).unwrap_or(u64::MAX);
         base.saturating_add(Duration::from_micros(self.below(micros)))

@@ -1,3 +1,5 @@
+//! The history of voter sets in the log.
+
 use klamm_protocol::Offset;
 
 use crate::{ControlRecord, KRaftVersion, VoterSet};
@@ -21,26 +23,26 @@ impl VoterHistory {
         }
     }
 
-    /// The latest set.
+    /// The latest voter set.
     pub(crate) fn voters(&self) -> &VoterSet {
         self.sets
             .last()
             .map_or(&self.static_voters, |(_, voters)| voters)
     }
 
-    /// Where the latest set is in the log: -1 in the bootstrap snapshot, `None` in neither.
+    /// The offset of the latest voter set: -1 in the bootstrap snapshot, `None` for static voters.
     pub(crate) fn voters_offset(&self) -> Option<Offset> {
         self.sets.last().map(|(offset, _)| *offset)
     }
 
-    /// The latest level.
+    /// The latest `kraft.version`.
     pub(crate) fn version(&self) -> KRaftVersion {
         self.versions
             .last()
             .map_or(KRaftVersion::STATIC, |(_, version)| *version)
     }
 
-    /// Takes over a record that is appended at an offset.
+    /// Applies a control record appended at `offset`.
     pub(crate) fn append(&mut self, offset: Offset, record: &ControlRecord) {
         match record {
             ControlRecord::KRaftVersion(version) => self.versions.push((offset, *version)),
@@ -49,7 +51,7 @@ impl VoterHistory {
         }
     }
 
-    /// Takes over what a snapshot says in the place of everything else.
+    /// Replaces the history with a snapshot's control records.
     pub(crate) fn restart(&mut self, records: &[(Offset, ControlRecord)]) {
         self.sets.clear();
         self.versions.clear();
@@ -58,7 +60,7 @@ impl VoterHistory {
         }
     }
 
-    /// Forgets what a snapshot up to an offset has made the past.
+    /// Drops the entries that were superseded before `start`.
     pub(crate) fn trim(&mut self, start: Offset) {
         let past = self.sets.partition_point(|(offset, _)| *offset < start);
         self.sets.drain(..past.saturating_sub(1));
@@ -66,7 +68,7 @@ impl VoterHistory {
         self.versions.drain(..past.saturating_sub(1));
     }
 
-    /// Forgets the records from an offset on.
+    /// Drops the entries at or after `end`.
     pub(crate) fn truncate(&mut self, end: Offset) {
         self.sets.retain(|(offset, _)| *offset < end);
         self.versions.retain(|(offset, _)| *offset < end);

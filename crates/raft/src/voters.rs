@@ -1,3 +1,5 @@
+//! The voter set.
+
 use std::collections::BTreeMap;
 
 use klamm_protocol::data::clients::VotersRecord;
@@ -11,7 +13,7 @@ use crate::{Endpoint, Endpoints, ReplicaKey};
 pub struct Voter {
     /// The node and, with dynamic voters, its directory.
     pub key: ReplicaKey,
-    /// Where it listens for other controllers.
+    /// The voter's controller listener endpoints.
     pub endpoints: Endpoints,
     /// The levels of `kraft.version` that it supports.
     pub kraft_versions: VersionRange,
@@ -92,7 +94,7 @@ impl VoterSet {
         self.by_id.values()
     }
 
-    /// How many voters there are.
+    /// The number of voters.
     pub fn len(&self) -> usize {
         self.by_id.len()
     }
@@ -102,14 +104,14 @@ impl VoterSet {
         self.by_id.is_empty()
     }
 
-    /// Where a voter listens; nothing for another node.
+    /// A voter's endpoints; empty for a non-voter.
     pub(crate) fn endpoints(&self, id: BrokerId) -> Endpoints {
         self.voter(id)
             .map(|voter| voter.endpoints.clone())
             .unwrap_or_default()
     }
 
-    /// The set with a voter put in, or put in the place of the one with its id.
+    /// Returns a copy with `voter` added, replacing any voter with the same id.
     pub(crate) fn with(&self, voter: Voter) -> Self {
         let mut voters = self.clone();
         voters.by_id.insert(voter.key.id, voter);

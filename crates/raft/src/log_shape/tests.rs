@@ -45,10 +45,10 @@ fn an_empty_log_that_continues_a_snapshot_has_its_epoch() {
     assert_eq!(log.locate(at(5, 13)), Position::Diverging(at(5, 12)));
 }
 
-/// Two logs that were written by Raft: they agree up to a point and never have the same epoch with
-/// different records after it. However long it takes, a follower must find that point.
+/// Two Raft logs share a prefix and have no epoch in common after it. A follower must find the
+/// divergence point, however many rounds that takes.
 #[test]
-fn repeated_cuts_come_to_the_point_where_logs_part() {
+fn repeated_truncation_finds_the_divergence_point() {
     let logs: &[&[i32]] = &[
         &[],
         &[1],
@@ -67,30 +67,33 @@ fn repeated_cuts_come_to_the_point_where_logs_part() {
             let (leader, mut cut) = (log(leader), log(follower));
             let mut rounds = 0;
             while let Position::Diverging(point) = leader.locate(cut.tip()) {
-                let to = cut.cut_for(point);
+                let to = cut.truncation_offset(point);
                 assert!(to < cut.end(), "{leader:?} {cut:?} {point}");
                 cut.truncate(to);
                 rounds += 1;
                 assert!(rounds <= follower.len());
             }
-            assert!(cut.end() >= common, "cut too much: {leader:?} {follower:?}");
+            assert!(
+                cut.end() >= common,
+                "truncated too far: {leader:?} {follower:?}"
+            );
             assert!(cut.end() <= leader.end());
         }
     }
 }
 
 #[test]
-fn truncation_takes_durability_with_it() {
+fn truncation_lowers_the_flushed_offset() {
     let mut log = log(&[1, 1, 2]);
     log.all_flushed();
     assert_eq!(log.flushed(), Offset(3));
     log.append(LeaderEpoch(2), Offset(9));
-    let cut = log.name_append();
+    let cut = log.register_append();
     log.truncate(Offset(2));
     assert_eq!((log.flushed(), log.tip()), (Offset(2), at(1, 2)));
     log.append(LeaderEpoch(3), Offset(4));
-    let kept = log.name_append();
-    // News of the append that is gone, which must not count for the records in its place.
+    let kept = log.register_append();
+    // Flushing a truncated append must not mark its replacement as durable.
     log.flushed_append(cut);
     assert_eq!(log.flushed(), Offset(2));
     log.flushed_append(kept);
@@ -98,11 +101,11 @@ fn truncation_takes_durability_with_it() {
 }
 
 #[test]
-fn a_trimmed_log_answers_as_before_from_its_snapshot_on() {
+fn trimming_preserves_lookups_after_the_snapshot() {
     let whole = log(&[1, 1, 3, 3, 3, 6]);
     for (epoch, offset) in [(1, 1), (1, 2), (3, 4), (3, 5), (6, 6)] {
         let id = at(epoch, offset);
-        assert!(whole.is_place(id), "{id}");
+        assert!(whole.is_valid_snapshot_id(id), "{id}");
         let mut trimmed = whole.clone();
         trimmed.add_snapshot(id, 7);
         trimmed.trim(id);
@@ -116,19 +119,19 @@ fn a_trimmed_log_answers_as_before_from_its_snapshot_on() {
             assert_eq!(trimmed.locate(place), expected, "{place} after {id}");
         }
     }
-    assert!(!whole.is_place(at(3, 2)));
-    assert!(!whole.is_place(at(6, 7)));
+    assert!(!whole.is_valid_snapshot_id(at(3, 2)));
+    assert!(!whole.is_valid_snapshot_id(at(6, 7)));
 }
 
 #[test]
-fn a_snapshot_takes_the_place_of_the_log() {
+fn snapshot_replaces_the_log() {
     let mut log = log(&[1, 1, 2]);
     log.append(LeaderEpoch(2), Offset(9));
-    let before = log.name_append();
+    let before = log.register_append();
     log.restart(at(4, 20), 7);
     assert_eq!((log.start(), log.tip()), (Offset(20), at(4, 20)));
     log.append(LeaderEpoch(4), Offset(21));
-    // News of what is gone says nothing of what came later.
+    // A flush from before the snapshot does not cover later appends.
     log.flushed_append(before);
     assert!(!log.is_flushed());
 }

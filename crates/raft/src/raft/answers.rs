@@ -1,5 +1,5 @@
-//! Answers to requests: the metadata partition alone, with the leader's endpoint for the listener
-//! that was asked.
+//! Response construction. Responses cover only the metadata partition, and include the leader's
+//! endpoint for the listener that received the request.
 
 use klamm_protocol::messages::begin_quorum_epoch::{self, BeginQuorumEpochResponse};
 use klamm_protocol::messages::end_quorum_epoch::{self, EndQuorumEpochResponse};
@@ -24,7 +24,7 @@ impl Raft {
         }));
     }
 
-    /// The leader and where it listens, for answers whose version has endpoints.
+    /// The leader and its endpoint for `listener`.
     pub(super) fn leader_endpoint(&self, listener: &str) -> Option<(BrokerId, Endpoint)> {
         let endpoints = match &self.role {
             Role::Leader(_) | Role::Resigned(_) => &self.settings.endpoints,
@@ -40,7 +40,7 @@ impl Raft {
         self.leader().unwrap_or(BrokerId::NONE).0
     }
 
-    pub(super) fn answer_vote(&mut self, inbound: &Inbound, error: ErrorCode, granted: bool) {
+    pub(super) fn respond_to_vote(&mut self, inbound: &Inbound, error: ErrorCode, granted: bool) {
         let partition = vote::ResponsePartitionData {
             error_code: error.0,
             leader_id: self.leader_or_none(),
@@ -71,7 +71,7 @@ impl Raft {
         self.answer(inbound.id, Response::Vote(response));
     }
 
-    pub(super) fn answer_begin_epoch(&mut self, inbound: &Inbound, error: ErrorCode) {
+    pub(super) fn respond_to_begin_epoch(&mut self, inbound: &Inbound, error: ErrorCode) {
         let partition = begin_quorum_epoch::ResponsePartitionData {
             error_code: error.0,
             leader_id: self.leader_or_none(),
@@ -101,7 +101,7 @@ impl Raft {
         self.answer(inbound.id, Response::BeginQuorumEpoch(response));
     }
 
-    pub(super) fn answer_end_epoch(&mut self, inbound: &Inbound, error: ErrorCode) {
+    pub(super) fn respond_to_end_epoch(&mut self, inbound: &Inbound, error: ErrorCode) {
         let partition = end_quorum_epoch::ResponsePartitionData {
             error_code: error.0,
             leader_id: self.leader_or_none(),
@@ -131,7 +131,7 @@ impl Raft {
         self.answer(inbound.id, Response::EndQuorumEpoch(response));
     }
 
-    /// A Fetch answer without records.
+    /// Builds a Fetch response without records.
     pub(super) fn fetch_response(
         &self,
         fetch: &Fetch,
@@ -175,7 +175,7 @@ impl Raft {
                 partitions: vec![partition],
                 ..fetch::FetchableTopicResponse::default()
             }],
-            // Version 16 has the field, but belongs to clients.
+            // Version 16 has this field, but only for clients.
             node_endpoints: self
                 .leader_endpoint(&fetch.listener)
                 .filter(|_| fetch.version >= 17)
@@ -186,7 +186,7 @@ impl Raft {
         }
     }
 
-    /// The answer to a Fetch that this node cannot serve any more.
+    /// Builds the error response for a delayed Fetch.
     pub(super) fn refusal(&self, parked: &Parked, error: ErrorCode) -> Response {
         Response::Fetch(self.fetch_response(&parked.fetch, error, Position::Valid))
     }

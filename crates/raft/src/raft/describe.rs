@@ -1,3 +1,5 @@
+//! DescribeQuorum and quorum metrics.
+
 use klamm_protocol::messages::describe_quorum::{
     DescribeQuorumRequest, DescribeQuorumResponse, Listener, Node, ReplicaState,
     ResponsePartitionData, ResponseTopicData,
@@ -10,7 +12,7 @@ use crate::time::Now;
 use crate::{Endpoint, Inbound, METADATA_TOPIC, Response};
 
 impl Raft {
-    /// What the node is in the quorum, in the words of Apache Kafka's metric `current-state`.
+    /// The node's role, as named by Apache Kafka's `current-state` metric.
     pub fn state(&self) -> &'static str {
         match &self.role {
             Role::Leader(_) => "leader",
@@ -24,7 +26,7 @@ impl Raft {
         }
     }
 
-    /// How many replicas follow that are no voters; none where this node does not lead.
+    /// The number of active observers, or 0 if this node is not the leader.
     pub fn observer_count(&self, now: Now) -> usize {
         match &self.role {
             Role::Leader(leader) => leader.observers(now).count(),
@@ -62,7 +64,7 @@ impl Raft {
     fn described(&self, leader: &Leader, version: i16, now: Now) -> DescribeQuorumResponse {
         let local = self.settings.replica();
         let state = |replica: &Replica| {
-            // The leader has always just caught up with itself.
+            // The leader always counts as caught up.
             let is_local = replica.key.stands_for(local);
             let last_fetch = replica.last_fetch.map_or(-1, |last| last.timestamp_ms);
             ReplicaState {
@@ -124,7 +126,7 @@ fn of_metadata(partition: ResponsePartitionData) -> DescribeQuorumResponse {
     }
 }
 
-/// An answer with an error for every partition that was asked for.
+/// Builds a response with an error for every requested partition.
 fn refused(
     request: &DescribeQuorumRequest,
     version: i16,

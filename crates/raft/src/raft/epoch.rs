@@ -1,4 +1,4 @@
-//! BeginQuorumEpoch and EndQuorumEpoch: a leader's first and last word.
+//! BeginQuorumEpoch and EndQuorumEpoch: announcing and resigning leadership.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use klamm_protocol::messages::end_quorum_epoch::{EndQuorumEpochRequest, EndQuoru
 use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch, Request as _};
 
 use super::Raft;
-use super::responses::Said;
+use super::responses::ResponseInfo;
 use crate::role::Role;
 use crate::time::Now;
 use crate::{Endpoint, Endpoints, Inbound, METADATA_TOPIC, ReplicaKey, Response};
@@ -46,14 +46,15 @@ impl Raft {
         let endpoints = request.leader_endpoints.iter();
         let endpoints = endpoints.map(|at| (&*at.name, &*at.host, at.port));
         if let Err(error) = self.learn_from_leader(leader, epoch, endpoints, now) {
-            return self.answer_begin_epoch(inbound, error);
+            return self.respond_to_begin_epoch(inbound, error);
         }
-        let is_meant = self.is_meant(request.voter_id, partition.voter_directory_id);
-        let error = match is_meant {
+        let is_addressed_to_self =
+            self.is_addressed_to_self(request.voter_id, partition.voter_directory_id);
+        let error = match is_addressed_to_self {
             true => ErrorCode::NONE,
             false => ErrorCode::INVALID_VOTER_KEY,
         };
-        self.answer_begin_epoch(inbound, error);
+        self.respond_to_begin_epoch(inbound, error);
     }
 
     pub(super) fn begin_epoch_response(
@@ -71,7 +72,7 @@ impl Raft {
         };
         let endpoints = response.node_endpoints.iter();
         let endpoints = endpoints.map(|node| (node.node_id, &*node.host, node.port));
-        let said = Said {
+        let said = ResponseInfo {
             node,
             api: BeginQuorumEpochRequest::KEY,
             error: ErrorCode(partition.error_code),
@@ -113,9 +114,9 @@ impl Raft {
         let endpoints = request.leader_endpoints.iter();
         let endpoints = endpoints.map(|at| (&*at.name, &*at.host, at.port));
         if let Err(error) = self.learn_from_leader(leader, epoch, endpoints, now) {
-            return self.answer_end_epoch(inbound, error);
+            return self.respond_to_end_epoch(inbound, error);
         }
-        // Version 0 has ids alone.
+        // Version 0 has no directory ids.
         let candidates: Vec<ReplicaKey> = if partition.preferred_candidates.is_empty() {
             let ids = partition.preferred_successors.iter();
             ids.map(|id| ReplicaKey {
@@ -133,13 +134,13 @@ impl Raft {
             && role.leader == leader
         {
             role.fetch_until = now.after(wait);
-            // It does not lead any more: others may be elected with this node's pre-vote.
+            // The leader resigned, so this node may grant pre-votes again.
             role.has_fetched = false;
         }
-        self.answer_end_epoch(inbound, ErrorCode::NONE);
+        self.respond_to_end_epoch(inbound, ErrorCode::NONE);
     }
 
-    /// How long to leave the election to the better candidates.
+    /// The election backoff, based on this node's rank among the preferred successors.
     fn successor_wait(&self, candidates: &[ReplicaKey]) -> Duration {
         let local = self.settings.replica();
         let longest = self.settings.election_backoff_max;
@@ -171,7 +172,7 @@ impl Raft {
         };
         let endpoints = response.node_endpoints.iter();
         let endpoints = endpoints.map(|node| (node.node_id, &*node.host, node.port));
-        let said = Said {
+        let said = ResponseInfo {
             node,
             api: EndQuorumEpochRequest::KEY,
             error: ErrorCode(partition.error_code),
@@ -183,12 +184,13 @@ impl Raft {
             return handled;
         }
         if let Role::Resigned(role) = &mut self.role {
-            role.untold.retain(|untold| *untold != node);
+            role.unacknowledged
+                .retain(|unacknowledged| *unacknowledged != node);
         }
         true
     }
 
-    /// Takes up what a leader says of itself: its epoch, and the endpoints that its request lists.
+    /// Adopts the epoch and endpoints from a leader's request.
     fn learn_from_leader<'a>(
         &mut self,
         leader: BrokerId,
@@ -205,7 +207,7 @@ impl Raft {
         }
     }
 
-    /// The endpoints that a request lists, or those that the set of voters has.
+    /// The endpoints in the request, falling back to those in the voter set.
     fn endpoints_or_known<'a>(
         &self,
         leader: BrokerId,

@@ -14,10 +14,10 @@ use crate::{
     Request, Response,
 };
 
-/// The most bytes of records that one Fetch brings.
+/// The maximum size of the records in a Fetch response, in bytes.
 pub(super) const MAX_FETCH_BYTES: u32 = 8 << 20;
 
-/// How many Fetches may wait for records at a time. One more is answered at once, with nothing.
+/// The maximum number of delayed fetches. Further ones get an immediate empty response.
 const MAX_PARKED: usize = 20_000;
 
 impl Raft {
@@ -50,7 +50,7 @@ impl Raft {
         }
         let wait = Duration::from_millis(request.max_wait_ms.unsigned_abs().into());
         if self.check_fetch(&fetch).is_ok() && self.position_of(fetch.tip) == Position::Valid {
-            self.note_fetch(&fetch, now);
+            self.update_replica_state(&fetch, now);
         }
         let Some(fetch) = self.serve(inbound.id, fetch, !wait.is_zero()) else {
             return;
@@ -68,14 +68,14 @@ impl Raft {
     /// Whether this node can serve a Fetch at all.
     fn check_fetch(&self, fetch: &Fetch) -> Result<(), ErrorCode> {
         self.check_leader(fetch.epoch)?;
-        // No replica has the leader's own id.
+        // Another replica must not use the leader's id.
         if fetch.replica.id == self.settings.id {
             return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
         }
         Ok(())
     }
 
-    /// Answers a Fetch, or gives it back if it `may_wait` and there is nothing to bring.
+    /// Responds to a Fetch, or returns it to be delayed if `may_wait` is set and there is no data.
     fn serve(&mut self, id: AnswerId, fetch: Fetch, may_wait: bool) -> Option<Fetch> {
         if let Err(error) = self.check_fetch(&fetch) {
             let response = self.fetch_response(&fetch, error, Position::Valid);
@@ -89,8 +89,8 @@ impl Raft {
         let end = self.log.end();
         let has_records = position == Position::Valid && fetch.tip.offset < end;
         let has_room = leader.parked.len() < MAX_PARKED;
-        let has_news = leader.has_news(&fetch, end) || position != Position::Valid;
-        if may_wait && has_room && !has_news {
+        let has_data = leader.has_data(&fetch, end) || position != Position::Valid;
+        if may_wait && has_room && !has_data {
             return Some(fetch);
         }
         let response = self.fetch_response(&fetch, ErrorCode::NONE, position);
@@ -107,7 +107,7 @@ impl Raft {
 
     /// How a replica's log relates to this one.
     fn position_of(&self, tip: OffsetAndEpoch) -> Position {
-        // A replica that has nothing gets there sooner with a snapshot than by the log.
+        // An empty replica catches up faster from a snapshot than from the log.
         let snapshot = self.log.latest_snapshot();
         match snapshot.filter(|id| *id != OffsetAndEpoch::BOOTSTRAP) {
             Some(id) if tip.offset == Offset(0) => Position::Snapshot(id),
@@ -115,8 +115,8 @@ impl Raft {
         }
     }
 
-    /// Notes how far a replica is.
-    fn note_fetch(&mut self, fetch: &Fetch, now: Now) {
+    /// Updates a replica's progress from its Fetch.
+    fn update_replica_state(&mut self, fetch: &Fetch, now: Now) {
         let local = self.settings.replica();
         let next_check = self.next_quorum_check(now);
         let end = self.log.end();
@@ -127,25 +127,24 @@ impl Raft {
             // A client, not a replica.
             return;
         }
-        leader.hear(fetch.replica, local, next_check);
+        leader.update_check_quorum(fetch.replica, local, next_check);
         let has_grown = leader.fetched(fetch.replica, fetch.tip.offset, end, now);
         if has_grown {
             self.publish_high_watermark();
         }
     }
 
-    /// Tells what is committed now.
+    /// Publishes the leader's high watermark and completes a committed voter update.
     pub(super) fn publish_high_watermark(&mut self) {
         if let Role::Leader(leader) = &self.role
             && let Some(offset) = leader.high_watermark
         {
             self.commit(offset);
-            self.answer_committed_update();
+            self.complete_committed_update();
         }
     }
 
-    /// Answers the waiting Fetches for which there is something now, and those that have waited
-    /// long enough.
+    /// Completes the delayed fetches that have data or have expired.
     pub(super) fn wake_parked(&mut self, now: Now) {
         let end = self.log.end();
         let Role::Leader(leader) = &mut self.role else {
@@ -153,7 +152,7 @@ impl Raft {
         };
         let mut all = std::mem::take(&mut leader.parked);
         let is_due =
-            |parked: &mut Parked| leader.has_news(&parked.fetch, end) || now.is_past(parked.until);
+            |parked: &mut Parked| leader.has_data(&parked.fetch, end) || now.is_past(parked.until);
         let due: Vec<Parked> = all.extract_if(.., is_due).collect();
         leader.parked = all;
         for parked in due {
@@ -163,7 +162,8 @@ impl Raft {
 }
 
 impl Fetch {
-    /// What matters of a request for the metadata partition; `None` if it is for anything else.
+    /// Extracts the fetch parameters, or `None` unless the request is for the metadata partition
+    /// only.
     fn of(inbound: &Inbound, request: &FetchRequest) -> Option<Self> {
         let [topic] = request.topics.as_slice() else {
             return None;
@@ -174,7 +174,7 @@ impl Fetch {
         if topic.topic_id != METADATA_TOPIC_ID || partition.partition != 0 {
             return None;
         }
-        // Version 15 moved the id.
+        // Version 15 moved the replica id into `replica_state`.
         let replica = match BrokerId(request.replica_state.replica_id).known() {
             Some(id) => id,
             None => BrokerId(request.replica_id),

@@ -4,7 +4,7 @@ use klamm_protocol::messages::fetch::{FetchRequest, FetchResponse, PartitionData
 use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset, Request as _};
 
 use super::Raft;
-use super::responses::Said;
+use super::responses::ResponseInfo;
 use crate::role::Role;
 use crate::time::Now;
 use crate::{Incident, METADATA_TOPIC_ID, OffsetAndEpoch, Output};
@@ -28,7 +28,7 @@ impl Raft {
             let port = u16::try_from(node.port).ok()?;
             Some((node.node_id, &*node.host, port))
         });
-        let said = Said {
+        let said = ResponseInfo {
             node,
             api: FetchRequest::KEY,
             error: ErrorCode(partition.error_code),
@@ -40,11 +40,11 @@ impl Raft {
             return handled;
         }
         let Role::Follower(role) = &self.role else {
-            // Only the leader of an epoch answers without an error.
+            // Only the epoch's leader may respond without an error.
             return self.malformed(node);
         };
         let leader = role.leader;
-        let is_well = if partition.diverging_epoch.epoch >= 0 {
+        let is_handled = if partition.diverging_epoch.epoch >= 0 {
             let diverging = OffsetAndEpoch {
                 epoch: LeaderEpoch(partition.diverging_epoch.epoch),
                 offset: Offset(partition.diverging_epoch.end_offset),
@@ -57,21 +57,21 @@ impl Raft {
             };
             self.begin_snapshot(node, id)
         } else {
-            self.take_records(leader, partition)
+            self.handle_fetched_records(leader, partition)
         };
-        if is_well {
+        if is_handled {
             let fetch_until = now.after(self.settings.fetch_timeout);
             if let Role::Follower(role) = &mut self.role {
                 role.fetch_until = fetch_until;
                 role.has_fetched = true;
             }
         }
-        is_well
+        is_handled
     }
 
-    /// Removes the records that the leader does not have.
+    /// Truncates the log to the point where it diverges from the leader's.
     fn cut(&mut self, leader: BrokerId, diverging: OffsetAndEpoch) -> bool {
-        let to = self.log.cut_for(diverging);
+        let to = self.log.truncation_offset(diverging);
         if let Some(high_watermark) = self.high_watermark.filter(|committed| to < *committed) {
             self.incident(Incident::CommittedRecordsDiverge {
                 leader,
@@ -89,7 +89,7 @@ impl Raft {
         true
     }
 
-    fn take_records(&mut self, leader: BrokerId, partition: &PartitionData) -> bool {
+    fn handle_fetched_records(&mut self, leader: BrokerId, partition: &PartitionData) -> bool {
         let records = partition.records.clone().unwrap_or_default();
         if !records.is_empty()
             && let Err(reason) = self.append_fetched(records)
@@ -97,7 +97,7 @@ impl Raft {
             self.incident(Incident::BadRecords { leader, reason });
             return false;
         }
-        // What the leader has committed may be beyond what this node has.
+        // The leader's high watermark may exceed the local log end offset.
         if partition.high_watermark >= 0 {
             self.commit(Offset(partition.high_watermark).min(self.log.end()));
         }

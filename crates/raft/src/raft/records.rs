@@ -1,4 +1,4 @@
-//! Records that get into the log, and what they change.
+//! Validating and appending records.
 
 use bytes::Bytes;
 use klamm_protocol::data::clients::LeaderChangeMessage;
@@ -11,7 +11,7 @@ use crate::role::Role;
 use crate::time::Now;
 use crate::{Append, AppendError, ControlRecord, Output, ReplicaKey, Voter};
 
-/// Batches that fit the end of the log.
+/// Validated batches that start at the log end offset.
 struct Checked {
     batches: Bytes,
     /// The epoch of each batch and the offset after it.
@@ -20,9 +20,9 @@ struct Checked {
 }
 
 impl Raft {
-    /// Appends batches as the leader of `epoch`; the first starts at the end of the log
-    /// ([`LogShape::end`](crate::LogShape::end)), and all of them have that epoch. Returns the end
-    /// of the log with them: they are committed once the high watermark is there.
+    /// Appends batches as the leader of `epoch`. They must carry that epoch and start at
+    /// [`LogShape::end`](crate::LogShape::end). Returns the new log end offset; the batches are
+    /// committed once the high watermark reaches it.
     pub fn append(
         &mut self,
         epoch: LeaderEpoch,
@@ -41,7 +41,7 @@ impl Raft {
         Ok(self.log.end())
     }
 
-    /// Appends what the leader has sent. A batch without its end is left out.
+    /// Appends records fetched from the leader, ignoring a trailing partial batch.
     pub(super) fn append_fetched(&mut self, records: Bytes) -> Result<(), AppendError> {
         let (last, current) = (self.log.last_epoch(), self.epoch);
         let checked = self.check(records, |epoch| (last..=current).contains(&epoch))?;
@@ -49,7 +49,7 @@ impl Raft {
         Ok(())
     }
 
-    /// Checks batches without a change of the log.
+    /// Validates batches without modifying the log.
     fn check(
         &self,
         batches: Bytes,
@@ -91,7 +91,7 @@ impl Raft {
         Ok(checked)
     }
 
-    /// Puts checked batches into the log.
+    /// Appends validated batches.
     fn install(&mut self, checked: Checked) {
         let base = self.log.end();
         for (epoch, end) in checked.ends {
@@ -100,7 +100,7 @@ impl Raft {
         for (offset, record) in &checked.control {
             self.voters.append(*offset, record);
         }
-        let id = self.log.name_append();
+        let id = self.log.register_append();
         self.outputs.push_back(Output::Append(Append {
             id,
             base,
@@ -118,9 +118,9 @@ impl Raft {
         }
     }
 
-    /// Begins the epoch's records: what is in the log becomes committed with them. A leader whose
-    /// endpoints are not those that the log has for it, or whose voters are in the bootstrap
-    /// snapshot alone, writes the voters as well.
+    /// Appends the first records of the epoch; committing them commits all earlier records. Also
+    /// writes the voter set if the leader's entry is outdated or the set exists only in the
+    /// bootstrap snapshot.
     pub(super) fn append_epoch_start(&mut self, granting: &[ReplicaKey], now: Now) {
         let version = self.kraft_version();
         let voter = |key: ReplicaKey| LeaderChangeVoter {
@@ -128,7 +128,7 @@ impl Raft {
             ..LeaderChangeVoter::default()
         };
         let message = LeaderChangeMessage {
-            // Apache Kafka writes the version without directory ids with dynamic voters too.
+            // Apache Kafka writes version 0 (no directory ids) even with dynamic voters.
             version: 0,
             leader_id: self.settings.id.0,
             voters: self.voters().iter().map(|each| voter(each.key)).collect(),
@@ -151,7 +151,7 @@ impl Raft {
         self.append_control(records, now);
     }
 
-    /// Appends control records of this node, which leads. Returns the end of the log with them.
+    /// Appends control records as the leader and returns the new log end offset.
     pub(super) fn append_control(&mut self, records: Vec<ControlRecord>, now: Now) -> Offset {
         let base = self.log.end();
         let end = Offset(base.0 + records.len() as i64);
@@ -164,7 +164,7 @@ impl Raft {
         end
     }
 
-    /// What the log is to say of this node.
+    /// This node's entry for the voter set.
     pub(super) fn own_voter(&self) -> Voter {
         Voter {
             key: self.settings.replica(),
@@ -173,8 +173,8 @@ impl Raft {
         }
     }
 
-    /// Counts what this node has durably among the voters' ends, if it leads.
-    pub(super) fn own_end_moved(&mut self) {
+    /// On the leader, counts the local flushed offset towards the high watermark.
+    pub(super) fn update_local_end_offset(&mut self) {
         let (local, flushed) = (self.settings.replica(), self.log.flushed());
         if let Role::Leader(leader) = &mut self.role
             && leader.flushed(local, flushed)

@@ -12,7 +12,7 @@ use crate::time::Now;
 use crate::{Endpoint, METADATA_TOPIC, METADATA_TOPIC_ID, Node, Output, ReplicaKey, Request, Send};
 
 impl Raft {
-    /// Sends a request, if the node may get one now.
+    /// Sends a request, unless the node has one in flight or is in backoff.
     pub(super) fn send(&mut self, to: Node, request: Request, now: Now) {
         if !self.peers.is_ready(to.id) {
             return;
@@ -23,14 +23,14 @@ impl Raft {
             .push_back(Output::Send(Send { id, to, request }));
     }
 
-    /// A voter as a node to send to; none if it is not known how to reach it.
+    /// The destination for requests to a voter, if its endpoint is known.
     pub(super) fn voter_node(&self, id: BrokerId) -> Option<Node> {
         let endpoints = &self.voters().voter(id)?.endpoints;
         let endpoint = endpoints.endpoint(&self.settings.listener)?.clone();
         Some(Node { id, endpoint })
     }
 
-    /// A bootstrap server as a node, unless it is this one. Its id is none that a node may have.
+    /// A bootstrap server with a placeholder id, or `None` if it is this node.
     pub(super) fn bootstrap_node(&self, index: usize) -> Option<Node> {
         let endpoint: Endpoint = self.settings.bootstrap.get(index)?.clone();
         let own = self.settings.endpoints.endpoint(&self.settings.listener);
@@ -100,7 +100,7 @@ impl Raft {
         let partition = end_quorum_epoch::RequestPartitionData {
             leader_id: self.settings.id.0,
             leader_epoch: self.epoch.0,
-            // Version 0 has the one, later versions the other.
+            // Version 0 uses `preferred_successors`, later versions `preferred_candidates`.
             preferred_successors: successors.iter().map(|key| key.id.0).collect(),
             preferred_candidates: successors.iter().map(candidate).collect(),
             ..end_quorum_epoch::RequestPartitionData::default()

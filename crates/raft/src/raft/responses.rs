@@ -1,5 +1,4 @@
-//! What the responses of all APIs have in common: an epoch, perhaps its leader, and errors that say
-//! that one side is behind.
+//! Response handling common to all APIs: epoch and leader discovery, and stale epoch errors.
 
 use klamm_protocol::{ApiKey, BrokerId, ErrorCode, LeaderEpoch};
 
@@ -9,28 +8,33 @@ use crate::role::Role;
 use crate::time::Now;
 use crate::{Endpoints, Incident, Response};
 
-/// What a response says of the quorum.
+/// The quorum state reported in a response.
 #[derive(Debug)]
-pub(super) struct Said {
+pub(super) struct ResponseInfo {
     pub(super) node: BrokerId,
     pub(super) api: ApiKey,
     pub(super) error: ErrorCode,
     pub(super) leader: Option<BrokerId>,
     pub(super) epoch: LeaderEpoch,
-    /// Where that leader listens: as the response says, else as the set of voters does.
+    /// The leader's endpoints from the response, falling back to the voter set.
     pub(super) endpoints: Endpoints,
 }
 
 impl Raft {
-    /// Takes a response. False if the node should be left alone for a while.
-    pub(super) fn take_response(&mut self, node: BrokerId, response: Response, now: Now) -> bool {
+    /// Dispatches a response. Returns false if requests to the node should back off.
+    pub(super) fn dispatch_response(
+        &mut self,
+        node: BrokerId,
+        response: Response,
+        now: Now,
+    ) -> bool {
         let (error, key) = match &response {
             Response::Vote(response) => (response.error_code, 52),
             Response::BeginQuorumEpoch(response) => (response.error_code, 53),
             Response::EndQuorumEpoch(response) => (response.error_code, 54),
             Response::Fetch(response) => (response.error_code, 1),
             Response::FetchSnapshot(response) => (response.error_code, 59),
-            // The machine sends no such requests.
+            // The state machine never sends these requests.
             Response::DescribeQuorum(_)
             | Response::AddRaftVoter(_)
             | Response::RemoveRaftVoter(_)
@@ -53,10 +57,10 @@ impl Raft {
         }
     }
 
-    /// Takes what every response says. `None` if the API's own part is to be taken, else whether
-    /// all is well with the node.
-    pub(super) fn common_response(&mut self, said: Said, now: Now) -> Option<bool> {
-        let Said {
+    /// Handles the epoch, leader and error of a response. Returns `None` if API-specific handling
+    /// should follow, and `Some(false)` if requests to the node should back off.
+    pub(super) fn common_response(&mut self, said: ResponseInfo, now: Now) -> Option<bool> {
+        let ResponseInfo {
             node,
             api,
             error,
@@ -65,7 +69,7 @@ impl Raft {
             endpoints,
         } = said;
         if epoch < self.epoch || error == ErrorCode::UNKNOWN_LEADER_EPOCH {
-            // The other node is behind.
+            // The peer has a stale epoch.
             return Some(true);
         }
         let is_stale = matches!(
@@ -76,21 +80,22 @@ impl Raft {
             return Some(self.learn(epoch, leader, endpoints, now));
         }
         if leader.is_some() && self.leader().is_none() {
-            // An observer finds the leader and takes its records with one Fetch.
-            let is_well = self.learn(epoch, leader, endpoints, now);
-            let goes_on = is_well && error.is_ok() && matches!(self.role, Role::Follower(_));
-            return (!goes_on).then_some(is_well);
+            // An observer can discover the leader and receive records in the same Fetch.
+            let is_handled = self.learn(epoch, leader, endpoints, now);
+            let should_continue =
+                is_handled && error.is_ok() && matches!(self.role, Role::Follower(_));
+            return (!should_continue).then_some(is_handled);
         }
         match error {
             ErrorCode::BROKER_NOT_AVAILABLE => Some(false),
-            // The voter has another directory now: no reason to leave it alone.
+            // The voter's directory id changed, which is no reason to back off.
             ErrorCode::INVALID_VOTER_KEY => Some(true),
             ErrorCode::NONE => None,
             error => Some(self.unexpected(node, api, error)),
         }
     }
 
-    /// The endpoints of a leader, from the list in a response or else from the set of voters.
+    /// The leader's endpoints from the response, falling back to the voter set.
     pub(super) fn endpoints_in<'a>(
         &self,
         leader: i32,
@@ -108,7 +113,7 @@ impl Raft {
     }
 
     fn unexpected(&mut self, node: BrokerId, api: ApiKey, error: ErrorCode) -> bool {
-        // A node that shuts down says so; that is no incident.
+        // This error is expected from a node that is shutting down.
         if error != ErrorCode::BROKER_NOT_AVAILABLE {
             self.incident(Incident::UnexpectedError { node, api, error });
         }

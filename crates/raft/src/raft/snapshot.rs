@@ -1,4 +1,4 @@
-//! Snapshots (KIP-630): made by the caller, fetched from the leader, put in the place of the log.
+//! Registering, serving, fetching and installing snapshots (KIP-630).
 
 use klamm_protocol::messages::fetch_snapshot::{
     FetchSnapshotRequest, FetchSnapshotResponse, NodeEndpoint, RequestPartitionSnapshot,
@@ -9,7 +9,7 @@ use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset, Request as _};
 
 use super::Raft;
 use super::fetch::MAX_FETCH_BYTES;
-use super::responses::Said;
+use super::responses::ResponseInfo;
 use crate::role::Role;
 use crate::time::Now;
 use crate::{
@@ -18,20 +18,20 @@ use crate::{
 };
 
 impl Raft {
-    /// Notes a snapshot of the records before its offset that the caller has made, complete and
-    /// durable, of `len` bytes.
+    /// Registers a complete, durable snapshot of `len` bytes that the caller created.
     pub fn snapshot_made(&mut self, id: OffsetAndEpoch, len: u64) -> Result<(), SnapshotError> {
         if self.high_watermark.is_none_or(|known| known < id.offset) {
             return Err(SnapshotError::NotCommitted(id));
         }
-        if !self.log.is_place(id) {
+        if !self.log.is_valid_snapshot_id(id) {
             return Err(SnapshotError::NoPlace(id));
         }
         self.log.add_snapshot(id, len);
         Ok(())
     }
 
-    /// Notes that the caller is about to remove the log before a snapshot, and earlier snapshots.
+    /// Advances the log start offset to a snapshot. Call it before deleting the log prefix and
+    /// older snapshots.
     pub fn trim(&mut self, id: OffsetAndEpoch) -> Result<(), SnapshotError> {
         if self.log.snapshot_len(id).is_none() || id.offset < self.log.start() {
             return Err(SnapshotError::Unknown(id));
@@ -41,8 +41,8 @@ impl Raft {
         Ok(())
     }
 
-    /// Notes that the snapshot of [`Output::InstallSnapshot`] has taken the place of the log.
-    /// `control` are its control records, at the offset before its end.
+    /// Completes [`Output::InstallSnapshot`]. `control` holds the snapshot's control records, each
+    /// at the snapshot's end offset minus one.
     pub fn snapshot_installed(
         &mut self,
         id: OffsetAndEpoch,
@@ -93,7 +93,7 @@ impl Raft {
         let is_metadata = &*topic.name == METADATA_TOPIC && partition.partition == 0;
         if !is_metadata {
             answered.error_code = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0;
-            return self.answer_snapshot(inbound, &topic.name, answered, None);
+            return self.respond_to_fetch_snapshot(inbound, &topic.name, answered, None);
         }
         answered.current_leader.leader_id = self.leader().unwrap_or(BrokerId::NONE).0;
         answered.current_leader.leader_epoch = self.epoch.0;
@@ -118,13 +118,13 @@ impl Raft {
             Ok(found) => found,
             Err(error) => {
                 answered.error_code = error.0;
-                return self.answer_snapshot(inbound, METADATA_TOPIC, answered, None);
+                return self.respond_to_fetch_snapshot(inbound, METADATA_TOPIC, answered, None);
             }
         };
         let replica = ReplicaKey::new(BrokerId(request.replica_id), partition.replica_directory_id);
         let (local, next_check) = (self.settings.replica(), self.next_quorum_check(now));
         if let Role::Leader(leader) = &mut self.role {
-            leader.hear(replica, local, next_check);
+            leader.update_check_quorum(replica, local, next_check);
         }
         answered.snapshot_id = ResponseSnapshotId {
             end_offset: id.offset.0,
@@ -139,10 +139,10 @@ impl Raft {
             position,
             max_bytes: max_bytes.min(MAX_FETCH_BYTES),
         };
-        self.answer_snapshot(inbound, METADATA_TOPIC, answered, Some(read));
+        self.respond_to_fetch_snapshot(inbound, METADATA_TOPIC, answered, Some(read));
     }
 
-    fn answer_snapshot(
+    fn respond_to_fetch_snapshot(
         &mut self,
         inbound: &Inbound,
         topic: &str,
@@ -174,10 +174,10 @@ impl Raft {
         }));
     }
 
-    /// The leader has what this node needs in a snapshot alone.
+    /// Starts fetching the snapshot that the leader's Fetch response refers to.
     pub(super) fn begin_snapshot(&mut self, node: BrokerId, id: OffsetAndEpoch) -> bool {
         let is_id = id.epoch >= LeaderEpoch(0) && id.offset > Offset(0);
-        // What is committed here is not given up for less.
+        // A snapshot below the high watermark would discard committed records.
         let is_older = self.high_watermark.is_some_and(|known| id.offset < known);
         if !is_id || is_older || self.log.snapshot_len(id).is_some() {
             return self.malformed(node);
@@ -231,7 +231,7 @@ impl Raft {
         let leader = partition.current_leader.leader_id;
         let error = ErrorCode(partition.error_code);
         let is_gone = error == ErrorCode::SNAPSHOT_NOT_FOUND;
-        let said = Said {
+        let said = ResponseInfo {
             node,
             api: FetchSnapshotRequest::KEY,
             error: if is_gone { ErrorCode::NONE } else { error },
@@ -253,7 +253,7 @@ impl Raft {
         role.has_fetched = true;
         let of = &partition.snapshot_id;
         if is_gone || of.end_offset < 0 || of.epoch < 0 {
-            // The leader has removed it: a Fetch tells what there is now.
+            // The leader deleted the snapshot. The next Fetch discovers the current one.
             role.snapshot = None;
             return true;
         }

@@ -1,4 +1,4 @@
-//! What a node does by itself as time goes by.
+//! Timer-driven behaviour of each role.
 
 use std::time::Duration;
 
@@ -10,11 +10,11 @@ use crate::time::Now;
 use crate::{Incident, Node, ReplicaKey};
 
 impl Raft {
-    /// Does all that can be done now. A role that is left for another may have more to do at once;
-    /// no chain of roles comes back to where it was without a wait.
+    /// Performs all due work, repeating after each role change. This terminates because every cycle
+    /// of roles includes a timeout.
     pub(super) fn advance(&mut self, now: Now) {
         if self.installing.is_some() {
-            // What the log has is not known before the snapshot is in its place.
+            // The log state is unknown until the snapshot is installed.
             return;
         }
         self.peers.expire(now, self.settings.retry_backoff);
@@ -22,7 +22,7 @@ impl Raft {
         self.wake_parked(now);
     }
 
-    /// Says whether the role has changed.
+    /// Performs the current role's due work. Returns whether the role changed.
     fn step(&mut self, now: Now) -> bool {
         let is_voter = self.is_voter();
         match &mut self.role {
@@ -31,7 +31,7 @@ impl Raft {
                     self.become_prospective(now);
                     return true;
                 }
-                // Somebody may know of a leader by then.
+                // Try to discover the leader before the election timeout.
                 _ => self.fetch_from_bootstrap(now),
             },
             Role::Prospective(role) if now.is_past(role.election_at) => {
@@ -40,7 +40,7 @@ impl Raft {
             }
             Role::Prospective(role) => {
                 let open = role.votes.open();
-                self.ask_for_votes(&open, true, now);
+                self.request_votes(&open, true, now);
             }
             Role::Candidate(role) => {
                 let is_over = role.backoff_until.unwrap_or(role.election_at);
@@ -50,7 +50,7 @@ impl Raft {
                 }
                 if !role.votes.is_lost() {
                     let open = role.votes.open();
-                    self.ask_for_votes(&open, false, now);
+                    self.request_votes(&open, false, now);
                 }
             }
             Role::Leader(_) => return self.lead(now),
@@ -61,13 +61,14 @@ impl Raft {
             Role::Follower(_) => self.follow(now),
             Role::Resigned(role) => {
                 if now.is_past(role.election_at) {
-                    // A later epoch, since this one has had its leader.
+                    // Bump the epoch, because an epoch has at most one leader.
                     let next = LeaderEpoch(self.epoch.0.saturating_add(1));
                     self.become_unattached(next, None, now);
                     return true;
                 }
-                let (untold, successors) = (role.untold.clone(), role.successors.clone());
-                for voter in untold {
+                let (unacknowledged, successors) =
+                    (role.unacknowledged.clone(), role.successors.clone());
+                for voter in unacknowledged {
                     if let Some(node) = self.voter_node(voter) {
                         let request = self.end_epoch_request_with(&successors);
                         self.send(node, request, now);
@@ -103,7 +104,7 @@ impl Raft {
         false
     }
 
-    /// Fetches from the leader, or looks for another when it does not answer.
+    /// Fetches from the leader, or from a bootstrap server if the leader is unresponsive.
     fn follow(&mut self, now: Now) {
         let Role::Follower(role) = &self.role else {
             return;
@@ -117,7 +118,7 @@ impl Raft {
         let is_lost = !self.is_voter() && now.is_past(role.fetch_until);
         match node {
             Some(node) if !is_lost && !self.peers.is_backing_off(node.id) => {
-                // What a Fetch asks for tells the leader what this node has, so it must be durable.
+                // The fetch offset acknowledges all earlier records, so they must be flushed.
                 if self.log.is_flushed() && !self.peers.any_waiting() {
                     let request = match snapshot {
                         Some((id, position)) => self.snapshot_request_now(id, position),
@@ -130,7 +131,7 @@ impl Raft {
         }
     }
 
-    /// Asks one of the bootstrap servers, whichever it is, for the leader.
+    /// Fetches from a random bootstrap server to discover the leader.
     fn fetch_from_bootstrap(&mut self, now: Now) {
         let servers = self.settings.bootstrap.len();
         if servers == 0 || self.peers.any_waiting() || !self.log.is_flushed() {
@@ -146,7 +147,7 @@ impl Raft {
         }
     }
 
-    fn ask_for_votes(&mut self, voters: &[ReplicaKey], pre_vote: bool, now: Now) {
+    fn request_votes(&mut self, voters: &[ReplicaKey], pre_vote: bool, now: Now) {
         for voter in voters {
             if let Some(node) = self.voter_node(voter.id) {
                 let request = self.vote_request_to(*voter, pre_vote);

@@ -1,4 +1,4 @@
-//! From role to role. Every change of what must outlive a crash is persisted here.
+//! Role transitions. Each one persists the election state.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::time::Now;
 use crate::{ElectionState, Endpoints, Incident, ReplicaKey};
 
 impl Raft {
-    /// Takes up the role that goes with what was persisted.
+    /// Restores the role from the persisted election state.
     pub(super) fn restore(&mut self, saved: ElectionState, now: Now) {
         let local = self.settings.replica();
         self.epoch = saved.epoch;
@@ -20,7 +20,7 @@ impl Raft {
             election_at: None,
         };
         self.role = if saved.epoch < self.log.last_epoch() {
-            // The file is older than the log, or lost: nothing is known of the log's epoch.
+            // `quorum-state` is missing or older than the log, so leader and vote are unknown.
             self.epoch = self.log.last_epoch();
             Role::Unattached(unattached(None, None))
         } else if saved.leader == Some(local.id) {
@@ -37,7 +37,7 @@ impl Raft {
         } else {
             Role::Unattached(unattached(None, saved.voted))
         };
-        self.settled(now);
+        self.complete_transition(now);
         if self.voters().is_only(local) && !matches!(self.role, Role::Candidate(_)) {
             self.become_candidate(now);
         } else if let Role::Candidate(role) = &self.role
@@ -47,15 +47,15 @@ impl Raft {
         }
     }
 
-    /// A later epoch has begun, or the node gives up on this one's leader.
+    /// Transitions to Unattached, on a newer epoch or when the leader is unreachable.
     pub(super) fn become_unattached(
         &mut self,
         epoch: LeaderEpoch,
         leader: Option<BrokerId>,
         now: Now,
     ) {
-        // Whoever waits for an election goes on waiting: else a node that is always told of new
-        // epochs would never start one.
+        // Keep a running election timer. Otherwise repeated epoch bumps could prevent this node
+        // from ever starting an election.
         let election_at = match &self.role {
             Role::Unattached(role) => role.election_at,
             Role::Candidate(role) => Some(role.election_at),
@@ -72,12 +72,12 @@ impl Raft {
             voted,
             election_at,
         });
-        self.settled(now);
+        self.complete_transition(now);
     }
 
     /// Gives this node's vote to a candidate of its epoch.
     pub(super) fn vote_for(&mut self, candidate: ReplicaKey, now: Now) {
-        // The candidate has as good a chance as this node, so it gets the time for it.
+        // Reset the election timer to give the candidate time to win.
         let again_at = now.after(self.random.spread(self.settings.election_timeout));
         match &mut self.role {
             Role::Unattached(role) => {
@@ -107,13 +107,13 @@ impl Raft {
         };
         self.leave_role();
         self.role = Role::Prospective(role);
-        self.settled(now);
+        self.complete_transition(now);
         if is_won {
             self.become_candidate(now);
         }
     }
 
-    /// Begins an epoch and asks for votes.
+    /// Transitions to Candidate in the next epoch.
     pub(super) fn become_candidate(&mut self, now: Now) {
         let Some(next) = self.epoch.0.checked_add(1) else {
             return;
@@ -127,13 +127,13 @@ impl Raft {
         let role = self.candidate(retries, now);
         let is_won = role.votes.is_won();
         self.role = Role::Candidate(role);
-        self.settled(now);
+        self.complete_transition(now);
         if is_won {
             self.become_leader(now);
         }
     }
 
-    /// The election is won.
+    /// Transitions to Leader after winning an election.
     pub(super) fn become_leader(&mut self, now: Now) {
         let granting = match &self.role {
             Role::Candidate(role) => role.votes.granting(),
@@ -143,12 +143,12 @@ impl Raft {
         let leader = Leader::new(self.log.end(), self.voters(), check_at);
         self.leave_role();
         self.role = Role::Leader(Box::new(leader));
-        self.settled(now);
+        self.complete_transition(now);
         self.append_epoch_start(&granting, now);
-        self.own_end_moved();
+        self.update_local_end_offset();
     }
 
-    /// Follows a leader, whose endpoints have one for the controllers' listener.
+    /// Transitions to Follower. `endpoints` must include the controller listener.
     pub(super) fn become_follower(
         &mut self,
         epoch: LeaderEpoch,
@@ -164,7 +164,7 @@ impl Raft {
         self.leave_role();
         self.epoch = epoch;
         self.role = Role::Follower(follower);
-        self.settled(now);
+        self.complete_transition(now);
     }
 
     pub(super) fn become_resigned(&mut self, now: Now) {
@@ -174,10 +174,11 @@ impl Raft {
         let successors = leader.successors(self.settings.replica());
         self.leave_role();
         self.role = Role::Resigned(self.resigned(successors, now));
-        self.settled(now);
+        self.complete_transition(now);
     }
 
-    /// The pre-vote is lost: back to the leader, if there is one, or to waiting.
+    /// After a lost pre-vote, returns to Follower if the leader is reachable, or else to
+    /// Unattached.
     pub(super) fn lose_pre_vote(&mut self, now: Now) {
         let Role::Prospective(role) = &self.role else {
             return;
@@ -191,7 +192,7 @@ impl Raft {
         }
     }
 
-    /// Takes over what a message says of the leader. False if it cannot be so.
+    /// Adopts the epoch and leader from a message. Returns false if they conflict with local state.
     pub(super) fn learn(
         &mut self,
         epoch: LeaderEpoch,
@@ -207,7 +208,7 @@ impl Raft {
             });
             return false;
         }
-        // A leader that cannot be reached is as good as none.
+        // A leader without a usable endpoint cannot be followed.
         let reachable = leader.filter(|id| {
             *id != self.settings.id && endpoints.endpoint(&self.settings.listener).is_some()
         });
@@ -221,7 +222,7 @@ impl Raft {
         true
     }
 
-    /// Whether a leader of this epoch with these endpoints is news.
+    /// Whether learning these leader endpoints in the current epoch requires a transition.
     fn wants(&self, endpoints: &Endpoints) -> bool {
         match &self.role {
             Role::Unattached(_) | Role::Candidate(_) => true,
@@ -277,18 +278,18 @@ impl Raft {
         let local = self.settings.id;
         let others = self.voters().iter().map(|voter| voter.key.id);
         Resigned {
-            untold: others.filter(|id| *id != local).collect(),
+            unacknowledged: others.filter(|id| *id != local).collect(),
             successors,
             election_at: now.after(self.random.spread(self.settings.election_timeout)),
         }
     }
 
     pub(super) fn next_quorum_check(&self, now: Now) -> Duration {
-        // Half as much again as the followers wait, for the time that messages take.
+        // Allow 1.5 fetch timeouts, to account for network latency.
         now.after(self.settings.fetch_timeout.mul_f64(1.5))
     }
 
-    /// Ends what only makes sense in the role that is left.
+    /// Drops in-flight requests and sets aside the leader's pending ones.
     fn leave_role(&mut self) {
         self.peers.reset();
         if let Role::Leader(leader) = &mut self.role {
@@ -297,9 +298,9 @@ impl Raft {
         }
     }
 
-    /// Persists and announces a role that was just taken up, gives a voter its timeout, and tells
-    /// those who wait for a leader that is none any more.
-    fn settled(&mut self, now: Now) {
+    /// Completes a transition: starts a voter's election timer, persists and announces the new
+    /// state, and fails the requests that were pending on a former leader.
+    fn complete_transition(&mut self, now: Now) {
         let is_voter = self.is_voter();
         let random_at = now.after(self.random.spread(self.settings.election_timeout));
         if let Role::Unattached(role) = &mut self.role {

@@ -1,16 +1,18 @@
+//! Vote and pre-vote handling.
+
 use std::time::Duration;
 
 use klamm_protocol::messages::vote::{VoteRequest, VoteResponse};
 use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset, Request as _, Uuid};
 
 use super::Raft;
-use super::responses::Said;
+use super::responses::ResponseInfo;
 use crate::role::Role;
 use crate::time::Now;
 use crate::{Inbound, METADATA_TOPIC, OffsetAndEpoch, ReplicaKey, Response, SendError};
 
 impl Raft {
-    /// A Vote request: a candidate's, or with `pre_vote` that of a node that would be one.
+    /// Handles a vote or pre-vote request.
     pub(super) fn vote_request(&mut self, inbound: &Inbound, request: &VoteRequest, now: Now) {
         if !self.has_cluster_id(request.cluster_id.as_deref()) {
             let response = VoteResponse {
@@ -35,14 +37,15 @@ impl Raft {
         };
         let pre_vote = partition.pre_vote;
         let (epoch, last_epoch) = (partition.replica_epoch, partition.last_offset_epoch);
-        // A candidate begins an epoch, so it has no records of it; before a pre-vote it may.
+        // A candidate cannot have records of its new epoch. A pre-vote does not bump the epoch, so
+        // its sender can.
         let is_early = if pre_vote {
             last_epoch > epoch
         } else {
             last_epoch >= epoch
         };
         if partition.last_offset < 0 || last_epoch < 0 || is_early {
-            return self.answer_vote(inbound, ErrorCode::INVALID_REQUEST, false);
+            return self.respond_to_vote(inbound, ErrorCode::INVALID_REQUEST, false);
         }
         let candidate = ReplicaKey::new(
             BrokerId(partition.replica_id),
@@ -50,13 +53,13 @@ impl Raft {
         );
         let epoch = LeaderEpoch(epoch);
         if let Err(error) = self.check_voter(candidate.id, epoch) {
-            return self.answer_vote(inbound, error, false);
+            return self.respond_to_vote(inbound, error, false);
         }
         if epoch > self.epoch {
             self.become_unattached(epoch, None, now);
         }
-        if !self.is_meant(request.voter_id, partition.voter_directory_id) {
-            return self.answer_vote(inbound, ErrorCode::INVALID_VOTER_KEY, false);
+        if !self.is_addressed_to_self(request.voter_id, partition.voter_directory_id) {
+            return self.respond_to_vote(inbound, ErrorCode::INVALID_VOTER_KEY, false);
         }
         let tip = OffsetAndEpoch {
             epoch: LeaderEpoch(last_epoch),
@@ -66,11 +69,11 @@ impl Raft {
         if granted && !pre_vote && self.role.voted(self.settings.replica()).is_none() {
             self.vote_for(candidate, now);
         }
-        self.answer_vote(inbound, ErrorCode::NONE, granted);
+        self.respond_to_vote(inbound, ErrorCode::NONE, granted);
     }
 
-    /// Whether a request that names its addressee is for this node. Older versions do not name it.
-    pub(super) fn is_meant(&self, voter_id: i32, directory: Uuid) -> bool {
+    /// Whether the request's voter key matches this node. Older versions omit the key.
+    pub(super) fn is_addressed_to_self(&self, voter_id: i32, directory: Uuid) -> bool {
         match BrokerId(voter_id).known() {
             None => true,
             Some(id) => ReplicaKey::new(id, directory).stands_for(self.settings.replica()),
@@ -92,7 +95,7 @@ impl Raft {
         };
         let endpoints = response.node_endpoints.iter();
         let endpoints = endpoints.map(|node| (node.node_id, &*node.host, node.port));
-        let said = Said {
+        let said = ResponseInfo {
             node,
             api: VoteRequest::KEY,
             error: ErrorCode(partition.error_code),
@@ -118,8 +121,8 @@ impl Raft {
                 if role.votes.is_won() {
                     self.become_leader(now);
                 } else if role.votes.is_lost() && role.backoff_until.is_none() {
-                    // No need to wait for the timeout. The first waits are short; they get longer
-                    // so that nodes whose elections collide do not burn epochs.
+                    // Retry without waiting for the election timeout. Exponential backoff keeps
+                    // colliding candidates from using up epochs.
                     let steps = 2u64 << (role.retries - 1).min(20);
                     let wait = LOST_ELECTION_WAIT_MS * self.random.below(steps);
                     let wait = Duration::from_millis(wait);
@@ -132,11 +135,11 @@ impl Raft {
         true
     }
 
-    /// A request failed without a response.
-    pub(super) fn not_answered(&mut self, error: SendError, now: Now) -> bool {
+    /// Handles a request that failed without a response.
+    pub(super) fn handle_send_error(&mut self, error: SendError, now: Now) -> bool {
         match error {
             SendError::UnsupportedVersion if matches!(self.role, Role::Prospective(_)) => {
-                // A voter does not know the pre-vote, so there cannot be one.
+                // A voter does not support pre-vote, so fall back to a standard election.
                 self.become_candidate(now);
                 true
             }
@@ -145,5 +148,5 @@ impl Raft {
     }
 }
 
-/// The unit of the wait after a lost election, in milliseconds.
+/// The base backoff after a lost election, in milliseconds.
 const LOST_ELECTION_WAIT_MS: u64 = 100;

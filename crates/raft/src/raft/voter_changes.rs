@@ -1,5 +1,5 @@
-//! Changes of who votes (KIP-853), and of the level of `kraft.version` that they need. A voter may be
-//! updated, and voters of the configuration be put into the log; none is added or removed yet.
+//! Voter changes (KIP-853) and `kraft.version` upgrades. Updating a voter and upgrading from static
+//! voters are supported; adding and removing voters are not.
 
 use klamm_protocol::messages::add_raft_voter::{AddRaftVoterRequest, AddRaftVoterResponse};
 use klamm_protocol::messages::remove_raft_voter::{
@@ -19,7 +19,7 @@ use crate::{
     Voter,
 };
 
-/// An update of a voter that is answered once it is committed.
+/// An UpdateRaftVoter request whose response waits for the commit.
 #[derive(Debug)]
 pub(crate) struct VoterUpdate {
     id: AnswerId,
@@ -27,21 +27,21 @@ pub(crate) struct VoterUpdate {
     end: Offset,
 }
 
-/// The level of `kraft.version` is not raised.
+/// An error upgrading `kraft.version`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum UpgradeError {
     /// This node does not lead the epoch, or has not committed anything in it.
     #[error("not the leader of epoch {0}")]
     NotLeader(LeaderEpoch),
-    /// Only this node's directory is known, and the log names the directories of all voters.
-    #[error("the directories of the other voters are not known")]
+    /// The upgrade needs every voter's directory id, but only the local one is known.
+    #[error("the directory ids of the other voters are unknown")]
     UnknownDirectories,
     /// This node does not support the level.
     #[error("kraft.version {0} is not supported")]
     Unsupported(KRaftVersion),
 }
 
-/// Why the voters stay as they are.
+/// The error code and message of a rejected voter change.
 #[derive(Debug)]
 struct Refusal {
     code: ErrorCode,
@@ -88,10 +88,10 @@ impl Raft {
     ) {
         let updated = match self.updated_voter(request) {
             Ok(updated) => updated,
-            Err(code) => return self.answer_update(inbound.id, &inbound.listener, code),
+            Err(code) => return self.respond_to_update(inbound.id, &inbound.listener, code),
         };
         let Some(voter) = updated else {
-            return self.answer_update(inbound.id, &inbound.listener, ErrorCode::NONE);
+            return self.respond_to_update(inbound.id, &inbound.listener, ErrorCode::NONE);
         };
         let voters = self.voters().with(voter);
         let end = self.append_control(vec![ControlRecord::Voters(voters)], now);
@@ -104,8 +104,8 @@ impl Raft {
         }
     }
 
-    /// Raises the level of `kraft.version` as the leader of an epoch, so that the log says who votes.
-    /// Returns the end of the log with that. Without a change where it is there already.
+    /// Upgrades `kraft.version` as the leader of `epoch`, writing the voter set to the log. Returns
+    /// the log end offset. Does nothing if the level is already reached.
     pub fn upgrade(
         &mut self,
         epoch: LeaderEpoch,
@@ -147,8 +147,8 @@ impl Raft {
         Ok(())
     }
 
-    /// Answers the update of a voter that is committed now.
-    pub(super) fn answer_committed_update(&mut self) {
+    /// Responds to the pending voter update if it is committed.
+    pub(super) fn complete_committed_update(&mut self) {
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
@@ -156,11 +156,11 @@ impl Raft {
         let is_committed =
             |update: &mut VoterUpdate| committed.is_some_and(|committed| update.end <= committed);
         if let Some(update) = leader.updating.take_if(is_committed) {
-            self.answer_update(update.id, &update.listener, ErrorCode::NONE);
+            self.respond_to_update(update.id, &update.listener, ErrorCode::NONE);
         }
     }
 
-    pub(super) fn answer_update(&mut self, id: AnswerId, listener: &str, code: ErrorCode) {
+    pub(super) fn respond_to_update(&mut self, id: AnswerId, listener: &str, code: ErrorCode) {
         let mut current = CurrentLeader {
             leader_id: self.leader_or_none(),
             leader_epoch: self.epoch.0,
@@ -179,7 +179,7 @@ impl Raft {
     }
 
     pub(super) fn refuse_update(&mut self, update: VoterUpdate) {
-        self.answer_update(
+        self.respond_to_update(
             update.id,
             &update.listener,
             ErrorCode::NOT_LEADER_OR_FOLLOWER,
@@ -204,7 +204,7 @@ impl Raft {
             }
             self.check_voters_may_change()?;
             if self.voters().voter(key.id).is_some() {
-                let text = format!("node {} is a voter already", key.id);
+                let text = format!("node {} is already a voter", key.id);
                 return Err(Refusal::new(ErrorCode::DUPLICATE_VOTER, text));
             }
             let observer = leader.observers.get(&key);
@@ -235,7 +235,7 @@ impl Raft {
                 return Err(Refusal::new(ErrorCode::VOTER_NOT_FOUND, text));
             }
             if self.voters().len() == 1 {
-                let text = format!("{key} is the only voter, and nobody else could decide");
+                let text = format!("{key} is the only voter and cannot be removed");
                 return Err(Refusal::new(ErrorCode::INVALID_REQUEST, text));
             }
             Ok(())
@@ -246,7 +246,7 @@ impl Raft {
         }
     }
 
-    /// What a voter is to be; `None` where it is that already, and the log says so.
+    /// Validates an update and returns the new voter entry, or `None` if no record is needed.
     fn updated_voter(&self, request: &UpdateRaftVoterRequest) -> Result<Option<Voter>, ErrorCode> {
         if !self.has_cluster_id(request.cluster_id.as_deref()) {
             return Err(ErrorCode::INCONSISTENT_CLUSTER_ID);
@@ -280,22 +280,23 @@ impl Raft {
             endpoints,
             kraft_versions,
         };
-        // Voters of the configuration are not for the log.
-        let is_news = version.has_dynamic_voters() && self.voters().voter(key.id) != Some(&voter);
-        Ok(is_news.then_some(voter))
+        // Static voters are not written to the log.
+        let is_changed =
+            version.has_dynamic_voters() && self.voters().voter(key.id) != Some(&voter);
+        Ok(is_changed.then_some(voter))
     }
 
-    /// The checks of every change that a client asks for.
+    /// Checks the cluster id and that this node is the leader.
     fn check_change(&self, cluster_id: Option<&str>) -> Result<&Leader, Refusal> {
         if !self.has_cluster_id(cluster_id) {
-            let text = format!("this is cluster {}", self.settings.cluster_id);
+            let text = format!("the cluster id must be {}", self.settings.cluster_id);
             return Err(Refusal::new(ErrorCode::INCONSISTENT_CLUSTER_ID, text));
         }
         match &self.role {
             Role::Leader(leader) => Ok(leader),
             _ => Err(Refusal::new(
                 ErrorCode::NOT_LEADER_OR_FOLLOWER,
-                "this node does not lead the metadata quorum",
+                "this node is not the metadata quorum leader",
             )),
         }
     }
@@ -304,18 +305,19 @@ impl Raft {
         self.check_committed()?;
         let version = self.kraft_version();
         if !version.has_dynamic_voters() {
-            let text = format!("kraft.version is {version}, and voters can change from 1 on");
+            let text = format!("voter changes require kraft.version 1, but it is {version}");
             return Err(Refusal::new(ErrorCode::UNSUPPORTED_VERSION, text));
         }
         self.check_voters_committed()
     }
 
-    /// A leader that has committed nothing may not know what was decided before.
+    /// Requires a commit in this epoch, without which the leader cannot know whether earlier voter
+    /// changes are committed, and no pending update.
     fn check_committed(&self) -> Result<(), Refusal> {
         match &self.role {
             Role::Leader(leader) if leader.updating.is_some() => Err(Refusal::new(
                 ErrorCode::REQUEST_TIMED_OUT,
-                "another change of the voters is not committed yet; try again",
+                "another voter change is not committed yet; try again",
             )),
             Role::Leader(leader) if leader.high_watermark.is_some() => Ok(()),
             _ => Err(Refusal::new(
@@ -337,7 +339,7 @@ impl Raft {
         }
     }
 
-    /// Endpoints, if one of them is for the listener of controllers.
+    /// Collects the endpoints, or returns `None` if they lack the controller listener.
     fn usable<'a>(
         &self,
         endpoints: impl Iterator<Item = (&'a str, &'a str, u16)>,
@@ -353,14 +355,14 @@ impl Raft {
     }
 }
 
-const NO_CHANGES: &str = "this release of klamm neither adds nor removes voters";
+const NO_CHANGES: &str = "this release of klamm does not support adding or removing voters";
 
 fn no_voter() -> Refusal {
-    let text = "the request does not name a node and its directory";
+    let text = "the request must specify a voter id and directory id";
     Refusal::new(ErrorCode::INVALID_REQUEST, text)
 }
 
-/// A voter with its directory.
+/// Builds a voter key, or `None` if the node id or directory id is missing.
 fn voter_key(id: i32, directory: Uuid) -> Option<ReplicaKey> {
     let key = ReplicaKey::new(BrokerId(id).known()?, directory);
     key.directory.is_some().then_some(key)

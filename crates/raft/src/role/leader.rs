@@ -1,3 +1,5 @@
+//! Leader state: replica progress, high watermark and delayed fetches.
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,33 +10,33 @@ use crate::raft::VoterUpdate;
 use crate::time::Now;
 use crate::{AnswerId, Endpoints, OffsetAndEpoch, ReplicaKey, VoterSet};
 
-/// How long an observer is remembered after its last Fetch, in milliseconds.
+/// How long an observer is tracked after its last Fetch.
 const OBSERVER_SESSION: Duration = Duration::from_millis(300_000);
 
-/// How many observers are remembered: ids are what requests say, so their number needs a limit.
+/// The maximum number of tracked observers. Their ids come from requests, so this bounds memory.
 const MAX_OBSERVERS: usize = 10_000;
 
-/// The node leads the epoch.
+/// The state of the epoch's leader.
 #[derive(Debug)]
 pub(crate) struct Leader {
-    /// Where the epoch's records start. Nothing is committed before one of them is.
+    /// The epoch start offset. The high watermark advances only once a majority is past it.
     pub(crate) epoch_start: Offset,
     pub(crate) voters: BTreeMap<BrokerId, Replica>,
     pub(crate) observers: BTreeMap<ReplicaKey, Replica>,
-    /// Everything before is committed. Not known until a majority has reached the epoch's start.
+    /// Unknown until a majority has replicated a record of this epoch.
     pub(crate) high_watermark: Option<Offset>,
-    /// Voters that have fetched since the last majority of them had.
+    /// The voters that have fetched since the check-quorum timer was reset.
     pub(crate) fetched: BTreeSet<BrokerId>,
     /// When to resign if no majority has fetched by then.
     pub(crate) check_quorum_at: Duration,
-    /// When to tell the voters of this epoch again.
+    /// When to resend BeginQuorumEpoch.
     pub(crate) begin_epoch_at: Duration,
     pub(crate) parked: Vec<Parked>,
     /// The update of a voter that is not committed yet.
     pub(crate) updating: Option<VoterUpdate>,
 }
 
-/// A Fetch that waits for something to bring.
+/// A delayed Fetch that is waiting for data.
 #[derive(Debug)]
 pub(crate) struct Parked {
     pub(crate) id: AnswerId,
@@ -42,7 +44,7 @@ pub(crate) struct Parked {
     pub(crate) until: Duration,
 }
 
-/// What matters of a Fetch request.
+/// The parameters of a Fetch request.
 #[derive(Clone, Debug)]
 pub(crate) struct Fetch {
     pub(crate) listener: String,
@@ -52,21 +54,21 @@ pub(crate) struct Fetch {
     /// The end of the replica's log.
     pub(crate) tip: OffsetAndEpoch,
     pub(crate) max_bytes: u32,
-    /// What the replica knows to be committed; the largest offset from versions that do not say.
+    /// The replica's high watermark, or the maximum offset if the request version has none.
     pub(crate) high_watermark: Offset,
 }
 
-/// What the leader knows of a replica.
+/// The leader's view of a replica's progress.
 #[derive(Clone, Debug)]
 pub(crate) struct Replica {
     pub(crate) key: ReplicaKey,
     pub(crate) endpoints: Endpoints,
-    /// The end of what it has durably.
+    /// The replica's flushed log end offset.
     pub(crate) end: Option<Offset>,
     pub(crate) last_fetch: Option<Now>,
-    /// The end of the leader's log at that Fetch.
+    /// The leader's log end offset at the replica's last Fetch.
     end_at_last_fetch: Offset,
-    /// When it last had all that the leader had, in milliseconds since 1970; -1 for never.
+    /// When the replica was last caught up, in Unix milliseconds; -1 for never.
     pub(crate) caught_up_ms: i64,
 }
 
@@ -91,7 +93,8 @@ impl Replica {
         if from >= leader_end {
             self.caught_up_ms = self.caught_up_ms.max(now.timestamp_ms);
         } else if self.end_at_last_fetch > Offset(0) && from >= self.end_at_last_fetch {
-            // It has what the leader had at its last Fetch, so it was caught up then.
+            // The replica reached the leader's end offset as of its previous Fetch, so it was
+            // caught up at that time.
             let then = self.last_fetch.map_or(-1, |last| last.timestamp_ms);
             self.caught_up_ms = self.caught_up_ms.max(then);
         }
@@ -118,7 +121,7 @@ impl Leader {
         leader
     }
 
-    /// Takes over a new set of voters. Who was known as an observer keeps its position.
+    /// Replaces the voter set. An observer that becomes a voter keeps its progress.
     pub(crate) fn set_voters(&mut self, voters: &VoterSet) {
         let mut old = std::mem::take(&mut self.voters);
         for voter in voters.iter() {
@@ -150,7 +153,7 @@ impl Leader {
         majority - usize::from(self.is_voter(local))
     }
 
-    /// Notes that this node has the log durably up to an offset. Says whether more is committed.
+    /// Records the local flushed offset. Returns whether the high watermark advanced.
     pub(crate) fn flushed(&mut self, local: ReplicaKey, end: Offset) -> bool {
         if let Some(voter) = self.voters.get_mut(&local.id)
             && voter.key.stands_for(local)
@@ -160,8 +163,7 @@ impl Leader {
         self.advance()
     }
 
-    /// Notes a Fetch of a replica that has everything up to an offset. Says whether more is
-    /// committed.
+    /// Records a replica's fetch offset. Returns whether the high watermark advanced.
     pub(crate) fn fetched(
         &mut self,
         replica: ReplicaKey,
@@ -188,10 +190,10 @@ impl Leader {
         false
     }
 
-    /// Whether there is something to answer a Fetch with, in a log with this end. A voter waits for
-    /// records that it can make committed ones. An observer waits for committed ones, which it then
-    /// knows to be committed: told of them earlier, it would have to ask once more for that.
-    pub(crate) fn has_news(&self, fetch: &Fetch, end: Offset) -> bool {
+    /// Whether a Fetch can complete, given the log end offset. A voter waits for any new records.
+    /// An observer waits for committed ones, which saves it a second Fetch to learn the high
+    /// watermark.
+    pub(crate) fn has_data(&self, fetch: &Fetch, end: Offset) -> bool {
         let reach = match self.is_voter(fetch.replica) {
             true => Some(end),
             false => self.high_watermark,
@@ -200,8 +202,13 @@ impl Leader {
             || (self.high_watermark).is_some_and(|known| known > fetch.high_watermark)
     }
 
-    /// Counts a voter that has fetched; once a majority has, the time to check that starts anew.
-    pub(crate) fn hear(&mut self, replica: ReplicaKey, local: ReplicaKey, next_check: Duration) {
+    /// Counts a voter's Fetch, and resets the check-quorum timer once a majority has fetched.
+    pub(crate) fn update_check_quorum(
+        &mut self,
+        replica: ReplicaKey,
+        local: ReplicaKey,
+        next_check: Duration,
+    ) {
         if self.is_voter(replica) {
             self.fetched.insert(replica.id);
         }
@@ -217,7 +224,7 @@ impl Leader {
         observers.filter(move |observer| observer.has_fetched_lately(now))
     }
 
-    /// Forgets observers that have not fetched for long.
+    /// Removes expired observers.
     pub(crate) fn forget_observers(&mut self, now: Now) {
         self.observers
             .retain(|_, observer| observer.has_fetched_lately(now));
@@ -241,8 +248,8 @@ impl Leader {
         let Some(&Some(reached)) = ends.get(self.voters.len() / 2) else {
             return false;
         };
-        // Records of earlier epochs count only once one of this epoch does: else a later leader
-        // might not have them (Raft, section 5.4.2).
+        // Records of earlier epochs commit only together with one of this epoch. Otherwise a later
+        // leader might lack them (Raft, section 5.4.2).
         let grows = self.high_watermark.is_none_or(|known| known < reached);
         if reached <= self.epoch_start || !grows {
             return false;

@@ -1,3 +1,5 @@
+//! Vote counting.
+
 use std::collections::BTreeMap;
 
 use klamm_protocol::BrokerId;
@@ -22,7 +24,7 @@ impl Votes {
         }
     }
 
-    /// Notes a vote. A vote that was given stays, and strangers have none.
+    /// Records a vote. Repeated votes and votes from non-voters are ignored.
     pub(crate) fn record(&mut self, voter: BrokerId, granted: bool) {
         if let Some((_, vote)) = self.by_voter.get_mut(&voter) {
             vote.get_or_insert(granted);
@@ -43,12 +45,12 @@ impl Votes {
         self.count(Some(true)) >= self.majority()
     }
 
-    /// Whether a majority cannot come together any more.
+    /// Whether a majority has become impossible.
     pub(crate) fn is_lost(&self) -> bool {
         self.count(Some(true)) + self.count(None) < self.majority()
     }
 
-    /// Who has not voted.
+    /// The voters that have not responded.
     pub(crate) fn open(&self) -> Vec<ReplicaKey> {
         let votes = self.by_voter.values();
         votes
@@ -57,7 +59,7 @@ impl Votes {
             .collect()
     }
 
-    /// Who is in favour.
+    /// The voters that granted their vote.
     pub(crate) fn granting(&self) -> Vec<ReplicaKey> {
         let votes = self.by_voter.values();
         votes

@@ -1,4 +1,4 @@
-//! A quorum of one.
+//! A single-voter quorum.
 
 use klamm_protocol::records::{Batch, Batches};
 
@@ -38,7 +38,7 @@ fn the_only_voter_elects_itself_at_once() {
         persisted[persisted.len() - 2..],
         [state(None, Some(local)), state(Some(BrokerId(1)), None)]
     );
-    // The epoch begins with its leader, and the log gets what the bootstrap snapshot alone had.
+    // The epoch starts with a leader change, then the bootstrap snapshot's control records.
     let Some(Output::Append(append)) = outputs.last() else {
         panic!("{outputs:?}");
     };
@@ -58,7 +58,7 @@ fn the_only_voter_elects_itself_at_once() {
         world.flush(&outputs)[..],
         [Output::HighWatermark(Offset(3))]
     ));
-    assert_eq!(world.raft.deadline(), None, "nothing to wait for");
+    assert_eq!(world.raft.deadline(), None, "no timer is pending");
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn records_are_committed_when_they_are_durable() {
 }
 
 #[test]
-fn only_the_leader_appends_and_only_what_fits() {
+fn append_requires_leadership_and_valid_batches() {
     let mut world = World::new([1]);
     world.elected();
     let now = world.now;
@@ -146,7 +146,7 @@ fn only_the_leader_appends_and_only_what_fits() {
 }
 
 #[test]
-fn a_leader_that_comes_back_begins_another_epoch() {
+fn restarted_leader_starts_a_new_epoch() {
     let mut start = formatted([1]);
     start.log.append(LeaderEpoch(5), Offset(7));
     start.election = Some(ElectionState {
@@ -168,7 +168,7 @@ const APACHE_KAFKAS_FIRST_BATCH: &str = "\
     302e317461000000000100000000";
 
 #[test]
-fn the_first_batch_is_apache_kafkas_to_the_byte() {
+fn first_batch_matches_apache_kafka_byte_for_byte() {
     let directory = "h4242cEUTfOBDOL9Y9rwPQ".parse().unwrap();
     let endpoint = Endpoint {
         host: "127.0.0.1".into(),

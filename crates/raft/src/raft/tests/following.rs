@@ -39,8 +39,7 @@ fn diverging(epoch: i32, at: (i32, i64)) -> Response {
     response(epoch, partition)
 }
 
-/// Node 1 of three follows node 2 in epoch 4. Its log has ten records of epoch 3, and its Fetch is
-/// out.
+/// Node 1 of three, following node 2 in epoch 4, with ten records of epoch 3 and a Fetch in flight.
 fn follower() -> (World, RequestId) {
     let mut start = formatted([1, 2, 3]);
     start.log.append(LeaderEpoch(3), Offset(10));
@@ -60,7 +59,7 @@ fn follower() -> (World, RequestId) {
 }
 
 #[test]
-fn what_is_fetched_is_durable_before_more_is() {
+fn follower_flushes_before_the_next_fetch() {
     let (mut world, id) = follower();
     let mut both = BytesMut::new();
     both.extend_from_slice(&batch(10, 3));
@@ -70,7 +69,7 @@ fn what_is_fetched_is_durable_before_more_is() {
     let Output::Append(append) = &outputs[0] else {
         panic!("{outputs:?}");
     };
-    // The batch whose end is missing comes again.
+    // The partial batch is dropped and fetched again.
     assert_eq!((append.base, append.end), (Offset(10), Offset(12)));
     assert_eq!(world.raft.high_watermark(), Some(Offset(11)));
     assert!(sends(&outputs).is_empty());
@@ -84,7 +83,7 @@ fn what_is_fetched_is_durable_before_more_is() {
 }
 
 #[test]
-fn a_node_asks_for_as_much_as_it_is_set_to() {
+fn fetch_uses_the_configured_max_bytes() {
     let mut settings = settings(1);
     settings.fetch_max_bytes = 1_000;
     let mut world = World::start(settings, formatted([1, 2, 3]));
@@ -94,14 +93,14 @@ fn a_node_asks_for_as_much_as_it_is_set_to() {
 }
 
 #[test]
-fn the_leaders_high_watermark_counts_up_to_the_end_of_the_log() {
+fn follower_high_watermark_is_capped_at_the_log_end() {
     let (mut world, id) = follower();
     world.respond(id, records(4, Bytes::new(), 99));
     assert_eq!(world.raft.high_watermark(), Some(Offset(10)));
 }
 
 #[test]
-fn records_that_do_not_fit_are_left_alone() {
+fn invalid_fetched_records_are_not_appended() {
     for bad in [
         batch(11, 4),
         batch(10, 5),
@@ -120,7 +119,7 @@ fn records_that_do_not_fit_are_left_alone() {
 }
 
 #[test]
-fn a_diverging_log_is_cut_and_fetched_on() {
+fn diverging_follower_truncates_and_resumes_fetching() {
     let (mut world, id) = follower();
     let outputs = world.respond(id, diverging(4, (3, 8)));
     assert!(
@@ -132,7 +131,7 @@ fn a_diverging_log_is_cut_and_fetched_on() {
 }
 
 #[test]
-fn committed_records_are_never_cut() {
+fn committed_records_are_never_truncated() {
     let (mut world, id) = follower();
     let outputs = world.respond(id, records(4, Bytes::new(), 10));
     let (id, _) = sent_fetch(&outputs);
@@ -178,7 +177,7 @@ fn a_second_leader_of_an_epoch_is_an_incident() {
 }
 
 #[test]
-fn a_leader_that_does_not_answer_is_replaced() {
+fn unresponsive_leader_triggers_an_election() {
     let (mut world, _) = follower();
     let outputs = world.wait(2_001);
     let requests = sends(&outputs);

@@ -1,4 +1,4 @@
-//! What a leader answers.
+//! Request handling on the leader.
 
 use klamm_protocol::messages::describe_quorum::{self, DescribeQuorumRequest};
 use klamm_protocol::messages::fetch::FetchRequest;
@@ -7,7 +7,7 @@ use klamm_protocol::{ErrorCode, LeaderEpoch, Offset};
 use super::support::*;
 use crate::*;
 
-/// A leader of epoch 1 alone, with three records that are committed.
+/// A sole voter that is the leader of epoch 1, with three committed records.
 fn leader() -> World {
     let mut world = World::new([1]);
     world.elected();
@@ -16,7 +16,7 @@ fn leader() -> World {
 }
 
 fn fetched(world: &mut World, request: FetchRequest) -> (ErrorCode, Option<Read>) {
-    let (response, read) = fetch_answer(world.request(17, Request::Fetch(request)));
+    let (response, read) = expect_fetch_response(world.request(17, Request::Fetch(request)));
     let code = match response.responses.first() {
         Some(topic) => topic.partitions[0].error_code,
         None => response.error_code,
@@ -44,7 +44,7 @@ fn a_fetch_gets_the_records_after_its_offset() {
 }
 
 #[test]
-fn a_fetch_names_the_leader_at_the_listener_that_was_asked() {
+fn fetch_returns_the_leader_endpoint_for_the_request_listener() {
     let mut settings = settings(1);
     let other = Endpoint {
         host: "outside".into(),
@@ -65,7 +65,7 @@ fn a_fetch_names_the_leader_at_the_listener_that_was_asked() {
         ("UNHEARD_OF", 17, None),
     ] {
         let request = Request::Fetch(fetch(5, 1, (0, 0)));
-        let (response, _) = fetch_answer(world.request_at(listener, version, request));
+        let (response, _) = expect_fetch_response(world.request_at(listener, version, request));
         let hosts: Vec<&str> = response
             .node_endpoints
             .iter()
@@ -121,14 +121,14 @@ fn bad_fetches_get_apache_kafkas_errors() {
 }
 
 #[test]
-fn a_replica_with_other_records_is_told_where_to_cut() {
+fn diverging_replica_receives_the_diverging_epoch() {
     let mut start = formatted([1]);
     start.log.append(LeaderEpoch(2), Offset(10));
     let mut world = World::start(settings(1), start);
     world.elected();
     for (tip, cut) in [((1, 4), (0, 0)), ((2, 12), (2, 10)), ((3, 99), (3, 13))] {
         let request = Request::Fetch(fetch(5, 3, tip));
-        let (response, read) = fetch_answer(world.request(17, request));
+        let (response, read) = expect_fetch_response(world.request(17, request));
         let diverging = &response.responses[0].partitions[0].diverging_epoch;
         assert_eq!((diverging.epoch, diverging.end_offset), cut);
         assert_eq!(read, None);
@@ -136,7 +136,7 @@ fn a_replica_with_other_records_is_told_where_to_cut() {
 }
 
 #[test]
-fn a_voters_fetch_with_nothing_to_bring_waits_for_records() {
+fn caught_up_voter_fetch_waits_for_records() {
     let mut world = World::new([1, 2, 3]);
     world.elected();
     let epoch = world.raft.epoch();
@@ -152,7 +152,7 @@ fn a_voters_fetch_with_nothing_to_bring_waits_for_records() {
         matches!(outputs[..], [Output::Append(_), Output::Answer(_)]),
         "{outputs:?}"
     );
-    let (response, read) = fetch_answer(outputs);
+    let (response, read) = expect_fetch_response(outputs);
     assert!(matches!(
         read,
         Some(Read::Log {
@@ -164,7 +164,7 @@ fn a_voters_fetch_with_nothing_to_bring_waits_for_records() {
 }
 
 #[test]
-fn an_observers_fetch_waits_for_what_is_committed() {
+fn observer_fetch_waits_for_committed_records() {
     let mut world = leader();
     let waiting = Request::Fetch(fetch(5, 1, (1, 3)));
     assert!(answers(world.request(17, waiting.clone())).is_empty());
@@ -174,12 +174,12 @@ fn an_observers_fetch_waits_for_what_is_committed() {
         .unwrap();
     let appended = world.outputs();
     assert!(matches!(appended[..], [Output::Append(_)]), "{appended:?}");
-    // Nor does another one get records that may yet be lost.
+    // A new observer Fetch does not receive uncommitted records either.
     assert!(answers(world.request(17, waiting)).is_empty());
     let answers = answers(world.flush(&appended));
     assert_eq!(answers.len(), 2, "{answers:?}");
     for answer in answers {
-        let (response, read) = fetch_answer(vec![Output::Answer(answer)]);
+        let (response, read) = expect_fetch_response(vec![Output::Answer(answer)]);
         assert!(matches!(
             read,
             Some(Read::Log {
@@ -192,7 +192,7 @@ fn an_observers_fetch_waits_for_what_is_committed() {
 }
 
 #[test]
-fn an_observer_that_waits_for_too_long_gets_what_there_is() {
+fn expired_observer_fetch_returns_available_records() {
     let mut world = leader();
     world
         .raft
@@ -201,17 +201,17 @@ fn an_observer_that_waits_for_too_long_gets_what_there_is() {
     world.outputs();
     let waiting = Request::Fetch(fetch(5, 1, (1, 3)));
     assert!(answers(world.request(17, waiting)).is_empty());
-    let (response, read) = fetch_answer(world.wait(500));
+    let (response, read) = expect_fetch_response(world.wait(500));
     assert!(matches!(read, Some(Read::Log { .. })));
     assert_eq!(response.responses[0].partitions[0].high_watermark, 3);
 }
 
 #[test]
-fn a_fetch_that_waits_in_vain_is_answered_in_time() {
+fn empty_fetch_completes_after_max_wait() {
     let mut world = leader();
     assert!(answers(world.request(17, Request::Fetch(fetch(5, 1, (1, 3))))).is_empty());
     assert!(answers(world.wait(499)).is_empty());
-    let (response, read) = fetch_answer(world.wait(1));
+    let (response, read) = expect_fetch_response(world.wait(1));
     assert_eq!(response.responses[0].partitions[0].error_code, 0);
     assert_eq!(read, None);
     let mut impatient = fetch(5, 1, (1, 3));
@@ -219,7 +219,7 @@ fn a_fetch_that_waits_in_vain_is_answered_in_time() {
     assert_eq!(fetched(&mut world, impatient), (ErrorCode::NONE, None));
 }
 
-/// KIP-1166: a replica that does not know what is committed does not wait to hear it.
+/// KIP-1166: a Fetch with a stale high watermark completes immediately.
 #[test]
 fn a_fetch_with_an_older_high_watermark_does_not_wait() {
     let knows = |high_watermark| {
@@ -233,12 +233,12 @@ fn a_fetch_with_an_older_high_watermark_does_not_wait() {
         .append(LeaderEpoch(1), batch(3, 1), world.now)
         .unwrap();
     let appended = world.outputs();
-    let (response, _) = fetch_answer(world.request(18, knows(2)));
+    let (response, _) = expect_fetch_response(world.request(18, knows(2)));
     assert_eq!(response.responses[0].partitions[0].high_watermark, 3);
     assert!(answers(world.request(18, knows(3))).is_empty());
-    // An earlier version cannot say what it knows, and waits for records.
+    // Older versions carry no high watermark, so the Fetch waits for records.
     assert!(answers(world.request(17, Request::Fetch(fetch(6, 1, (1, 4))))).is_empty());
-    let (response, _) = fetch_answer(world.flush(&appended));
+    let (response, _) = expect_fetch_response(world.flush(&appended));
     assert_eq!(response.responses[0].partitions[0].high_watermark, 4);
 }
 
@@ -271,12 +271,13 @@ fn described(
 }
 
 #[test]
-fn the_quorum_is_described_with_who_has_caught_up_when() {
+fn describe_quorum_reports_caught_up_times() {
     let mut world = leader();
     let start = world.now.timestamp_ms;
     world.request(17, Request::Fetch(fetch(5, 1, (0, 0))));
     world.wait(100);
-    // It has what the leader had at its last Fetch: it was caught up then.
+    // The replica reached the leader's end offset as of its previous Fetch, so it was caught up at
+    // that time.
     world
         .raft
         .append(LeaderEpoch(1), batch(3, 1), world.now)
@@ -300,7 +301,7 @@ fn the_quorum_is_described_with_who_has_caught_up_when() {
     for version in [0, 1] {
         described(&mut world, version, METADATA_TOPIC);
     }
-    // Who has not fetched for five minutes is forgotten.
+    // An observer expires after five minutes without a Fetch.
     assert_eq!(world.raft.observer_count(world.now), 1);
     world.wait(300_000);
     assert_eq!(world.raft.observer_count(world.now), 0);
@@ -323,7 +324,7 @@ fn only_the_leader_describes_the_quorum_and_no_other_topic() {
 }
 
 #[test]
-fn a_majority_commits_and_no_less() {
+fn commit_requires_a_majority() {
     let mut world = World::new([1, 2, 3]);
     world.elected();
     assert_eq!(world.raft.high_watermark(), None);
@@ -339,7 +340,7 @@ fn a_majority_commits_and_no_less() {
 }
 
 #[test]
-fn a_leader_without_a_majority_resigns_and_tells_the_others_whom_to_elect() {
+fn leader_without_a_majority_resigns_and_names_successors() {
     let mut world = World::new([1, 2, 3]);
     world.elected();
     let epoch = world.raft.epoch();

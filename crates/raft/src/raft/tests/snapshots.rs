@@ -16,7 +16,7 @@ fn id(epoch: i32, offset: i64) -> OffsetAndEpoch {
     }
 }
 
-/// The leader of epoch 6 alone, with ten records of epoch 5 before its own and a snapshot of eight.
+/// A sole voter leading epoch 6, with ten records of epoch 5 and a snapshot at offset 8.
 fn leader() -> World {
     let mut start = formatted([1]);
     start.log.append(LeaderEpoch(5), Offset(10));
@@ -59,7 +59,7 @@ fn answer(
 }
 
 #[test]
-fn a_snapshot_is_of_committed_records_and_of_their_epoch() {
+fn snapshot_id_must_be_committed_and_match_the_log() {
     let mut world = leader();
     let end = world
         .raft
@@ -73,16 +73,17 @@ fn a_snapshot_is_of_committed_records_and_of_their_epoch() {
 }
 
 #[test]
-fn who_needs_more_than_the_log_has_is_sent_to_the_snapshot() {
+fn fetch_below_the_log_start_returns_a_snapshot_id() {
     let mut world = leader();
     let redirected = |world: &mut World, tip| {
-        let (response, read) = fetch_answer(world.request(17, Request::Fetch(fetch(5, 6, tip))));
+        let (response, read) =
+            expect_fetch_response(world.request(17, Request::Fetch(fetch(5, 6, tip))));
         let snapshot = &response.responses[0].partitions[0].snapshot_id;
         let is_redirected = (snapshot.epoch, snapshot.end_offset) == (5, 8);
         assert!(is_redirected != read.is_some());
         is_redirected
     };
-    // Who has nothing gets there sooner with it; who has something goes on while it can.
+    // An empty replica gets the snapshot. Others use the log while it has their offset.
     assert!(redirected(&mut world, (0, 0)));
     assert!(!redirected(&mut world, (5, 3)));
     world.raft.trim(id(5, 8)).unwrap();
@@ -93,7 +94,7 @@ fn who_needs_more_than_the_log_has_is_sent_to_the_snapshot() {
 }
 
 #[test]
-fn a_part_of_a_snapshot_is_answered_with_what_to_read() {
+fn fetch_snapshot_returns_the_range_to_read() {
     let mut world = leader();
     let (response, read) = answer(&mut world, fetch_snapshot(id(5, 8), 400));
     let partition = &response.topics[0].partitions[0];
@@ -149,7 +150,7 @@ fn bad_requests_for_snapshots_get_apache_kafkas_errors() {
         (epoch(5), ErrorCode::FENCED_LEADER_EPOCH),
         (epoch(7), ErrorCode::UNKNOWN_LEADER_EPOCH),
         (fetch_snapshot(id(5, 7), 0), ErrorCode::SNAPSHOT_NOT_FOUND),
-        // The bootstrap snapshot is there, and not for others.
+        // The bootstrap snapshot exists but is never served.
         (
             fetch_snapshot(OffsetAndEpoch::BOOTSTRAP, 0),
             ErrorCode::SNAPSHOT_NOT_FOUND,
@@ -196,7 +197,7 @@ fn part(error: ErrorCode, position: i64, bytes: &'static [u8]) -> Response {
     })
 }
 
-/// Node 1 of three, which the leader has sent to that snapshot.
+/// Node 1 of three, redirected to a snapshot by the leader.
 fn redirected() -> (World, RequestId) {
     let mut world = World::new([1, 2, 3]);
     world.outputs();
@@ -221,7 +222,7 @@ fn sent_snapshot_fetch(outputs: &[Output]) -> (RequestId, i64) {
 }
 
 #[test]
-fn a_snapshot_is_fetched_part_by_part_and_takes_the_place_of_the_log() {
+fn snapshot_is_fetched_in_chunks_and_replaces_the_log() {
     let (mut world, request) = redirected();
     let outputs = world.respond(request, part(ErrorCode::NONE, 0, b"first "));
     assert!(matches!(&outputs[0], Output::WriteSnapshot(part) if part.position == 0));
@@ -233,10 +234,10 @@ fn a_snapshot_is_fetched_part_by_part_and_takes_the_place_of_the_log() {
             outputs[..],
             [Output::WriteSnapshot(_), Output::InstallSnapshot(_)]
         ),
-        "nothing else before it is in its place: {outputs:?}"
+        "no further output until the snapshot is installed: {outputs:?}"
     );
     assert!(world.wait(10_000).is_empty());
-    // What the snapshot says of the voters counts.
+    // The snapshot's voter set takes effect.
     let voters: VoterSet = [voter(1), voter(2)].into_iter().collect();
     let control = [
         (
@@ -257,7 +258,7 @@ fn a_snapshot_is_fetched_part_by_part_and_takes_the_place_of_the_log() {
 }
 
 #[test]
-fn what_is_fetched_after_a_snapshot_follows_it() {
+fn fetch_resumes_at_the_snapshot_end() {
     let (mut world, request) = redirected();
     world.respond(request, part(ErrorCode::NONE, 0, b"all of it "));
     world.raft.snapshot_installed(id(3, 20), 10, &[], world.now);
@@ -271,7 +272,7 @@ fn what_is_fetched_after_a_snapshot_follows_it() {
 }
 
 #[test]
-fn a_snapshot_that_is_gone_or_does_not_fit_is_given_up() {
+fn missing_or_invalid_snapshot_is_abandoned() {
     let (mut world, request) = redirected();
     let outputs = world.respond(request, part(ErrorCode::SNAPSHOT_NOT_FOUND, 0, b""));
     sent_fetch(&outputs);

@@ -1,4 +1,4 @@
-//! One machine with a made-up world around it.
+//! A test harness for a single Raft node.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::*;
 
 pub(super) const LISTENER: &str = "CONTROLLER";
 
-/// A machine, and the time it is there.
+/// A Raft node and its mock clock.
 pub(super) struct World {
     pub(super) raft: Raft,
     pub(super) now: Now,
@@ -48,7 +48,7 @@ pub(super) fn settings(id: i32) -> Settings {
     }
 }
 
-/// What a formatted directory has: the voters in the bootstrap snapshot.
+/// The state of a freshly formatted directory, with the voters in the bootstrap snapshot.
 pub(super) fn formatted(voters: impl IntoIterator<Item = i32>) -> Start {
     let mut log = LogShape::new(Offset(0));
     log.add_snapshot(OffsetAndEpoch::BOOTSTRAP, 400);
@@ -88,7 +88,7 @@ impl World {
         std::iter::from_fn(|| self.raft.poll_output()).collect()
     }
 
-    /// Lets time pass, and ticks.
+    /// Advances the clock and ticks.
     pub(super) fn wait(&mut self, millis: u64) -> Vec<Output> {
         self.now.elapsed += Duration::from_millis(millis);
         self.now.timestamp_ms += millis as i64;
@@ -96,14 +96,14 @@ impl World {
         self.outputs()
     }
 
-    /// Lets time pass up to the next deadline.
+    /// Advances the clock to the next deadline.
     pub(super) fn wait_for_deadline(&mut self) -> Vec<Output> {
-        let deadline = self.raft.deadline().expect("something to wait for");
+        let deadline = self.raft.deadline().expect("a timer is pending");
         let wait = deadline.saturating_sub(self.now.elapsed);
         self.wait(wait.as_millis() as u64 + 1)
     }
 
-    /// Sends a request to the machine, in a version.
+    /// Delivers a request with the given API version.
     pub(super) fn request(&mut self, version: i16, request: Request) -> Vec<Output> {
         self.request_at(LISTENER, version, request)
     }
@@ -140,7 +140,7 @@ impl World {
         self.outputs()
     }
 
-    /// Goes through an election that voters 2 and 3 grant; the epoch's first records are durable.
+    /// Wins an election with the votes of nodes 2 and 3, and flushes the epoch's first records.
     pub(super) fn elected(&mut self) {
         let mut outputs = self.outputs();
         for _ in 0..10 {
@@ -194,7 +194,7 @@ pub(super) fn sent_fetch(outputs: &[Output]) -> (RequestId, FetchRequest) {
     fetch.unwrap_or_else(|| panic!("no Fetch in {outputs:?}"))
 }
 
-/// The answers among the outputs.
+/// The responses among the outputs.
 pub(super) fn answers(outputs: Vec<Output>) -> Vec<Answer> {
     let answers = outputs.into_iter().filter_map(|output| match output {
         Output::Answer(answer) => Some(answer),
@@ -203,7 +203,7 @@ pub(super) fn answers(outputs: Vec<Output>) -> Vec<Answer> {
     answers.collect()
 }
 
-pub(super) fn fetch_answer(outputs: Vec<Output>) -> (FetchResponse, Option<Read>) {
+pub(super) fn expect_fetch_response(outputs: Vec<Output>) -> (FetchResponse, Option<Read>) {
     let mut answers = answers(outputs);
     assert_eq!(answers.len(), 1, "{answers:?}");
     let answer = answers.remove(0);
@@ -213,7 +213,7 @@ pub(super) fn fetch_answer(outputs: Vec<Output>) -> (FetchResponse, Option<Read>
     }
 }
 
-pub(super) fn vote_answer(outputs: Vec<Output>) -> VoteResponse {
+pub(super) fn expect_vote_response(outputs: Vec<Output>) -> VoteResponse {
     let mut answers = answers(outputs);
     assert_eq!(answers.len(), 1, "{answers:?}");
     match answers.remove(0).response {
@@ -262,7 +262,7 @@ pub(super) fn vote(epoch: i32, tip: (i32, i64), pre_vote: bool) -> VoteRequest {
     }
 }
 
-/// The word of a new leader to node 1.
+/// A BeginQuorumEpoch request to node 1.
 pub(super) fn begin_epoch(epoch: i32, leader: i32) -> Request {
     use klamm_protocol::messages::begin_quorum_epoch::{
         BeginQuorumEpochRequest, RequestPartitionData, RequestTopicData,

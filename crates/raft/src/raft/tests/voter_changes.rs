@@ -1,4 +1,4 @@
-//! Who votes, and the level of `kraft.version`.
+//! Voter set changes and `kraft.version` upgrades.
 
 use klamm_protocol::messages::add_raft_voter::{self, AddRaftVoterRequest};
 use klamm_protocol::messages::remove_raft_voter::RemoveRaftVoterRequest;
@@ -10,7 +10,7 @@ use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset, Uuid};
 use super::support::*;
 use crate::*;
 
-/// A directory without voters: those of the configuration count.
+/// A start state with static voters only.
 fn static_voters(voters: impl IntoIterator<Item = i32>) -> Start {
     let voters = voters.into_iter().map(|id| Voter {
         key: ReplicaKey::new(BrokerId(id), Uuid::ZERO),
@@ -28,7 +28,7 @@ fn leader() -> World {
     world
 }
 
-/// Node 5 asks to be a voter.
+/// A request to add node 5 as a voter.
 fn addition() -> AddRaftVoterRequest {
     AddRaftVoterRequest {
         cluster_id: Some("a cluster".into()),
@@ -53,7 +53,7 @@ fn removal(id: i32) -> RemoveRaftVoterRequest {
     }
 }
 
-/// Node 1 tells what it listens on.
+/// A request to update node 1's endpoint.
 fn update(port: u16) -> UpdateRaftVoterRequest {
     let mut request = UpdateRaftVoterRequest {
         cluster_id: Some("a cluster".into()),
@@ -114,7 +114,7 @@ fn a_voter_is_not_added() {
     assert_eq!(refused(|r| r.listeners[0].name = "ELSE".into()), invalid);
     assert_eq!(refused(|r| r.voter_id = 1), ErrorCode::DUPLICATE_VOTER);
     assert_eq!(refused(|_| {}), ErrorCode::REQUEST_TIMED_OUT);
-    // An observer that has everything is refused for good.
+    // A caught-up observer gets a non-retriable error.
     let mut observer = fetch(5, 1, (1, 3));
     observer.topics[0].partitions[0].replica_directory_id = directory(5);
     world.request(17, Request::Fetch(observer));
@@ -137,7 +137,7 @@ fn a_voter_is_not_removed() {
 }
 
 #[test]
-fn voters_of_the_configuration_do_not_change() {
+fn static_voters_cannot_change() {
     let mut world = World::start(settings(1), static_voters([1]));
     world.elected();
     let unsupported = ErrorCode::UNSUPPORTED_VERSION;
@@ -176,9 +176,9 @@ fn only_a_leader_that_has_committed_something_changes_voters() {
 }
 
 #[test]
-fn an_update_of_a_voter_is_answered_when_it_is_committed() {
+fn voter_update_completes_on_commit() {
     let mut world = leader();
-    // What the log says already is not written again.
+    // An unchanged voter is not written again.
     let outputs = world.request(0, Request::UpdateRaftVoter(update(9093)));
     assert_eq!(world.raft.log().end(), Offset(3));
     let response = updated(outputs);
@@ -202,7 +202,7 @@ fn an_update_of_a_voter_is_answered_when_it_is_committed() {
 }
 
 #[test]
-fn a_leader_that_resigns_takes_back_its_word() {
+fn resignation_fails_a_pending_voter_update() {
     let mut world = leader();
     world.request(0, Request::UpdateRaftVoter(update(9)));
     world.raft.resign(LeaderEpoch(1), world.now);
@@ -212,7 +212,7 @@ fn a_leader_that_resigns_takes_back_its_word() {
 }
 
 #[test]
-fn updates_that_cannot_be_are_refused() {
+fn invalid_voter_updates_are_rejected() {
     let mut world = leader();
     let mut refused = |change: fn(&mut UpdateRaftVoterRequest)| {
         let mut request = update(9);
@@ -260,7 +260,7 @@ fn kraft_version_puts_the_voters_into_the_log() {
     let outputs = world.outputs();
     world.flush(&outputs);
     assert_eq!(world.raft.high_watermark(), Some(Offset(end.0 + 2)));
-    // Once is enough.
+    // Repeating the upgrade is a no-op.
     let again = world.raft.upgrade(epoch, KRaftVersion::DYNAMIC, world.now);
     assert_eq!(again, Ok(Offset(end.0 + 2)));
     assert_eq!(remove(&mut world, removal(5)), ErrorCode::VOTER_NOT_FOUND);

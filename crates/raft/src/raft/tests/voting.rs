@@ -14,7 +14,7 @@ fn voter_1() -> World {
 }
 
 fn granted(world: &mut World, request: VoteRequest) -> bool {
-    let response = vote_answer(world.request(2, Request::Vote(request)));
+    let response = expect_vote_response(world.request(2, Request::Vote(request)));
     let partition = &response.topics[0].partitions[0];
     assert_eq!(partition.error_code, 0);
     partition.vote_granted
@@ -34,7 +34,7 @@ fn a_vote_is_durable_before_it_is_given() {
         .position(|output| matches!(output, Output::Answer(_)))
         .unwrap();
     assert!(voted < answered, "{outputs:?}");
-    // The same candidate gets it again, nobody else does.
+    // The vote is granted again to the same candidate, but not to another.
     assert!(granted(&mut world, vote(4, (3, 10), false)));
     let mut other = vote(4, (3, 99), false);
     other.topics[0].partitions[0].replica_id = 3;
@@ -58,7 +58,7 @@ fn a_candidate_with_fewer_records_gets_no_vote() {
         assert_eq!(
             world.raft.epoch(),
             LeaderEpoch(5),
-            "the epoch counts anyhow"
+            "the epoch is still updated"
         );
     }
 }
@@ -101,25 +101,25 @@ fn bad_votes_get_apache_kafkas_errors() {
     ];
     for (request, error) in cases {
         let mut world = voter_1();
-        let response = vote_answer(world.request(2, Request::Vote(request.clone())));
+        let response = expect_vote_response(world.request(2, Request::Vote(request.clone())));
         let code = match response.topics.first() {
             Some(topic) => topic.partitions[0].error_code,
             None => response.error_code,
         };
         assert_eq!(ErrorCode(code), error, "{request:?}");
     }
-    // An older version does not say whom it means.
+    // Older versions do not identify the target voter.
     let mut world = voter_1();
     assert!(granted(&mut world, with(&|r| r.voter_id = -1)));
 }
 
 #[test]
-fn a_pre_vote_changes_nothing_and_is_refused_by_who_has_a_leader() {
+fn pre_vote_changes_no_state_and_is_rejected_with_a_live_leader() {
     let mut world = voter_1();
     assert!(granted(&mut world, vote(3, (3, 10), true)));
     assert!(!granted(&mut world, vote(3, (3, 9), true)));
     assert_eq!(world.raft.epoch(), LeaderEpoch(3));
-    // A leader that has not answered yet may not be there.
+    // Pre-votes are granted until a Fetch from the leader succeeds.
     let outputs = world.follow(4);
     assert!(granted(&mut world, vote(4, (3, 10), true)));
     let (id, _) = sent_fetch(&outputs);
@@ -128,7 +128,7 @@ fn a_pre_vote_changes_nothing_and_is_refused_by_who_has_a_leader() {
 }
 
 #[test]
-fn an_election_asks_first_and_begins_an_epoch_then() {
+fn pre_vote_precedes_the_epoch_bump() {
     let mut world = voter_1();
     let outputs = world.wait(2_001);
     let pre_votes = sends(&outputs);
@@ -157,7 +157,7 @@ fn an_election_asks_first_and_begins_an_epoch_then() {
 }
 
 #[test]
-fn a_node_says_what_it_is_in_kafkas_words() {
+fn state_names_match_kafka_metrics() {
     let mut world = voter_1();
     assert_eq!(world.raft.state(), "unattached");
     assert!(granted(&mut world, vote(4, (3, 10), false)));
@@ -183,7 +183,7 @@ fn a_node_says_what_it_is_in_kafkas_words() {
 }
 
 #[test]
-fn a_voter_that_knows_no_pre_vote_is_asked_for_its_vote() {
+fn unsupported_pre_vote_falls_back_to_a_standard_vote() {
     let mut world = voter_1();
     let pre_votes = sends(&world.wait(2_001));
     world.raft.handle_response(
