@@ -1,4 +1,6 @@
-//! Access control lists, and what they allow: the rules of Apache Kafka's `StandardAuthorizer`.
+//! Access control lists, evaluated by the rules of Apache Kafka's `StandardAuthorizer`.
+//!
+//! Hosts are compared as IP addresses, so all spellings of an IPv6 address are equivalent.
 
 use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +30,7 @@ macro_rules! codes {
         }
 
         impl $name {
-            /// The code on the wire.
+            /// Parses a wire code; `None` if it is unknown.
             pub fn from_wire(code: i8) -> Option<Self> {
                 match code {
                     $($code => Some(Self::$variant),)+
@@ -57,7 +59,7 @@ codes! {
         TransactionalId = 5,
         /// A delegation token.
         DelegationToken = 6,
-        /// A user, for tokens of others.
+        /// A user, for managing delegation tokens on that user's behalf.
         User = 7,
     }
 }
@@ -65,17 +67,17 @@ codes! {
 codes! {
     /// How an ACL's resource name is compared.
     PatternType {
-        /// The name itself, or `*` for every name.
+        /// Matches the exact name; `*` matches every name.
         Literal = 3,
-        /// Every name that begins with it.
+        /// Matches every name with the prefix.
         Prefixed = 4,
     }
 }
 
 codes! {
-    /// What is done to a resource.
+    /// An operation on a resource.
     Operation {
-        /// Everything; in ACLs only.
+        /// Every operation. Valid only in ACLs.
         All = 2,
         /// Read.
         Read = 3,
@@ -89,7 +91,7 @@ codes! {
         Alter = 7,
         /// Describe.
         Describe = 8,
-        /// What brokers ask of each other.
+        /// Inter-broker requests.
         ClusterAction = 9,
         /// Read configs.
         DescribeConfigs = 10,
@@ -97,9 +99,9 @@ codes! {
         AlterConfigs = 11,
         /// Write with a producer id.
         IdempotentWrite = 12,
-        /// Make a token for another user.
+        /// Create a delegation token for another user.
         CreateTokens = 13,
-        /// See another user's tokens.
+        /// Describe another user's delegation tokens.
         DescribeTokens = 14,
         /// Take part in two-phase commit.
         TwoPhaseCommit = 15,
@@ -109,7 +111,7 @@ codes! {
 codes! {
     /// Whether an ACL allows or denies.
     Permission {
-        /// Denies, whatever others allow.
+        /// Denies access, overriding any ACL that allows it.
         Deny = 2,
         /// Allows.
         Allow = 3,
@@ -131,24 +133,24 @@ pub struct Acl {
     pub resource_name: Box<str>,
     /// How the name is compared.
     pub pattern: PatternType,
-    /// Whom it is about, such as `User:alice`; `User:*` is everybody.
+    /// The principal, such as `User:alice`. `User:*` matches all users.
     pub principal: Box<str>,
-    /// The address it is about, a range of addresses such as `10.0.0.0/8`, or `*`.
+    /// The client's IP address, a CIDR range such as `10.0.0.0/8`, or `*`.
     pub host: Box<str>,
-    /// What it is about.
+    /// The operation that is allowed or denied.
     pub operation: Operation,
     /// Whether it allows or denies.
     pub permission: Permission,
 }
 
-/// Who asks for what.
+/// An action to authorize.
 #[derive(Clone, Copy, Debug)]
 pub struct Action<'a> {
     /// The client's principal, such as `User:alice`.
     pub principal: &'a str,
     /// The client's address.
     pub host: IpAddr,
-    /// What it wants to do.
+    /// The requested operation.
     pub operation: Operation,
     /// The kind of resource.
     pub resource_type: ResourceType,
@@ -156,12 +158,12 @@ pub struct Action<'a> {
     pub resource_name: &'a str,
 }
 
-/// What holds beside the ACLs: keys of the node's configuration.
+/// The node's authorizer settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuthorizerConfig {
     /// `super.users`: principals that may do everything.
     pub super_users: BTreeSet<String>,
-    /// `allow.everyone.if.no.acl.found`: whether a resource that no ACL is about is open to all.
+    /// `allow.everyone.if.no.acl.found`: whether to allow access to resources without ACLs.
     pub allow_everyone_if_no_acl_found: bool,
 }
 
@@ -183,16 +185,16 @@ impl Acls {
         self.by_id.iter().map(|(id, acl)| (*id, acl))
     }
 
-    /// Whether the action is allowed: super users may do everything; an ACL that denies wins over
-    /// those that allow; where no ACL is about the resource, the configuration decides.
+    /// Authorizes an action. Super users are always allowed, and deny ACLs override allow ACLs. For
+    /// a resource without ACLs, the configuration decides.
     pub fn allow(&self, action: &Action<'_>, config: &AuthorizerConfig) -> bool {
         if config.super_users.contains(action.principal) {
             return true;
         }
-        let mut is_about_resource = false;
+        let mut has_resource_acl = false;
         let mut allowed = false;
         for acl in self.about(action.resource_type, action.resource_name) {
-            is_about_resource = true;
+            has_resource_acl = true;
             if acl.matches(action) {
                 match acl.permission {
                     Permission::Deny => return false,
@@ -200,7 +202,7 @@ impl Acls {
                 }
             }
         }
-        allowed || !is_about_resource && config.allow_everyone_if_no_acl_found
+        allowed || !has_resource_acl && config.allow_everyone_if_no_acl_found
     }
 
     /// The ACLs whose pattern matches a resource.
@@ -211,8 +213,9 @@ impl Acls {
         if name != WILDCARD {
             sets.extend(self.by_pattern.get(&literal(WILDCARD)));
         }
-        // Prefixes of the name sort before it, longer ones later. From the name on backwards, the
-        // next pattern is a prefix, or no pattern longer than what it shares with the name is one.
+        // Prefixes sort before the name, so scan backwards. If the preceding pattern is not a
+        // prefix, skip to the part that it has in common with the name: no longer pattern can
+        // match.
         let mut end = name;
         loop {
             let last = (kind, PatternType::Prefixed, Box::from(end));
@@ -311,7 +314,7 @@ impl Acl {
         }
     }
 
-    /// Whether it is about the client and the operation; its resource is known to match.
+    /// Whether the principal, host and operation match. The caller has matched the resource.
     fn matches(&self, action: &Action<'_>) -> bool {
         let principal = &*self.principal;
         (principal == WILDCARD_PRINCIPAL || principal == action.principal)
@@ -319,8 +322,8 @@ impl Acl {
             && self.is_operation(action.operation)
     }
 
-    /// Who may read, write, delete or alter may describe; who may alter configs may see them. Only
-    /// what allows implies more than it says.
+    /// Read, Write, Delete and Alter imply Describe, and AlterConfigs implies DescribeConfigs.
+    /// These implications apply only to allow ACLs.
     fn is_operation(&self, wanted: Operation) -> bool {
         use Operation::*;
         if self.operation == All || self.operation == wanted {
@@ -352,11 +355,11 @@ fn is_in_range(network: &str, len: &str, client: IpAddr) -> bool {
         (IpAddr::V6(a), IpAddr::V6(b)) => (a.to_bits(), b.to_bits(), 128),
         _ => return false,
     };
-    // A shift by all 128 bits is none: everything is in a range of length 0.
+    // A shift by 128 bits overflows; a /0 range matches every address.
     len <= bits && (network ^ client).checked_shr(bits - len).unwrap_or(0) == 0
 }
 
-/// How many bytes two texts begin with in common, up to the border of a character.
+/// The length in bytes of the common prefix, ending on a character boundary.
 fn shared_prefix(a: &str, b: &str) -> usize {
     let pairs = a.char_indices().zip(b.chars());
     let differs = pairs.into_iter().find(|((_, a), b)| a != b);

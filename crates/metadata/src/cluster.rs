@@ -1,3 +1,5 @@
+//! Broker and controller registrations.
+
 use std::collections::BTreeMap;
 
 use klamm_protocol::data::metadata::register_broker_record::{BrokerEndpoint, BrokerFeature};
@@ -11,12 +13,12 @@ use klamm_protocol::{BrokerId, Uuid, VersionRange};
 
 use crate::{ApplyError, BrokerEpoch, Feature, MetadataVersion, Record, directory};
 
-/// Where a node listens.
+/// A node's advertised listener endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
-    /// The host that clients are told.
+    /// The advertised host.
     pub host: Box<str>,
-    /// The port that clients are told.
+    /// The advertised port.
     pub port: u16,
     /// The security protocol's number: 0 PLAINTEXT, 1 SSL, 2 SASL_PLAINTEXT, 3 SASL_SSL.
     pub security_protocol: i16,
@@ -27,9 +29,9 @@ pub struct Endpoint {
 pub struct Broker {
     /// Its id.
     pub id: BrokerId,
-    /// The epoch of this registration: the offset of its record, or of the first that came with it.
+    /// The broker epoch: the offset of the first record that this registration produced.
     pub epoch: BrokerEpoch,
-    /// What tells one run of the process from the next.
+    /// The incarnation id, which changes on every process start.
     pub incarnation: Uuid,
     /// Its listeners by name.
     pub listeners: BTreeMap<Box<str>, Endpoint>,
@@ -37,15 +39,15 @@ pub struct Broker {
     pub features: BTreeMap<Box<str>, VersionRange>,
     /// Its rack.
     pub rack: Option<Box<str>>,
-    /// Whether it may lead and be in sync: not yet, or no more, while it is fenced.
+    /// Whether the broker is fenced, and so cannot become a leader or join an ISR.
     pub fenced: bool,
-    /// Whether it hands over its partitions before it stops.
+    /// Whether the broker is in controlled shutdown.
     pub in_controlled_shutdown: bool,
-    /// Its online log directories; none where it did not say.
+    /// The ids of the online log directories; empty if not reported.
     pub log_dirs: Vec<Uuid>,
-    /// The log directories that take no new replicas; `None` where it did not say.
+    /// The log directories that accept no new replicas; `None` if not reported.
     pub cordoned_log_dirs: Option<Vec<Uuid>>,
-    /// Whether it still is a broker of a cluster that is on its way from ZooKeeper.
+    /// Whether this is a ZooKeeper-mode broker in a migration to KRaft.
     pub migrating_from_zk: bool,
 }
 
@@ -60,21 +62,21 @@ impl Broker {
         match id {
             directory::UNASSIGNED | directory::MIGRATING => true,
             directory::LOST => false,
-            // A broker stops when its last directory fails: one that names none is of a version
-            // that does not name them.
+            // A broker exits when its last directory fails, so an empty list means that its version
+            // does not report directories.
             _ => self.log_dirs.is_empty() || self.log_dirs.contains(&id),
         }
     }
 
-    /// Whether a log directory takes new replicas, as far as the broker said.
+    /// Whether the broker accepts new replicas: not all of its log directories are cordoned.
     pub fn takes_replicas(&self) -> bool {
         let cordoned = self.cordoned_log_dirs.as_deref().unwrap_or_default();
         self.log_dirs.is_empty() || self.log_dirs.iter().any(|id| !cordoned.contains(id))
     }
 
-    /// Whether it can coordinate groups and transactions, which klamm's brokers cannot. Those name
-    /// the feature of ELR and not that of groups; Apache Kafka's name both since 4.0, and neither
-    /// before.
+    /// Whether the broker has group and transaction coordinators, which klamm brokers lack. klamm
+    /// advertises the ELR feature but not `group.version`; Apache Kafka advertises both since 4.0
+    /// and neither before.
     pub fn has_coordinators(&self) -> bool {
         let names = |feature: Feature| self.features.contains_key(feature.name);
         names(Feature::GROUP_VERSION) || !names(Feature::ELIGIBLE_LEADER_REPLICAS_VERSION)
@@ -102,7 +104,7 @@ impl Broker {
         }
     }
 
-    /// The record that registers this broker, as far as the version can.
+    /// Converts to a record, omitting the fields that `version` does not support.
     pub fn to_record(&self, version: MetadataVersion) -> RegisterBrokerRecord {
         let directories = version.allows_directory_assignment();
         let cordoned = self.cordoned_log_dirs.clone();
@@ -147,7 +149,7 @@ impl Broker {
 pub struct Controller {
     /// Its id.
     pub id: BrokerId,
-    /// What tells one run of the process from the next.
+    /// The incarnation id, which changes on every process start.
     pub incarnation: Uuid,
     /// Whether it was ready for a migration from ZooKeeper.
     pub zk_migration_ready: bool,
@@ -267,7 +269,7 @@ impl Cluster {
             -1 => false,
             code => return Err(unknown("Fenced", code)),
         };
-        // There is no way back from a controlled shutdown but a new registration.
+        // Only a new registration clears the controlled shutdown flag.
         let in_controlled_shutdown = match record.in_controlled_shutdown {
             1 => true,
             0 => broker.in_controlled_shutdown,

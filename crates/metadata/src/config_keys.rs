@@ -1,8 +1,8 @@
-//! The keys of dynamic configs as Apache Kafka 4.4.0 has them: what their values may be, what holds
-//! where none is set, and from which keys of a node's file topics and groups take it.
+//! Apache Kafka 4.4.0's config definitions, one table per resource type: value types, valid ranges,
+//! defaults, and the node keys that topics and groups inherit from.
 //!
-//! Values and messages are judged as Kafka's own tables judge them, so that what one side stores the
-//! other accepts.
+//! Parsing, validation and error messages follow Kafka, so each implementation accepts the values
+//! that the other stores.
 
 mod broker;
 mod client_metrics;
@@ -28,31 +28,31 @@ use value::Check;
 #[cfg(test)]
 mod tests;
 
-/// What the values of a key are. The numbers are those of DescribeConfigs.
+/// The type of a config value. The discriminants are the DescribeConfigs wire codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ConfigType {
-    /// `true` or `false`, in any case.
+    /// `true` or `false`, case-insensitive.
     Boolean = 1,
-    /// Text.
+    /// A string.
     String = 2,
-    /// A number of 32 bits.
+    /// A 32-bit integer.
     Int = 3,
-    /// A number of 16 bits.
+    /// A 16-bit integer.
     Short = 4,
-    /// A number of 64 bits.
+    /// A 64-bit integer.
     Long = 5,
     /// A floating-point number.
     Double = 6,
-    /// Texts separated by commas.
+    /// A comma-separated list of strings.
     List = 7,
     /// The name of a Java class.
     Class = 8,
-    /// Text that is never shown.
+    /// A sensitive string that is never displayed.
     Password = 9,
 }
 
 impl ConfigType {
-    /// Whether values are never shown.
+    /// Whether values are sensitive and must be hidden.
     pub fn is_secret(self) -> bool {
         self == Self::Password
     }
@@ -93,29 +93,28 @@ impl ConfigType {
     }
 }
 
-/// A key of topics, groups or client metrics.
+/// The definition of a topic, group or client metrics config.
 #[derive(Clone, Copy, Debug)]
 pub struct ConfigKey {
     /// Its name.
     pub name: &'static str,
-    /// What its values are.
+    /// The value type.
     pub kind: ConfigType,
-    /// The value where none is set; `None` where there is none then.
+    /// The default value, if any.
     pub default: Option<&'static str>,
-    /// The keys of a node that its value is taken from where the resource has none, the first that is
-    /// set.
+    /// The node keys to inherit from if the resource sets no value, in order of precedence.
     pub synonyms: &'static [Synonym],
-    /// Whether only Kafka's own tests set it: it may be set, and is not listed.
+    /// Whether the key is internal to Kafka's tests. It can be set but is not listed.
     pub internal: bool,
     check: Check,
 }
 
-/// A key of a node whose value holds for another key.
+/// A node key from which a topic or group key inherits its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Synonym {
     /// Its name.
     pub name: &'static str,
-    /// How many of the other key's units one of its units is.
+    /// The multiplier that converts to the unit of the inheriting key.
     pub factor: i64,
 }
 
@@ -137,17 +136,17 @@ impl Synonym {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ConfigError {
-    /// A value is none of its key.
+    /// The value is invalid for its key.
     #[error("Invalid value {value} for configuration {key}: {what}")]
     Value {
         /// The key.
         key: &'static str,
         /// The value, as Kafka shows it.
         value: String,
-        /// What is allowed.
+        /// The constraint that the value violates.
         what: String,
     },
-    /// A list has an item without a text.
+    /// A list contains an empty item.
     #[error("Configuration '{0}' values must not be empty.")]
     EmptyItem(&'static str),
     /// Topics have no such key.
@@ -165,10 +164,10 @@ pub enum ConfigError {
     /// The interval of client metrics is too short or too long.
     #[error("Invalid value {0} for interval.ms, interval must be between 100 and 3600000 (1 hour)")]
     Interval(i64),
-    /// What chooses clients for client metrics cannot be read.
+    /// A client metrics `match` pattern is invalid.
     #[error("Illegal client matching pattern: {0}")]
     Pattern(String),
-    /// Each value is one of its key, and they do not go together, or not with the node's own.
+    /// Individually valid values conflict with each other or with the node's configuration.
     #[error("{0}")]
     Conflict(String),
     /// A broker key can be set only in the node's file.
@@ -182,7 +181,7 @@ pub enum ConfigError {
     NeedsBroker(String),
 }
 
-/// The keys of a kind of resource with a table of its own.
+/// Looks up the definition of a topic, group or client metrics key.
 pub fn config_key(kind: crate::ConfigResourceKind, name: &str) -> Option<&'static ConfigKey> {
     use crate::ConfigResourceKind as Kind;
     let table = match kind {
@@ -194,7 +193,7 @@ pub fn config_key(kind: crate::ConfigResourceKind, name: &str) -> Option<&'stati
     table.iter().find(|key| key.name == name)
 }
 
-/// A row of a table.
+/// Defines a public key with a default value.
 const fn row(
     name: &'static str,
     kind: ConfigType,
@@ -212,12 +211,12 @@ const fn row(
     }
 }
 
-/// A key of the node with the same unit.
+/// A synonym that needs no unit conversion.
 const fn of(name: &'static str) -> Synonym {
     Synonym { name, factor: 1 }
 }
 
-/// Every key that a resource sets, checked one by one in the order of the table.
+/// Validates each value that a resource sets, in table order.
 fn check_each<'a>(
     table: &'static [ConfigKey],
     new: impl Fn(&str) -> Option<&'a str>,
@@ -230,8 +229,8 @@ fn check_each<'a>(
     Ok(())
 }
 
-/// The value of a key: the resource's own, else that of the node, else the default. What the node has
-/// and cannot be read counts for nothing: it was never checked.
+/// Resolves a key from the resource, then the node, then the default. Invalid node values are
+/// skipped, because they are stored without validation.
 fn effective<'a>(
     key: &'static ConfigKey,
     own: Option<&str>,

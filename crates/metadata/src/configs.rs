@@ -1,3 +1,5 @@
+//! Storage and lookup of dynamic configs.
+
 use std::collections::BTreeMap;
 
 use klamm_protocol::BrokerId;
@@ -5,16 +7,16 @@ use klamm_protocol::data::metadata::ConfigRecord;
 
 use crate::Record;
 
-/// What a dynamic config belongs to.
+/// The resource that a dynamic config applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConfigResource {
     /// The kind of resource.
     pub kind: ConfigResourceKind,
-    /// Its name: a topic's, a node's id, or empty for the default of all nodes.
+    /// The resource name, such as a topic name or node id. Empty for the cluster default.
     pub name: Box<str>,
 }
 
-/// The kind of a config resource as it is on the wire. Kinds that are not named here are kept.
+/// The wire code of a config resource type. Unknown codes are preserved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConfigResourceKind(pub i8);
 
@@ -48,7 +50,7 @@ impl ConfigResource {
         Self::new(ConfigResourceKind::BROKER, &id.to_string())
     }
 
-    /// All brokers and controllers.
+    /// The cluster default for all brokers and controllers.
     pub fn all_nodes() -> Self {
         Self::new(ConfigResourceKind::BROKER, "")
     }
@@ -57,21 +59,21 @@ impl ConfigResource {
 /// The dynamic configs of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Configs {
-    /// By kind and name, so that a look-up needs no resource of its own.
+    /// Nested by type and name, so that a lookup need not allocate a `ConfigResource`.
     resources: BTreeMap<ConfigResourceKind, BTreeMap<Box<str>, Values>>,
 }
 
-/// What was set for one resource, by key.
+/// One resource's configs, by key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Values(BTreeMap<Box<str>, Box<str>>);
 
 impl Configs {
-    /// A value that was set for this very resource.
+    /// The value set directly on the resource, without inheritance.
     pub fn value(&self, resource: &ConfigResource, key: &str) -> Option<&str> {
         self.lookup(resource.kind, &resource.name, key)
     }
 
-    /// What was set for this very resource, in the order of the keys.
+    /// The configs set directly on the resource, sorted by key.
     pub fn values(&self, resource: &ConfigResource) -> impl Iterator<Item = (&str, &str)> {
         let names = self.resources.get(&resource.kind);
         let values = names.and_then(|names| names.get(&resource.name));
@@ -79,13 +81,13 @@ impl Configs {
         values.map(|(key, value)| (&**key, &**value))
     }
 
-    /// The resources of a kind for which something was set, in the order of their names.
+    /// The sorted names of the resources of this type that have dynamic configs.
     pub fn names(&self, kind: ConfigResourceKind) -> impl Iterator<Item = &str> {
         let names = self.resources.get(&kind).into_iter();
         names.flat_map(BTreeMap::keys).map(|name| &**name)
     }
 
-    /// Every resource for which something was set.
+    /// Every resource that has dynamic configs.
     pub fn resources(&self) -> impl Iterator<Item = ConfigResource> {
         let named = |(kind, names): (&ConfigResourceKind, _)| {
             let kind = *kind;
@@ -98,16 +100,16 @@ impl Configs {
         self.resources.iter().flat_map(named)
     }
 
-    /// The value that holds for a node: its own, else that of all nodes.
+    /// The node's dynamic value, falling back to the cluster default.
     pub fn node_value(&self, id: BrokerId, key: &str) -> Option<&str> {
-        // Most clusters have no dynamic config of a node.
+        // Fast path: most clusters have no dynamic node configs.
         self.resources.get(&ConfigResourceKind::BROKER)?;
         let of_node = self.lookup(ConfigResourceKind::BROKER, &id.to_string(), key);
         of_node.or_else(|| self.lookup(ConfigResourceKind::BROKER, "", key))
     }
 
-    /// The value that holds for a topic, as the node sees it: the topic's own, else the node's, else
-    /// that of all nodes. Where there is none, the node's file and Kafka's default decide.
+    /// The topic's dynamic value, falling back to the node's and then the cluster default. On
+    /// `None`, the static configuration or Kafka's default applies.
     pub fn topic_value(&self, topic: &str, node: BrokerId, key: &str) -> Option<&str> {
         let of_topic = self.lookup(ConfigResourceKind::TOPIC, topic, key);
         of_topic.or_else(|| self.node_value(node, key))
@@ -137,7 +139,7 @@ impl Configs {
         self.change(ConfigResourceKind::TOPIC, name, |values| values.0.clear());
     }
 
-    /// Takes values away, and with the last one the resource.
+    /// Modifies a resource's configs, and removes the resource if none remain.
     fn change(&mut self, kind: ConfigResourceKind, name: &str, change: impl FnOnce(&mut Values)) {
         let Some(names) = self.resources.get_mut(&kind) else {
             return;

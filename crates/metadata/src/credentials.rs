@@ -1,4 +1,4 @@
-//! What clients prove who they are with: SCRAM credentials and delegation tokens.
+//! SCRAM credentials and delegation tokens.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -26,12 +26,12 @@ pub enum ScramMechanism {
 }
 
 impl ScramMechanism {
-    /// The fewest rounds of hashing.
+    /// The minimum iteration count.
     pub const MIN_ITERATIONS: i32 = 4096;
-    /// The most: what is more takes brokers too long at every login.
+    /// The maximum iteration count, which bounds the cost of authentication.
     pub const MAX_ITERATIONS: i32 = 16_384;
 
-    /// The code on the wire.
+    /// Parses a wire code; `None` if it is unknown.
     pub fn from_wire(code: i8) -> Option<Self> {
         match code {
             1 => Some(Self::Sha256),
@@ -48,7 +48,7 @@ impl ScramMechanism {
         }
     }
 
-    /// The stored key and the server key of RFC 5802, of a password that was salted and hashed.
+    /// Derives the stored key and server key from a salted password (RFC 5802).
     pub fn keys(self, salted_password: &[u8]) -> (Bytes, Bytes) {
         match self {
             Self::Sha256 => keys::<Sha256, Hmac<Sha256>>(salted_password),
@@ -63,7 +63,7 @@ impl ScramMechanism {
             .find(|mechanism| mechanism.name() == name)
     }
 
-    /// Its name, as clients and tools say it.
+    /// The SASL mechanism name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Sha256 => "SCRAM-SHA-256",
@@ -75,23 +75,23 @@ impl ScramMechanism {
 fn keys<D: Digest, M: Mac + KeyInit>(salted_password: &[u8]) -> (Bytes, Bytes) {
     let key = |text: &[u8]| {
         let mac = <M as KeyInit>::new_from_slice(salted_password);
-        let mac = mac.expect("a key may have any length");
+        let mac = mac.expect("HMAC accepts keys of any length");
         Bytes::copy_from_slice(&mac.chain_update(text).finalize().into_bytes())
     };
     let stored = D::digest(key(b"Client Key"));
     (Bytes::copy_from_slice(&stored), key(b"Server Key"))
 }
 
-/// What a broker keeps of a user's password. Debug output leaves the keys out.
+/// A user's stored SCRAM credential. Debug output omits the keys.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ScramCredential {
     /// The salt.
     pub salt: Box<[u8]>,
-    /// The hash that the client's proof is checked with.
+    /// The key that verifies the client's proof.
     pub stored_key: Box<[u8]>,
-    /// The key that the server proves itself with.
+    /// The key that authenticates the server to the client.
     pub server_key: Box<[u8]>,
-    /// How often the password was hashed.
+    /// The hash iteration count.
     pub iterations: i32,
 }
 
@@ -167,17 +167,17 @@ fn mechanism(code: i8) -> Result<ScramMechanism, ApplyError> {
 /// A delegation token (KIP-48). Times are in milliseconds since 1970.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DelegationToken {
-    /// Whom it stands for.
+    /// The principal that the token authenticates as.
     pub owner: Box<str>,
-    /// Who asked for it.
+    /// The principal that requested the token.
     pub requester: Box<str>,
-    /// Who else may renew it.
+    /// The other principals that may renew the token.
     pub renewers: Vec<Box<str>>,
-    /// When it was made.
+    /// When the token was issued.
     pub issue_timestamp_ms: i64,
-    /// When it can be renewed no more.
+    /// The time beyond which the token cannot be renewed.
     pub max_timestamp_ms: i64,
-    /// When it ends unless it is renewed.
+    /// When the token expires unless it is renewed.
     pub expiration_timestamp_ms: i64,
 }
 

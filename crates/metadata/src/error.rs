@@ -1,9 +1,11 @@
+//! Errors from replaying metadata records.
+
 use klamm_protocol::{BrokerId, Uuid};
 use thiserror::Error;
 
 use crate::{BrokerEpoch, Place};
 
-/// Why a record does not fit an image. The log is to blame, or the order in which it was applied.
+/// An error applying a record to an image: the log is inconsistent or was replayed out of order.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ApplyError {
@@ -11,21 +13,21 @@ pub enum ApplyError {
     #[error("metadata.version level {0} is not supported by this release; upgrade first")]
     UnknownMetadataVersion(i16),
     /// There is no topic with this id.
-    #[error("there is no topic with the id {0}")]
+    #[error("unknown topic id {0}")]
     UnknownTopic(Uuid),
     /// There is no topic with this name.
-    #[error("there is no topic {0}")]
+    #[error("topic {0} does not exist")]
     UnknownTopicName(String),
     /// A topic with this name or id exists.
-    #[error("a topic with the name or id of {0} exists")]
+    #[error("cannot create topic {0}: its name or id is already in use")]
     TopicExists(String),
     /// There is no such partition.
-    #[error("there is no {0}")]
+    #[error("{0} does not exist")]
     UnknownPartition(Place),
-    /// Partitions of a topic begin with 0 and leave no gap.
-    #[error("{0} comes before the partition of the number before it")]
+    /// The partition index leaves a gap. Indexes must be consecutive from 0.
+    #[error("{0} is out of order: partition indexes must be consecutive")]
     PartitionOutOfOrder(Place),
-    /// There is not one directory for each replica.
+    /// The directory count differs from the replica count.
     #[error("{place} has {replicas} replicas and {directories} directories")]
     Directories {
         /// The partition.
@@ -43,13 +45,13 @@ pub enum ApplyError {
         /// The code in the record.
         code: i8,
     },
-    /// An epoch cannot rise.
-    #[error("an epoch of {0} cannot rise any further")]
+    /// The leader epoch or partition epoch would overflow.
+    #[error("leader epoch or partition epoch overflow in {0}")]
     EpochOverflow(Place),
     /// There is no such broker.
     #[error("broker {0} is not registered")]
     UnknownBroker(BrokerId),
-    /// The record is about another registration of the broker.
+    /// The record's broker epoch does not match the current registration.
     #[error("broker {id} is registered with epoch {known}, not {epoch}")]
     BrokerEpoch {
         /// The broker.
@@ -59,8 +61,8 @@ pub enum ApplyError {
         /// The epoch of its registration.
         known: BrokerEpoch,
     },
-    /// A broker's registration is to change in an unknown way.
-    #[error("{field} of broker {broker} is to change in the unknown way {code}")]
+    /// A registration change record contains an unknown value.
+    #[error("registration change for broker {broker} has unknown {field} value {code}")]
     RegistrationChange {
         /// The broker.
         broker: BrokerId,
@@ -70,7 +72,7 @@ pub enum ApplyError {
         code: i8,
     },
     /// There is no such ACL.
-    #[error("there is no ACL with the id {0}")]
+    #[error("unknown ACL id {0}")]
     UnknownAcl(Uuid),
     /// An ACL has a code that this release does not know.
     #[error("the ACL {0} has a resource, pattern, operation or permission unknown to this release")]
@@ -78,7 +80,7 @@ pub enum ApplyError {
     /// A SCRAM mechanism is unknown.
     #[error("SCRAM mechanism {0} is unknown to this release")]
     ScramMechanism(i8),
-    /// A transaction begins, ends or is aborted where it may not.
-    #[error("{0} is out of place in the metadata log")]
+    /// A transaction marker is invalid in the current state.
+    #[error("unexpected transaction marker {0} in the metadata log")]
     Transaction(&'static str),
 }

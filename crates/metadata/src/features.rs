@@ -1,20 +1,22 @@
+//! Feature definitions and finalized levels.
+
 use std::collections::BTreeMap;
 
 use klamm_protocol::data::metadata::FeatureLevelRecord;
 
 use crate::{ApplyError, MetadataVersion, Record};
 
-/// A feature of the cluster beside `metadata.version`, as 4.4.0 knows it.
+/// A Kafka 4.4.0 cluster feature other than `metadata.version`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Feature {
     /// Its name.
     pub name: &'static str,
-    /// For each level, the `metadata.version` from which new clusters have it.
+    /// For each level, the first `metadata.version` at which it is the default.
     defaults: &'static [i16],
 }
 
 impl Feature {
-    /// The version of the quorum's own protocol; its level is in the log's control records.
+    /// The Raft protocol version. Its level is stored in control records.
     pub const KRAFT_VERSION: Self = Self {
         name: "kraft.version",
         defaults: &[7, 21],
@@ -45,7 +47,7 @@ impl Feature {
         defaults: &[7, 29],
     };
 
-    /// All of them.
+    /// All known features.
     pub const ALL: &'static [Self] = &[
         Self::KRAFT_VERSION,
         Self::TRANSACTION_VERSION,
@@ -68,7 +70,7 @@ impl Feature {
         self.defaults.len() as i16 - 1
     }
 
-    /// The `metadata.version` without which the feature may not be at a level; `None` where any will do.
+    /// The minimum `metadata.version` that this feature level requires, if any.
     pub fn needs(self, level: i16) -> Option<MetadataVersion> {
         let is_elr = self == Self::ELIGIBLE_LEADER_REPLICAS_VERSION;
         let allowing = MetadataVersion::all().find(|version| version.allows_elr());
@@ -84,7 +86,7 @@ impl Feature {
         allowed.count() as i16 - 1
     }
 
-    /// The least `metadata.version` that a cluster must have for this level, if it matters.
+    /// The minimum `metadata.version` that this feature level requires, if any.
     pub fn requires(self, level: i16) -> Option<MetadataVersion> {
         let is_elr = self == Self::ELIGIBLE_LEADER_REPLICAS_VERSION;
         (is_elr && level > 0).then_some(MetadataVersion::WITH_ELR)
@@ -105,7 +107,7 @@ impl Features {
         self.metadata_version
     }
 
-    /// The finalized level of another feature; 0 where none was finalized.
+    /// The finalized level of a feature, or 0 if it is not finalized.
     pub fn level(&self, feature: Feature) -> i16 {
         self.levels.get(feature.name).copied().unwrap_or(0)
     }
@@ -115,8 +117,8 @@ impl Features {
         self.level(Feature::ELIGIBLE_LEADER_REPLICAS_VERSION) > 0
     }
 
-    /// Every finalized feature beside `metadata.version`, in the order of the names; also such that
-    /// this release does not know.
+    /// Every finalized feature except `metadata.version`, sorted by name. Includes features unknown
+    /// to this release.
     pub fn levels(&self) -> impl Iterator<Item = (&str, i16)> {
         self.levels.iter().map(|(name, level)| (&**name, *level))
     }
@@ -129,7 +131,7 @@ impl Features {
                 self.metadata_version =
                     Some(version.ok_or(ApplyError::UnknownMetadataVersion(level))?);
             }
-            // Its level is in control records; Apache Kafka passes over it here, too.
+            // This level is stored in control records. Apache Kafka also ignores it here.
             name if name == Feature::KRAFT_VERSION.name => {}
             name if level == 0 => {
                 self.levels.remove(name);

@@ -1,3 +1,5 @@
+//! The metadata image.
+
 use std::fmt;
 
 use klamm_protocol::data::metadata::ProducerIdsRecord;
@@ -20,10 +22,11 @@ impl fmt::Display for BrokerEpoch {
     }
 }
 
-/// The cluster's metadata: what the records of its log add up to.
+/// The cluster metadata that results from replaying the metadata log.
 ///
-/// [`Image::apply`] is the only way to change it, so that the same records always give the same image,
-/// and its indexes are never behind.
+/// [`Image::apply`] is the only mutator, so the same records always produce the same image and the
+/// indexes are always current. Strings are copied out of records, so that the image does not keep
+/// their batches in memory.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Image {
     features: Features,
@@ -37,15 +40,15 @@ pub struct Image {
     tokens: DelegationTokens,
 }
 
-/// What an image has at a moment, for records of it and for nothing else.
+/// A point-in-time copy of an image, for writing a snapshot.
 ///
-/// It is there at once and takes little memory, for most is shared with the image until it changes:
-/// a thread can make records of it while the image goes on.
+/// It is cheap to create because partitions are shared copy-on-write. Another thread can serialize
+/// it while the image keeps changing.
 #[derive(Clone, Debug)]
 pub struct Frozen(Image);
 
 impl Frozen {
-    /// As [`Image::snapshot`].
+    /// The records that recreate the image; see [`Image::snapshot`].
     pub fn records(&self) -> impl Iterator<Item = Record> {
         self.0.snapshot()
     }
@@ -87,7 +90,7 @@ impl Image {
         &self.quotas
     }
 
-    /// The first producer id that no broker was given.
+    /// The first unallocated producer id.
     pub fn next_producer_id(&self) -> i64 {
         self.next_producer_id.unwrap_or(0)
     }
@@ -107,9 +110,9 @@ impl Image {
         &self.tokens
     }
 
-    /// Changes the image by a record. After an error it is what it was before.
+    /// Applies a record. On error the image is unchanged.
     ///
-    /// Records that begin, end or abort a transaction are errors here; [`crate::Loader`] handles them.
+    /// Transaction markers are errors here; [`crate::Loader`] handles them.
     pub fn apply(&mut self, record: &Record) -> Result<(), ApplyError> {
         match record {
             Record::RegisterBroker(r) => self.cluster.register(r),
@@ -137,7 +140,8 @@ impl Image {
             Record::RemoveUserScramCredential(r) => self.scram.remove(r)?,
             Record::DelegationToken(r) => self.tokens.set(r),
             Record::RemoveDelegationToken(r) => self.tokens.remove(&r.token_id),
-            // Clusters that came from ZooKeeper have left a record of it, which means nothing since 4.0.
+            // Clusters migrated from ZooKeeper contain a migration record, which is unused since
+            // 4.0.
             Record::NoOp(_) | Record::ZkMigrationState(_) => {}
             Record::BeginTransaction(_)
             | Record::EndTransaction(_)
@@ -149,7 +153,7 @@ impl Image {
         Ok(())
     }
 
-    /// What the image has now.
+    /// Takes a point-in-time copy for writing a snapshot.
     pub fn freeze(&self) -> Frozen {
         Frozen(Self {
             features: self.features.clone(),
@@ -164,8 +168,8 @@ impl Image {
         })
     }
 
-    /// Records that recreate the image, in the order of Apache Kafka's snapshots. What the finalized
-    /// `metadata.version` has no record or field for is left out, as in Apache Kafka.
+    /// The records that recreate the image, in Apache Kafka's snapshot order. As in Kafka, state
+    /// that the finalized `metadata.version` cannot represent is omitted.
     pub fn snapshot(&self) -> impl Iterator<Item = Record> {
         let version = self
             .features

@@ -1,13 +1,16 @@
-//! The metadata of a Kafka cluster as a value: what the records of the metadata log add up to.
+//! An in-memory model of a Kafka cluster's metadata, built by replaying the metadata log.
 //!
-//! This crate is pure: it opens no socket or file, reads no clock and draws no random number.
+//! This crate is pure: no clock, socket, file or randomness.
 //!
-//! - [`Record`] is a record of the metadata log, [`MetadataVersion`] says in which version it is
-//!   written, [`Feature`] which other features a cluster has.
-//! - [`Image`] is the state. [`Image::apply`] changes it by a record and keeps its indexes;
-//!   [`Image::snapshot`] gives records that recreate it, [`Image::freeze`] the same for another
-//!   thread. [`Loader`] follows a log with transactions.
-//! - [`Authorizer`] decides who may do what, [`placement`] where new replicas go.
+//! - [`Record`] is a metadata log record. [`MetadataVersion`] selects its encoding version, and
+//!   [`Feature`] describes the other cluster features.
+//! - [`Image`] is the state. [`Image::apply`] applies a record and updates the indexes.
+//!   [`Image::snapshot`] returns records that recreate it, and [`Image::freeze`] lets another
+//!   thread do so. [`Loader`] replays a log that contains transactions.
+//! - [`Authorizer`] evaluates ACLs, and [`placement`] assigns new replicas to brokers.
+//!
+//! Property tests check on random record histories that snapshots round-trip and that the indexes
+//! match a full scan.
 //!
 //! ```
 //! use klamm_metadata::{Image, Record};

@@ -1,10 +1,11 @@
+//! Transaction-aware log replay.
+
 use crate::{ApplyError, Image, Record};
 
 #[cfg(test)]
 mod tests;
 
-/// An image that follows a log with transactions (KIP-868): what is between the records that begin
-/// and end one becomes visible at once, or never.
+/// Replays a log into an image, applying each metadata transaction (KIP-868) only when it commits.
 #[derive(Clone, Debug, Default)]
 pub struct Loader {
     image: Image,
@@ -24,12 +25,12 @@ impl Loader {
         }
     }
 
-    /// The image without what an open transaction has.
+    /// The image, excluding the records of an open transaction.
     pub fn image(&self) -> &Image {
         &self.image
     }
 
-    /// The image, without what an open transaction has.
+    /// Returns the image, discarding any open transaction.
     pub fn into_image(self) -> Image {
         self.image
     }
@@ -39,8 +40,8 @@ impl Loader {
         self.open.is_some()
     }
 
-    /// Takes the next record of the log. A transaction's records are applied with the one that ends
-    /// it; an error then names the first that does not fit, and the image has those before it.
+    /// Replays the next record. A transaction is buffered until its end marker. If one of its
+    /// records then fails to apply, the error refers to it and the earlier ones remain applied.
     pub fn apply(&mut self, record: Record) -> Result<(), ApplyError> {
         let (_, name) = record.kind();
         match (record, &mut self.open) {

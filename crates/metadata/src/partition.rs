@@ -1,20 +1,22 @@
+//! Partition state.
+
 use klamm_protocol::data::metadata::{PartitionChangeRecord, PartitionRecord};
 use klamm_protocol::{BrokerId, LeaderEpoch, PartitionEpoch, PartitionIndex, Uuid};
 
 use crate::{ApplyError, MetadataVersion, Replicas};
 
-/// Ids that stand for no one directory.
+/// Reserved log directory ids.
 pub mod directory {
     use klamm_protocol::Uuid;
 
     /// The cluster does not assign replicas to directories yet.
     pub const MIGRATING: Uuid = reserved(0);
-    /// The broker is to choose a directory.
+    /// The broker has not chosen a directory yet.
     pub const UNASSIGNED: Uuid = reserved(1);
-    /// The replica is in a directory that its broker does not name: offline, unless known better.
+    /// The replica's directory is unknown to its broker and is assumed offline.
     pub const LOST: Uuid = reserved(2);
 
-    /// Whether the id is one of Kafka's own, which no directory may have.
+    /// Whether Kafka reserves the id, so that no real directory may use it.
     pub fn is_reserved(id: Uuid) -> bool {
         let number = u128::from_be_bytes(*id.as_bytes());
         // Apache Kafka compares the lower half as a signed number.
@@ -26,18 +28,18 @@ pub mod directory {
     }
 }
 
-/// Whether a partition's data may have lost what was acknowledged (KIP-704).
+/// Whether the leader is recovering from an unclean election (KIP-704).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum LeaderRecoveryState {
     /// The leader was elected cleanly, or has recovered.
     #[default]
     Recovered,
-    /// The leader was elected uncleanly and has not said yet that it has recovered.
+    /// The leader was elected uncleanly and has not yet reported recovery.
     Recovering,
 }
 
 impl LeaderRecoveryState {
-    /// The code on the wire; -1 stands for no change.
+    /// Parses a wire code. Returns `None` for -1 (no change) and for unknown codes.
     pub fn from_wire(code: i8) -> Option<Self> {
         match code {
             0 => Some(Self::Recovered),
@@ -52,21 +54,21 @@ impl LeaderRecoveryState {
     }
 }
 
-/// PartitionChangeRecord's leader where the leader does not change.
+/// The `leader` value of a PartitionChangeRecord that keeps the leader.
 pub const NO_LEADER_CHANGE: i32 = -2;
-/// PartitionChangeRecord's recovery state where it does not change.
+/// The `leader_recovery_state` value of a PartitionChangeRecord that keeps the state.
 pub const NO_RECOVERY_CHANGE: i8 = -1;
 
 /// The state of one partition.
 ///
-/// A cluster has many: what is empty for nearly all of them is kept apart.
+/// Fields that are usually empty are boxed separately to save memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Partition {
     replicas: Replicas,
     isr: Replicas,
-    /// One for each replica; none where all are [`directory::MIGRATING`].
+    /// One per replica; empty if all are [`directory::MIGRATING`].
     directories: Box<[Uuid]>,
-    rare: Option<Box<Rare>>,
+    rare: Option<Box<RareState>>,
     leader: BrokerId,
     leader_epoch: LeaderEpoch,
     partition_epoch: PartitionEpoch,
@@ -75,9 +77,9 @@ pub struct Partition {
 
 static NONE: Replicas = Replicas::NONE;
 
-/// What a partition has while it is reassigned or lacks in-sync replicas.
+/// State that exists only during a reassignment or while the ISR is too small.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Rare {
+struct RareState {
     removing: Replicas,
     adding: Replicas,
     elr: Replicas,
@@ -85,7 +87,7 @@ struct Rare {
 }
 
 impl Partition {
-    /// Its brokers, the preferred leader first. While it is reassigned, old and new ones.
+    /// The assigned replicas, preferred leader first. During a reassignment, both old and new ones.
     pub fn replicas(&self) -> &Replicas {
         &self.replicas
     }
@@ -100,7 +102,7 @@ impl Partition {
         self.rare.as_ref().map_or(&NONE, |rare| &rare.elr)
     }
 
-    /// The last leader, where there is none.
+    /// The last known leader, if the partition is leaderless.
     pub fn last_known_elr(&self) -> &Replicas {
         self.rare
             .as_ref()
@@ -117,7 +119,7 @@ impl Partition {
         self.rare.as_ref().map_or(&NONE, |rare| &rare.adding)
     }
 
-    /// The leader; [`BrokerId::NONE`] where there is none.
+    /// The leader, or [`BrokerId::NONE`].
     pub fn leader(&self) -> BrokerId {
         self.leader
     }
@@ -170,7 +172,7 @@ impl Partition {
         }
     }
 
-    /// Every broker that is a replica, in the ISR, in the ELR, or the leader; some more than once.
+    /// The replicas, ISR and ELR members and the leader, with duplicates.
     pub(crate) fn members(&self) -> impl Iterator<Item = BrokerId> {
         let lists = [&self.replicas, &self.isr, self.elr()];
         lists
@@ -193,7 +195,7 @@ impl Partition {
             partition_epoch: PartitionEpoch(record.partition_epoch),
             recovery: recovery(record.leader_recovery_state, place)?,
         }
-        .with_rare(Rare {
+        .with_rare(RareState {
             removing: record.removing_replicas[..].into(),
             adding: record.adding_replicas[..].into(),
             elr: list(&record.eligible_leader_replicas),
@@ -202,8 +204,9 @@ impl Partition {
         .with_directories(&record.directories, place)
     }
 
-    /// The partition after a change: what the record leaves out stays. A leader in the record, the
-    /// same one included, raises the leader epoch; the partition epoch always rises.
+    /// Returns the partition with the change applied; omitted fields keep their values. The
+    /// partition epoch is always bumped, and the leader epoch whenever the record sets a leader,
+    /// even the same one.
     pub fn changed_by(&self, record: &PartitionChangeRecord) -> Result<Self, ApplyError> {
         let place = Place::of(record.topic_id, record.partition_id);
         let list = |ids: &Option<_>, old: &Replicas| {
@@ -228,7 +231,7 @@ impl Partition {
                 code => recovery(code, place)?,
             },
         }
-        .with_rare(Rare {
+        .with_rare(RareState {
             removing: list(&record.removing_replicas, self.removing()),
             adding: list(&record.adding_replicas, self.adding()),
             elr: list(&record.eligible_leader_replicas, self.elr()),
@@ -237,7 +240,7 @@ impl Partition {
         .with_directories(directories, place)
     }
 
-    /// The record that describes this partition, as far as the version can.
+    /// Converts to a record, omitting the fields that `version` does not support.
     pub fn to_record(
         &self,
         topic_id: Uuid,
@@ -267,8 +270,8 @@ impl Partition {
         }
     }
 
-    fn with_rare(mut self, rare: Rare) -> Self {
-        self.rare = (rare != Rare::default()).then(|| Box::new(rare));
+    fn with_rare(mut self, rare: RareState) -> Self {
+        self.rare = (rare != RareState::default()).then(|| Box::new(rare));
         self
     }
 
@@ -288,12 +291,12 @@ impl Partition {
     }
 }
 
-/// A partition's place: its topic's id and its number.
+/// A topic id and partition index that identify a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Place {
-    /// The topic.
+    /// The topic id.
     pub topic: Uuid,
-    /// The partition's number in it.
+    /// The partition index.
     pub index: PartitionIndex,
 }
 

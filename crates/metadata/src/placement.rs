@@ -1,9 +1,9 @@
-//! Where the replicas of new partitions go: striped over racks, and over the brokers of a rack.
+//! Rack-aware replica placement for new partitions.
 //!
-//! The rules are those of Apache Kafka's `StripedReplicaPlacer`, so that operators see the spread they
-//! know: partition by partition, the first replica comes from the next rack with an unfenced broker
-//! and the others from the racks in turn; within a rack the brokers take turns, unfenced ones first.
-//! When each unfenced broker could have led once, racks and brokers are shuffled.
+//! The rules match Apache Kafka's `StripedReplicaPlacer`, so operators see a familiar distribution.
+//! Each partition's first replica comes from the next rack with an unfenced broker, and the others
+//! from the racks in round-robin order. Brokers rotate within a rack, unfenced ones first. Racks
+//! and brokers are reshuffled after as many partitions as there are unfenced brokers.
 
 use std::collections::BTreeMap;
 
@@ -22,13 +22,13 @@ pub struct UsableBroker {
     pub id: BrokerId,
     /// Its rack.
     pub rack: Option<Box<str>>,
-    /// Whether it is fenced: it gets replicas only where others do not suffice, and never the first.
+    /// Whether the broker is fenced. Fenced brokers are used last, and never as the first replica.
     pub fenced: bool,
 }
 
-/// Random numbers from the caller: one that is at least 0 and below the argument, which is positive.
+/// A caller-supplied source of random numbers.
 pub trait Random {
-    /// A number below `bound`.
+    /// Returns a number in `0..bound`. `bound` is positive.
     fn below(&mut self, bound: usize) -> usize;
 }
 
@@ -45,19 +45,19 @@ pub enum PlacementError {
     #[error("the replication factor must be positive, not {0}")]
     NotPositive(i32),
     /// Every broker is fenced, or none is registered.
-    #[error("no broker is unfenced")]
+    #[error("no unfenced broker is available")]
     AllFenced,
     /// There are fewer brokers than replicas.
-    #[error("a replication factor of {wanted} needs as many brokers; {registered} may be used")]
+    #[error("replication factor {wanted} exceeds the number of usable brokers ({registered})")]
     TooFewBrokers {
         /// The replication factor.
         wanted: i32,
-        /// How many brokers there are.
+        /// The number of usable brokers.
         registered: usize,
     },
 }
 
-/// Places partitions, one after another.
+/// Assigns replicas to partitions, one partition at a time.
 #[derive(Clone, Debug)]
 pub struct Placer<R> {
     racks: Vec<Rack>,
@@ -121,7 +121,7 @@ impl<R: Random> Placer<R> {
             replicas.extend(self.racks[leading].unfenced.next(round));
             leading = (leading + 1) % racks;
         }
-        // The rack of the first replica has had its turn.
+        // Skip the first replica's rack once.
         let mut skip = Some((leading + racks - 1) % racks);
         let mut rack = start;
         while replicas.len() < count {
@@ -163,12 +163,12 @@ impl<R: Random> Placer<R> {
 
 #[derive(Clone, Debug, Default)]
 struct Rack {
-    unfenced: Turns,
-    fenced: Turns,
+    unfenced: RoundRobin,
+    fenced: RoundRobin,
 }
 
 impl Rack {
-    fn lists(&mut self) -> [&mut Turns; 2] {
+    fn lists(&mut self) -> [&mut RoundRobin; 2] {
         [&mut self.unfenced, &mut self.fenced]
     }
 
@@ -179,16 +179,17 @@ impl Rack {
     }
 }
 
-/// Brokers that take turns: each at most once in a round, another first in each round.
+/// A rotation that yields each broker at most once per round, and starts each round with a
+/// different one.
 #[derive(Clone, Debug, Default)]
-struct Turns {
+struct RoundRobin {
     brokers: Vec<BrokerId>,
     start: usize,
     taken: usize,
     round: usize,
 }
 
-impl Turns {
+impl RoundRobin {
     fn next(&mut self, round: usize) -> Option<BrokerId> {
         if self.brokers.is_empty() {
             return None;

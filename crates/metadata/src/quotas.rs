@@ -1,3 +1,5 @@
+//! Client quotas.
+
 use std::collections::BTreeMap;
 
 use klamm_protocol::data::metadata::ClientQuotaRecord;
@@ -5,7 +7,7 @@ use klamm_protocol::data::metadata::client_quota_record::EntityData;
 
 use crate::Record;
 
-/// Whom a client quota is for: a name for each type of entity; `None` is the type's default.
+/// A quota entity: a name per entity type, where `None` is that type's default entity.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct QuotaEntity(pub BTreeMap<Box<str>, Option<Box<str>>>);
 

@@ -1,4 +1,4 @@
-//! Records of the metadata log, and the frame that a log record's value has.
+//! Metadata records and their framing within a log record's value.
 
 use bytes::Bytes;
 use klamm_protocol::data::metadata;
@@ -14,13 +14,13 @@ mod tests;
 /// The version of the frame around every record.
 const FRAME_VERSION: u32 = 1;
 
-/// Why a log record's value is no metadata record.
+/// An error decoding a metadata record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum RecordError {
-    /// The frame has another version than 1.
-    #[error("frame version {0} is not 1; the log is not one of a KRaft cluster of 3.0 or later")]
+    /// The frame version is not 1.
+    #[error("unsupported frame version {0}, expected 1; the log must be from KRaft 3.0 or later")]
     FrameVersion(u32),
-    /// 4.4.0 has no such record.
+    /// The record type is unknown to Kafka 4.4.0.
     #[error("no metadata record has type {0}; a later release may have written the log")]
     UnknownType(u32),
     /// The type has no such version.
@@ -35,7 +35,7 @@ pub enum RecordError {
     #[error("cannot read a metadata record: {0}")]
     Decode(#[from] DecodeError),
     /// Bytes follow the body.
-    #[error("{0} bytes follow a metadata record")]
+    #[error("{0} trailing bytes after a metadata record")]
     Trailing(usize),
 }
 
@@ -43,7 +43,7 @@ macro_rules! records {
     ($($variant:ident($message:ident) = $key:literal,)+) => {
         /// A record of the metadata log.
         #[derive(Clone, Debug, PartialEq)]
-        #[expect(missing_docs, reason = "a variant is what its schema is")]
+        #[expect(missing_docs, reason = "each variant is documented by its schema")]
         pub enum Record {
             $($variant(metadata::$message),)+
         }
@@ -119,7 +119,7 @@ impl Record {
             Self::RegisterBroker(_) => 1,
             Self::Partition(_) | Self::PartitionChange(_) if metadata_version.allows_elr() => 2,
             Self::Partition(_) | Self::PartitionChange(_) if directories => 1,
-            // The least that can carry what changed.
+            // Use the lowest version that can encode the change.
             Self::BrokerRegistrationChange(change) if change.cordoned_log_dirs.is_some() => 3,
             Self::BrokerRegistrationChange(change) if !change.log_dirs.is_empty() => 2,
             Self::BrokerRegistrationChange(change) if change.in_controlled_shutdown != 0 => 1,
@@ -127,7 +127,7 @@ impl Record {
         }
     }
 
-    /// The value of the log record: frame version, type, version, body.
+    /// Encodes the log record value: frame version, type, version and body.
     pub fn encode(&self, version: i16) -> Result<Bytes, EncodeError> {
         let (key, _) = self.kind();
         let segments = Segments::write(|mut writer| {
@@ -139,7 +139,7 @@ impl Record {
         Ok(segments.into_bytes())
     }
 
-    /// Reads the value of a log record. Bytes and long strings are views on it.
+    /// Decodes a log record value. Byte fields and long strings share its buffer.
     pub fn decode(value: &Bytes) -> Result<Self, RecordError> {
         let mut reader = Reader::new(value);
         let frame_version = reader.unsigned_varint()?;

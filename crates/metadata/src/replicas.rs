@@ -1,21 +1,23 @@
+//! Compact broker lists.
+
 use std::ops::Deref;
 
 use klamm_protocol::{BrokerId, SmallVec};
 
-/// A list of brokers: an assignment, an ISR, an ELR. Four and fewer need no allocation.
+/// A broker list such as an assignment, ISR or ELR. Up to four ids are stored inline.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Replicas(SmallVec<[BrokerId; 4]>);
 
 impl Replicas {
-    /// No broker.
+    /// The empty list.
     pub const NONE: Self = Self(SmallVec::new_const());
 
-    /// As records and messages have it.
+    /// Converts to the wire representation.
     pub fn to_wire(&self) -> SmallVec<[i32; 4]> {
         self.iter().map(|broker| broker.0).collect()
     }
 
-    /// Those for which `keep` holds, in the same order.
+    /// The brokers that satisfy `keep`, in the same order.
     pub fn filtered(&self, keep: impl Fn(BrokerId) -> bool) -> Self {
         self.iter()
             .copied()

@@ -1,3 +1,5 @@
+//! Topics and their partitions.
+
 mod indexes;
 mod places;
 
@@ -9,20 +11,19 @@ use klamm_protocol::{BrokerId, PartitionIndex, Uuid};
 
 use crate::{ApplyError, MetadataVersion, Partition, Place, Record};
 use indexes::Indexes;
-use places::Places;
+use places::PartitionSet;
 
-/// Partitions that lie together. A copy of a topic shares them, and what changes copies so many.
+/// The number of partitions per copy-on-write chunk.
 const CHUNK: usize = 64;
 
-/// The topics that Kafka's coordinators keep for themselves: who leads a partition of one coordinates
-/// what is in it.
+/// The coordinators' internal topics. A partition's leader is the coordinator for its keys.
 const INTERNAL_TOPICS: [&str; 3] = [
     "__consumer_offsets",
     "__transaction_state",
     "__share_group_state",
 ];
 
-/// Whether the topic with a name is a coordinator's own.
+/// Whether `topic` is a coordinator's internal topic.
 pub fn is_internal_topic(topic: &str) -> bool {
     INTERNAL_TOPICS.contains(&topic)
 }
@@ -73,7 +74,7 @@ impl Topic {
         }
     }
 
-    /// A partition to be changed, which is there.
+    /// Mutable access to a partition, which must exist.
     fn partition_mut(&mut self, index: usize) -> &mut Partition {
         &mut Arc::make_mut(&mut self.chunks[index / CHUNK])[index % CHUNK]
     }
@@ -84,7 +85,7 @@ impl Topic {
 pub struct Topics {
     by_id: BTreeMap<Uuid, Arc<Topic>>,
     by_name: BTreeMap<Arc<str>, Uuid>,
-    /// Names with '.' or '_' after what metrics make of them.
+    /// Topic names containing '.' or '_', keyed by their normalized metric name.
     collidable: BTreeSet<(String, Arc<str>)>,
     indexes: Indexes,
 }
@@ -105,7 +106,7 @@ impl Topics {
         self.by_id(place.topic)?.partition(place.index)
     }
 
-    /// A topic whose name differs from this one in '.' and '_' only, which metrics do not tell apart.
+    /// Finds a topic whose metric name collides with `name`, since metrics treat '.' and '_' alike.
     pub fn colliding(&self, name: &str) -> Option<&str> {
         let unified = unified(name)?;
         let first = (unified.clone(), Arc::from(""));
@@ -128,8 +129,7 @@ impl Topics {
         self.by_id.values().map(Arc::as_ref)
     }
 
-    /// The topics alone, to make records of; there is nothing to be found in the indexes. This takes
-    /// little time: chunks of partitions are shared until they change.
+    /// A cheap copy without indexes, for writing a snapshot. Partitions are shared copy-on-write.
     pub(crate) fn frozen(&self) -> Self {
         Self {
             by_id: self.by_id.clone(),
@@ -145,7 +145,7 @@ impl Topics {
     /// The partitions in which the broker is a replica, in the ISR, in the ELR or the leader.
     pub fn of_broker(&self, broker: BrokerId) -> impl Iterator<Item = (Place, &Partition)> {
         let places = self.indexes.of_broker(broker);
-        self.at(places.into_iter().flat_map(Places::iter))
+        self.at(places.into_iter().flat_map(PartitionSet::iter))
     }
 
     /// The partitions that the broker leads.
@@ -166,22 +166,22 @@ impl Topics {
             .filter(move |(_, partition)| partition.elr().contains(&broker))
     }
 
-    /// How many partitions all topics have.
+    /// The total number of partitions.
     pub fn partition_count(&self) -> usize {
         self.indexes.partitions
     }
 
-    /// How many partitions have no leader, without a look at them.
+    /// The number of leaderless partitions, from the index.
     pub fn leaderless_count(&self) -> usize {
         self.indexes.leaderless.len()
     }
 
-    /// How many partitions [`Topics::off_preferred`] has, without a look at them.
+    /// The number of partitions in [`Topics::off_preferred`], from the index.
     pub fn off_preferred_count(&self) -> usize {
         self.indexes.off_preferred.len()
     }
 
-    /// How many partitions are being reassigned, without a look at them.
+    /// The number of partitions being reassigned, from the index.
     pub fn reassigning_count(&self) -> usize {
         self.indexes.reassigning.len()
     }
@@ -191,7 +191,7 @@ impl Topics {
         self.at(self.indexes.leaderless.iter())
     }
 
-    /// The partitions that are led by another than their preferred leader, or by nobody.
+    /// The partitions whose leader is not the preferred replica, including leaderless ones.
     pub fn off_preferred(&self) -> impl Iterator<Item = (Place, &Partition)> {
         self.at(self.indexes.off_preferred.iter())
     }
@@ -219,7 +219,7 @@ impl Topics {
         Ok(())
     }
 
-    /// Removes a topic, and says what its name was.
+    /// Removes a topic and returns its name.
     pub(crate) fn remove(&mut self, id: Uuid) -> Result<Arc<str>, ApplyError> {
         let topic = self.by_id.remove(&id).ok_or(ApplyError::UnknownTopic(id))?;
         self.by_name.remove(&topic.name);
@@ -266,8 +266,7 @@ impl Topics {
         Ok(())
     }
 
-    /// Empties the ELR and last known ELR of a topic's partitions, or of every one's where the name
-    /// is empty.
+    /// Clears the ELR and last known ELR of a topic's partitions. An empty name means all topics.
     pub(crate) fn clear_elr(&mut self, name: &str) -> Result<(), ApplyError> {
         let topics: Vec<&Topic> = match name {
             "" => self.iter().collect(),
@@ -365,7 +364,7 @@ impl Topics {
     }
 }
 
-/// The name with '_' for '.'; `None` where it has neither.
+/// Replaces '.' with '_'. Returns `None` if the name contains neither.
 fn unified(name: &str) -> Option<String> {
     name.contains(['.', '_']).then(|| name.replace('.', "_"))
 }

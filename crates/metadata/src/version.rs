@@ -1,19 +1,21 @@
+//! The `metadata.version` levels and their capabilities.
+
 use std::fmt;
 use std::str::FromStr;
 
 use thiserror::Error;
 
-/// The finalized level of the feature `metadata.version`: which records, and which versions of them,
-/// the metadata log may have.
+/// A level of `metadata.version`, which determines the record types and versions allowed in the
+/// metadata log.
 ///
-/// What a level allows is asked with a method named after it, never by comparing numbers.
+/// Test for a capability with its named method instead of comparing levels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MetadataVersion(i16);
 
 /// The level of the first row of [`TABLE`].
 const FIRST_LEVEL: i16 = 7;
 
-/// Each level's name, and whether records changed with it, which a downgrade may not undo.
+/// Each level's name, and whether it changed the record format, which blocks a downgrade.
 const TABLE: &[(&str, bool)] = &[
     ("3.3-IV3", true),
     ("3.4-IV0", true),
@@ -48,12 +50,12 @@ const TABLE: &[(&str, bool)] = &[
 impl MetadataVersion {
     /// The name of the feature in FeatureLevelRecord and UpdateFeatures.
     pub const FEATURE: &'static str = "metadata.version";
-    /// The least level that a cluster of Apache Kafka 4 may have: 3.3-IV3.
+    /// The lowest level that Apache Kafka 4 supports: 3.3-IV3.
     pub const MINIMUM: Self = Self(FIRST_LEVEL);
-    /// The level of new clusters with 4.4.0: 4.4-IV2.
+    /// The default for new Kafka 4.4.0 clusters: 4.4-IV2.
     pub const LATEST_PRODUCTION: Self = Self(33);
 
-    /// The first with records that can carry eligible leader replicas: 4.0-IV1.
+    /// The first level that supports eligible leader replicas: 4.0-IV1.
     pub(crate) const WITH_ELR: Self = Self(23);
 
     /// The version with this feature level, if 4.4.0 knows it.
@@ -62,7 +64,7 @@ impl MetadataVersion {
         version.row().map(|_| version)
     }
 
-    /// Every version that 4.4.0 knows, in ascending order, one that is not for production included.
+    /// Every version known to Kafka 4.4.0 in ascending order, including the unstable one.
     pub fn all() -> impl DoubleEndedIterator<Item = Self> {
         (FIRST_LEVEL..FIRST_LEVEL + TABLE.len() as i16).map(Self)
     }
@@ -77,8 +79,8 @@ impl MetadataVersion {
         self <= Self::LATEST_PRODUCTION
     }
 
-    /// Whether records changed between the two, so that a downgrade from one to the other may lose
-    /// some.
+    /// Whether the record format changed between the two versions, so a downgrade may lose
+    /// metadata.
     pub fn metadata_changed_since(self, other: Self) -> bool {
         let (low, high) = (self.min(other), self.max(other));
         (low.0 + 1..=high.0).any(|level| Self(level).row().is_some_and(|(_, changed)| *changed))
@@ -152,9 +154,10 @@ impl fmt::Display for MetadataVersion {
     }
 }
 
-/// A text names no metadata version of 4.4.0.
+/// The string is not a metadata version known to Kafka 4.4.0.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("no metadata.version {0}; known are {min} to {max}", min = MetadataVersion::MINIMUM,
+#[error("unknown metadata.version {0}; supported versions are {min} to {max}",
+    min = MetadataVersion::MINIMUM,
     max = MetadataVersion::LATEST_PRODUCTION)]
 pub struct ParseMetadataVersionError(String);
 

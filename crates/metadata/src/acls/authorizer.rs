@@ -1,6 +1,8 @@
+//! Request authorization.
+
 use super::{Acls, Action, AuthorizerConfig};
 
-/// Who may do what, as one node decides it: by the cluster's ACLs and the node's configuration.
+/// Authorizes actions using the cluster's ACLs and the node's configuration.
 #[derive(Clone, Copy, Debug)]
 pub struct Authorizer<'a> {
     acls: &'a Acls,
@@ -8,12 +10,12 @@ pub struct Authorizer<'a> {
 }
 
 impl<'a> Authorizer<'a> {
-    /// An authorizer; a node that has no configuration for one lets everybody do everything.
+    /// Creates an authorizer. Without a `config`, every action is allowed.
     pub fn new(acls: &'a Acls, config: Option<&'a AuthorizerConfig>) -> Self {
         Self { acls, config }
     }
 
-    /// Whether there is one: ACLs are made and looked at only where they are of use.
+    /// Whether an authorizer is configured. The ACL APIs require one.
     pub fn is_enabled(&self) -> bool {
         self.config.is_some()
     }

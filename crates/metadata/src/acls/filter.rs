@@ -1,11 +1,13 @@
+//! Filters for DescribeAcls and DeleteAcls.
+
 use super::{Acl, Operation, PatternType, Permission, ResourceType, WILDCARD};
 
-/// The code that stands for everything in a filter.
+/// The wire code of the ANY wildcard.
 const ANY: i8 = 1;
-/// The code of patterns that match a name.
+/// The wire code of the MATCH pattern type.
 const MATCH: i8 = 2;
 
-/// Which ACLs a client means. `None` means every one.
+/// A filter that selects ACLs. A `None` field matches any value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AclFilter<'a> {
     resource_type: Option<ResourceType>,
@@ -20,20 +22,20 @@ pub struct AclFilter<'a> {
 /// How a filter's resource name is compared with that of an ACL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PatternFilter {
-    /// Both are the same, whatever the pattern.
+    /// The names are equal, with any pattern type.
     Any,
-    /// The ACL is about the resource with the filter's name.
+    /// The ACL applies to the named resource, literally, by wildcard or by prefix.
     Match,
-    /// Both are the same, and the pattern is this one.
+    /// The names are equal and the ACL has this pattern type.
     Only(PatternType),
 }
 
-/// The part of a filter that has a code which nobody knows.
+/// The part of a filter that contains an unknown code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnknownFilter {
-    /// What it says of resources.
+    /// The resource type or pattern type.
     Pattern,
-    /// What it says of clients and operations.
+    /// The operation or permission type.
     Entry,
 }
 
@@ -44,11 +46,11 @@ pub struct WireFilter<'a> {
     pub resource_type: i8,
     /// The resource's name.
     pub resource_name: Option<&'a str>,
-    /// The kind of pattern, or 1 for any, or 2 for those that match the name.
+    /// The pattern type; 1 is ANY and 2 is MATCH.
     pub pattern_type: i8,
-    /// Whom it is about.
+    /// The principal, or `None` for any.
     pub principal: Option<&'a str>,
-    /// The host that it is about.
+    /// The host, or `None` for any.
     pub host: Option<&'a str>,
     /// The operation, or 1 for any.
     pub operation: i8,
@@ -84,7 +86,7 @@ impl<'a> AclFilter<'a> {
         })
     }
 
-    /// Whether the client means an ACL.
+    /// Whether the filter matches `acl`.
     pub fn matches(&self, acl: &Acl) -> bool {
         self.resource_type
             .is_none_or(|kind| kind == acl.resource_type)

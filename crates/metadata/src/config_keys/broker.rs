@@ -1,4 +1,4 @@
-//! Brokers and controllers.
+//! Broker and controller config definitions.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -12,14 +12,14 @@ pub(super) const RETENTION_TIMES: &[&str] = &[
     "log.retention.hours",
 ];
 
-/// A key of a node.
+/// The definition of a broker or controller config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BrokerKey {
     /// Its name.
     pub name: &'static str,
-    /// What its values are.
+    /// The value type.
     pub kind: ConfigType,
-    /// The value where none is set; `None` where there is none then.
+    /// The default value, if any.
     pub default: Option<&'static str>,
     /// Whether it may be changed while the node runs.
     pub dynamic: bool,
@@ -27,7 +27,7 @@ pub struct BrokerKey {
     pub internal: bool,
 }
 
-/// One key a line: name, type, whether it is dynamic and internal, default. Of the release 4.4.0.
+/// Kafka 4.4.0's node keys, one per line: name, type, dynamic and internal flags, default.
 const FACTS: &str = include_str!("../../facts/broker-configs.tsv");
 
 static KEYS: LazyLock<BTreeMap<&'static str, BrokerKey>> = LazyLock::new(|| {
@@ -49,13 +49,13 @@ fn read(line: &'static str) -> Option<BrokerKey> {
     })
 }
 
-/// The key of nodes with this name, or the one that it is for one listener alone.
+/// Looks up a node key. A listener-prefixed name resolves to its base key.
 pub fn broker_key(name: &str) -> Option<&'static BrokerKey> {
     KEYS.get(name)
         .or_else(|| KEYS.get(mechanism_base(listener_base(name)?)))
 }
 
-/// Every key of nodes, in the order of the names.
+/// All node keys, sorted by name.
 pub fn broker_keys() -> impl Iterator<Item = &'static BrokerKey> {
     KEYS.values()
 }
@@ -89,8 +89,8 @@ impl BrokerKey {
         }
     }
 
-    /// The names whose values hold for a name of nodes, the closest first: smaller units before larger
-    /// ones, a listener's own before what holds for all.
+    /// The synonyms of a node key in order of precedence: smaller units before larger ones, and a
+    /// listener-prefixed key before its base key.
     pub fn synonyms(name: &str) -> Vec<&str> {
         const UNITS: &[&[&str]] = &[
             &["log.roll.ms", "log.roll.hours"],
@@ -114,13 +114,13 @@ fn inherited_check(name: &str) -> Check {
     key.map_or(Check::Any, |key| key.check)
 }
 
-/// The name without the listener that it is for: `listener.name.NAME.`.
+/// Strips the `listener.name.NAME.` prefix, or returns `None` if there is none.
 pub(super) fn listener_base(name: &str) -> Option<&str> {
     let (listener, base) = name.strip_prefix("listener.name.")?.split_once('.')?;
     (!listener.is_empty()).then_some(base)
 }
 
-/// The name without the SASL mechanism that it is for: `plain.sasl.jaas.config`.
+/// Strips the SASL mechanism prefix from a name such as `plain.sasl.jaas.config`.
 fn mechanism_base(name: &str) -> &str {
     const OF_MECHANISMS: &[&str] = &[
         "sasl.jaas.config",

@@ -6,17 +6,17 @@ use super::ConfigType::{Int, List};
 use super::value::Check::{Any, Items};
 use super::{ConfigError, ConfigKey, ConfigValue, check_each, row};
 
-/// The keys of subscriptions.
+/// The config keys of client metrics subscriptions.
 pub const CLIENT_METRICS_KEYS: &[ConfigKey] = &[
     row("metrics", List, "", Items, &[]),
     row("interval.ms", Int, "300000", Any, &[]),
     row("match", List, "", Items, &[]),
 ];
 
-/// How often clients may be asked for metrics, in milliseconds.
+/// The valid range of the push interval, in milliseconds.
 const INTERVALS: std::ops::RangeInclusive<i64> = 100..=3_600_000;
 
-/// What clients are chosen by.
+/// The client attributes that a `match` pattern can select on.
 const MATCHES: &[&str] = &[
     "client_instance_id",
     "client_id",
@@ -26,8 +26,8 @@ const MATCHES: &[&str] = &[
     "client_source_port",
 ];
 
-/// Whether a subscription may have these configs. What chooses clients is a regular expression of
-/// Java; only its brackets, repetitions and escapes are looked at.
+/// Validates a subscription's configs. `match` patterns are Java regular expressions, of which only
+/// brackets, quantifiers and escapes are checked.
 pub fn validate_client_metrics(name: &str, new: &BTreeMap<&str, &str>) -> Result<(), ConfigError> {
     if name.is_empty() {
         return Err(ConfigError::NoSubscription);
@@ -62,11 +62,11 @@ fn is_pattern(item: &str) -> bool {
     MATCHES.contains(&name) && !pattern.is_empty() && !pattern.contains('=') && is_regex(pattern)
 }
 
-/// Whether brackets are closed, nothing is repeated that is not there, and no escape is cut off.
+/// Whether brackets are balanced, every quantifier has an operand, and escapes are complete.
 fn is_regex(pattern: &str) -> bool {
     let mut depth = 0usize;
     let mut in_class = false;
-    // What the last character was: may it be repeated, and was it a repetition itself?
+    // Whether the previous token can be quantified, and how many quantifiers follow it.
     let (mut repeats, mut repeated) = (false, 0u8);
     let mut chars = pattern.chars().peekable();
     while let Some(c) = chars.next() {
@@ -84,7 +84,7 @@ fn is_regex(pattern: &str) -> bool {
         match c {
             '[' => {
                 in_class = true;
-                // A bracket that comes first is one of the class.
+                // A leading `]` is a literal member of the class.
                 chars.next_if_eq(&'^');
                 chars.next_if_eq(&']');
                 (repeats, repeated) = (true, 0);
@@ -107,7 +107,7 @@ fn is_regex(pattern: &str) -> bool {
                 }
                 repeated = 1;
             }
-            // After a repetition one `?` or `+` says how eager it is.
+            // One `?` or `+` after a quantifier makes it reluctant or possessive.
             '?' | '+' if repeats && repeated < 2 => repeated += 1,
             '*' if repeats && repeated == 0 => repeated = 1,
             '?' | '+' | '*' => return false,
@@ -118,7 +118,7 @@ fn is_regex(pattern: &str) -> bool {
     depth == 0 && !in_class
 }
 
-/// Reads `2}`; what has a comma is no item of a list.
+/// Parses the rest of a `{2}` quantifier. `{2,3}` cannot occur, since commas separate list items.
 fn is_count(chars: &mut impl Iterator<Item = char>) -> bool {
     let mut count = String::new();
     loop {

@@ -1,4 +1,4 @@
-//! Groups of consumers, of share consumers and of Kafka Streams.
+//! Config definitions for consumer, share and streams groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use super::{ConfigError, ConfigKey, ConfigValue, broker_key, check_each, effecti
 
 const ISOLATION_LEVELS: &[&str] = &["read_committed", "read_uncommitted"];
 
-/// The keys of groups, in the order in which Apache Kafka checks them.
+/// The group config keys, in Apache Kafka's validation order.
 pub const GROUP_KEYS: &[ConfigKey] = &[
     row(
         "consumer.session.timeout.ms",
@@ -188,7 +188,7 @@ const fn internal(key: ConfigKey) -> ConfigKey {
     }
 }
 
-/// What a group's value is held to by the node: keys for the least and the most, where there are.
+/// Each bounded group key, with the node keys that hold its minimum and maximum.
 const BOUNDS: &[(&str, Option<&str>, Option<&str>)] = &[
     between(
         "consumer.heartbeat.interval.ms",
@@ -267,7 +267,7 @@ const BOUNDS: &[(&str, Option<&str>, Option<&str>)] = &[
     ),
 ];
 
-/// A session must outlast a heartbeat.
+/// Pairs of keys in which the session timeout must exceed the heartbeat interval.
 const SESSIONS: &[(&str, &str)] = &[
     (
         "consumer.session.timeout.ms",
@@ -288,8 +288,7 @@ const fn between(
     (key, Some(min), Some(max))
 }
 
-/// Whether a group may have these configs. `node` has what the controller's own node sets for keys of
-/// nodes.
+/// Validates a group's configs. `node` looks up a key in the controller's node configuration.
 pub fn validate_group<'a>(
     new: &BTreeMap<&str, &str>,
     node: &dyn Fn(&str) -> Option<&'a str>,
@@ -348,7 +347,7 @@ pub fn validate_group<'a>(
     check_names(new, node)
 }
 
-/// What names something: an assignor of Kafka Streams, a topic for what cannot be processed.
+/// Validates the streams assignor name and the dead-letter queue topic name.
 fn check_names<'a>(
     new: &BTreeMap<&str, &str>,
     node: &dyn Fn(&str) -> Option<&'a str>,

@@ -1,4 +1,4 @@
-//! Topics.
+//! Topic config validation and resolution.
 
 mod keys;
 
@@ -8,8 +8,8 @@ use super::{ConfigError, ConfigValue, check_each, effective};
 
 pub use keys::TOPIC_KEYS;
 
-/// Whether a topic that has the configs `old` may have the configs `new` instead. `node` has what the
-/// controller's own node sets for keys of nodes.
+/// Validates a change of a topic's configs from `old` to `new`. `node` looks up a key in the
+/// controller's node configuration.
 pub fn validate_topic<'a>(
     new: &BTreeMap<&str, &str>,
     old: impl Fn(&str) -> Option<&'a str>,
@@ -50,8 +50,8 @@ pub fn validate_topic<'a>(
     Ok(())
 }
 
-/// What holds for a topic: its own value, else that of the node, else Kafka's default. `None` for keys
-/// that topics do not have.
+/// Resolves a topic config from the topic's override, then the node, then Kafka's default. Returns
+/// `None` for an unknown key.
 pub fn topic_config<'a>(
     name: &str,
     own: Option<&str>,
@@ -73,7 +73,7 @@ pub(super) fn validate_retention_defaults<'a>(
     defaults.check_lags()
 }
 
-/// What holds for a topic.
+/// The effective configuration of a topic.
 struct Effective<'v, 'a> {
     new: &'v BTreeMap<&'v str, &'v str>,
     node: &'v dyn Fn(&str) -> Option<&'a str>,
@@ -142,7 +142,7 @@ impl Effective<'_, '_> {
         )
     }
 
-    /// What is kept here is no more than what is kept at all.
+    /// Checks that local retention does not exceed total retention.
     fn check_local(&self, local: &'static str, all: &str) -> Result<(), ConfigError> {
         let (value, total) = (self.number(local), self.number(all));
         let what = match value {
@@ -157,7 +157,7 @@ impl Effective<'_, '_> {
         Err(invalid(local, value, what))
     }
 
-    /// What is copied late is still here.
+    /// Checks that the remote copy lag does not exceed local retention.
     fn check_lag(&self, lag: &'static str, local: &str, all: &str) -> Result<(), ConfigError> {
         let value = self.number(lag);
         let kept = match self.number(local) {

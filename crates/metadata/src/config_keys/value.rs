@@ -1,34 +1,34 @@
-//! How the text of a value is read and judged.
+//! Parsing and validation of config values.
 
 use super::{ConfigError, ConfigKey, ConfigType};
 
-/// A value that was read.
+/// A parsed config value.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ConfigValue {
-    /// Of [`ConfigType::Boolean`].
+    /// A [`ConfigType::Boolean`] value.
     Bool(bool),
-    /// Of the types that are whole numbers.
+    /// A value of any integer type.
     Number(i64),
-    /// Of [`ConfigType::Double`].
+    /// A [`ConfigType::Double`] value.
     Double(f64),
-    /// Of the types that are text, blanks at both ends cut off.
+    /// A string, with surrounding whitespace trimmed.
     Text(String),
-    /// Of [`ConfigType::List`].
+    /// A [`ConfigType::List`] value.
     List(Vec<String>),
 }
 
-/// What a value must be beside one of its type.
+/// A constraint on a value in addition to its type.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Check {
-    /// Nothing.
+    /// No constraint.
     Any,
-    /// A number that is not smaller.
+    /// An inclusive minimum.
     AtLeast(i64),
-    /// A number between two, both included.
+    /// An inclusive range.
     Between(i64, i64),
     /// A positive time, or any negative number for unlimited.
     RetentionTime,
-    /// The levels of gzip.
+    /// A valid gzip compression level.
     GzipLevel,
     /// One of these words.
     OneOf(&'static [&'static str]),
@@ -36,14 +36,14 @@ pub(super) enum Check {
     ItemsOf(&'static [&'static str]),
     /// No item is empty.
     Items,
-    /// Replicas, or `*` for all of them.
+    /// A list of `partition:broker` pairs, or `*` for all replicas.
     ThrottledReplicas,
-    /// Where a share group begins to read.
+    /// A share group's offset reset strategy.
     OffsetReset,
 }
 
 impl ConfigKey {
-    /// Reads a value.
+    /// Parses and validates a value.
     pub fn parse(&self, text: &str) -> Result<ConfigValue, ConfigError> {
         let refuse = |value: String, what: String| ConfigError::Value {
             key: self.name,
@@ -110,7 +110,7 @@ impl ConfigKey {
 }
 
 impl ConfigType {
-    /// Reads a text as Java does; the error says what it is not.
+    /// Parses a value as Kafka's Java code does. The error names the expected type.
     pub fn parse(self, text: &str) -> Result<ConfigValue, String> {
         let trimmed = text.trim_matches(|c| c <= ' ');
         let not_a_number = || format!("Not a number of type {}", self.name());
@@ -154,7 +154,7 @@ impl ConfigValue {
         }
     }
 
-    /// The value as DescribeConfigs has it: as Kafka writes what it has read.
+    /// Formats the value as Kafka does in DescribeConfigs responses.
     pub fn canonical(&self) -> String {
         match self {
             Self::List(items) => items.join(","),
@@ -162,7 +162,7 @@ impl ConfigValue {
         }
     }
 
-    /// The value in messages.
+    /// Formats the value for error messages.
     fn shown(&self) -> String {
         match self {
             Self::Bool(value) => value.to_string(),
@@ -174,7 +174,7 @@ impl ConfigValue {
     }
 }
 
-/// A number as Java writes it.
+/// Formats a number like Java's `Double.toString`.
 fn java_double(number: f64) -> String {
     match number.abs() {
         _ if number.is_nan() => "NaN".to_owned(),
@@ -189,7 +189,7 @@ fn java_double(number: f64) -> String {
     }
 }
 
-/// The items of a list, blanks around them cut off; a text without any is the empty list.
+/// Splits a list and trims its items. An empty string is the empty list.
 pub(super) fn items(text: &str) -> Vec<String> {
     let is_blank = |c: char| matches!(c, ' ' | '\t' | '\n' | '\x0b' | '\x0c' | '\r');
     match text {
@@ -201,7 +201,7 @@ pub(super) fn items(text: &str) -> Vec<String> {
     }
 }
 
-/// A number in Java's notation, which ends in `d` or `f` where it likes and has two words of its own.
+/// Parses a Java double, which may have a `d` or `f` suffix or be `NaN` or `Infinity`.
 fn double(text: &str) -> Option<f64> {
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
     if matches!(unsigned, "NaN" | "Infinity") {
@@ -239,8 +239,7 @@ fn is_offset_reset(text: &str) -> bool {
     }
 }
 
-/// Whether a text is a duration of ISO 8601 that is not negative: days, then hours, minutes and
-/// seconds.
+/// Whether `text` is a non-negative ISO 8601 duration in days, hours, minutes and seconds.
 fn is_duration(text: &str) -> bool {
     let Some(rest) = text.strip_prefix(['P', 'p']) else {
         return false;
@@ -258,8 +257,8 @@ fn is_duration(text: &str) -> bool {
     }
 }
 
-/// How many amounts a text has, each a number and one of the units, in their order; `None` for
-/// another text.
+/// Counts the number-and-unit components of `text`. Returns `None` if one is malformed or they are
+/// not in the order of `units`.
 fn amounts(text: &str, units: &str) -> Option<usize> {
     let mut rest = text;
     let mut units = units.chars();

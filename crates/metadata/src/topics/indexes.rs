@@ -1,30 +1,32 @@
+//! Secondary indexes over partitions.
+
 use std::collections::BTreeMap;
 
 use klamm_protocol::BrokerId;
 
-use super::places::Places;
+use super::places::PartitionSet;
 use crate::{Partition, Place};
 
-/// Which partitions are in a state that somebody asks for.
+/// Indexes of partitions by broker and by state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Indexes {
-    /// Where a broker is a replica, in the ISR, in the ELR or the leader. Each of these is asked for
-    /// with this one index: nearly every entry is a replica in sync.
-    pub(super) by_broker: BTreeMap<BrokerId, Places>,
+    /// The partitions in which a broker is a replica, ISR or ELR member, or leader. Nearly every
+    /// entry is an in-sync replica, so filtering one index is cheaper than maintaining four.
+    pub(super) by_broker: BTreeMap<BrokerId, PartitionSet>,
     /// How many partitions there are.
     pub(super) partitions: usize,
-    pub(super) leaderless: Places,
-    pub(super) off_preferred: Places,
-    pub(super) reassigning: Places,
+    pub(super) leaderless: PartitionSet,
+    pub(super) off_preferred: PartitionSet,
+    pub(super) reassigning: PartitionSet,
 }
 
 impl Indexes {
-    /// Where the broker is a member.
-    pub(super) fn of_broker(&self, broker: BrokerId) -> Option<&Places> {
+    /// The partitions that reference the broker.
+    pub(super) fn of_broker(&self, broker: BrokerId) -> Option<&PartitionSet> {
         self.by_broker.get(&broker)
     }
 
-    /// A partition has changed from `old` to `new`.
+    /// Updates the indexes after a partition changes from `old` to `new`.
     pub(super) fn replace(
         &mut self,
         place: Place,
@@ -49,7 +51,7 @@ impl Indexes {
         for broker in lost(new, old) {
             self.by_broker.entry(broker).or_default().insert(place);
         }
-        let keep = |set: &mut Places, is_in: fn(&Partition) -> bool| match (
+        let keep = |set: &mut PartitionSet, is_in: fn(&Partition) -> bool| match (
             old.is_some_and(is_in),
             new.is_some_and(is_in),
         ) {

@@ -1,3 +1,5 @@
+//! Compact partition sets.
+
 use std::collections::BTreeMap;
 
 use klamm_protocol::{PartitionIndex, Uuid};
@@ -5,21 +7,21 @@ use smallvec::SmallVec;
 
 use crate::Place;
 
-/// A set of partitions. Those of a topic are bits, since most sets have most partitions of a topic or
-/// none: a member takes no more room than it needs, and is found without a search.
+/// A set of partitions, stored as one bitset per topic. This is compact because a set usually
+/// contains most of a topic's partitions or none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Places {
-    /// No topic without members is in it.
+pub(super) struct PartitionSet {
+    /// Never contains an empty bitset.
     topics: BTreeMap<Uuid, Bits>,
 }
 
-/// A set of numbers. The last word is not 0, so that equal sets are equal.
+/// A bitset. The last word is never 0, so equal sets have equal representations.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Bits(SmallVec<[u64; 2]>);
 
 const WORD_BITS: usize = u64::BITS as usize;
 
-impl Places {
+impl PartitionSet {
     pub(super) fn is_empty(&self) -> bool {
         self.topics.is_empty()
     }
@@ -44,7 +46,7 @@ impl Places {
         }
     }
 
-    /// The members in their order.
+    /// Iterates in order of topic id and partition index.
     pub(super) fn iter(&self) -> impl Iterator<Item = Place> {
         self.topics.iter().flat_map(|(topic, bits)| {
             let index = |number: usize| PartitionIndex(number as i32);
@@ -56,7 +58,7 @@ impl Places {
     }
 }
 
-/// The partition's number in its topic.
+/// The partition index.
 fn number(place: Place) -> usize {
     usize::try_from(place.index.0).expect("partitions in the image are numbered from 0")
 }
@@ -86,7 +88,7 @@ impl Bits {
     fn iter(&self) -> impl Iterator<Item = usize> {
         self.0.iter().enumerate().flat_map(|(nth, word)| {
             let filled = |word: u64| Some(word).filter(|word| *word != 0);
-            // Without its lowest bit, again and again.
+            // Repeatedly clear the lowest set bit.
             let rest = std::iter::successors(filled(*word), move |word| filled(word & (word - 1)));
             rest.map(move |word| nth * WORD_BITS + word.trailing_zeros() as usize)
         })
@@ -102,7 +104,7 @@ mod tests {
     #[test]
     fn it_is_a_set() {
         let mut random = fastrand::Rng::with_seed(1);
-        let mut places = Places::default();
+        let mut places = PartitionSet::default();
         let mut model = BTreeSet::new();
         for _ in 0..20_000 {
             let place = Place::of(Uuid::from_bytes([random.u8(..3); 16]), random.i32(0..300));
@@ -120,12 +122,12 @@ mod tests {
             assert_eq!(places.len(), model.len());
         }
         assert!(places.iter().eq(model.iter().copied()));
-        let mut again = Places::default();
+        let mut again = PartitionSet::default();
         model.iter().rev().for_each(|place| again.insert(*place));
         assert_eq!(again, places, "whatever came before");
         for place in model {
             places.remove(place);
         }
-        assert_eq!(places, Places::default());
+        assert_eq!(places, PartitionSet::default());
     }
 }

@@ -1,4 +1,4 @@
-//! The table.
+//! Topic config definitions.
 
 use super::super::ConfigType::{Boolean, Double, Int, List, Long, String as Text};
 use super::super::value::Check::{
@@ -14,10 +14,10 @@ const FOREVER: &str = "9223372036854775807";
 const WEEK: &str = "604800000";
 const COMPRESSIONS: &[&str] = &["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"];
 
-/// The longest that an array of Java may be.
+/// The maximum length of a Java array.
 const MAX_ARRAY: i64 = i32::MAX as i64 - 8;
 
-/// The keys of topics, in the order in which Apache Kafka checks them.
+/// The topic config keys, in Apache Kafka's validation order.
 pub const TOPIC_KEYS: &[ConfigKey] = &[
     row(
         "segment.bytes",
