@@ -1,3 +1,5 @@
+//! The AllocateProducerIds handler.
+
 use klamm_protocol::data::metadata::ProducerIdsRecord;
 use klamm_protocol::messages::allocate_producer_ids::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse,
@@ -9,10 +11,10 @@ use crate::{Decision, View};
 #[cfg(test)]
 mod tests;
 
-/// How many producer ids a broker gets at a time.
+/// The number of producer ids in a block.
 const BLOCK_LEN: i32 = 1000;
 
-/// Gives a broker the next block of producer ids, which no other broker ever gets.
+/// Allocates the next block of producer ids to a broker. Blocks are never reused.
 pub fn allocate_producer_ids(
     view: &View<'_>,
     request: &AllocateProducerIdsRequest,

@@ -1,3 +1,5 @@
+//! The AlterClientQuotas handler.
+
 use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,28 +19,28 @@ use crate::{Decision, View};
 #[cfg(test)]
 mod tests;
 
-/// The types of entities that quotas are for.
+/// The quota entity types.
 pub(crate) const USER: &str = "user";
 pub(crate) const CLIENT_ID: &str = "client-id";
 pub(crate) const IP: &str = "ip";
 
-/// Quotas of users and clients, and whether they are whole numbers, and then up to what.
-const OF_USERS: &[(&str, Option<f64>)] = &[
+/// The user and client quota keys. Integer-valued quotas have a maximum.
+const USER_QUOTAS: &[(&str, Option<f64>)] = &[
     ("consumer_byte_rate", Some(i64::MAX as f64)),
     ("controller_mutation_rate", None),
     ("producer_byte_rate", Some(i64::MAX as f64)),
     ("request_percentage", None),
 ];
-/// Quotas of addresses.
-const OF_IPS: &[(&str, Option<f64>)] = &[("connection_creation_rate", Some(i32::MAX as f64))];
+/// The IP quota keys.
+const IP_QUOTAS: &[(&str, Option<f64>)] = &[("connection_creation_rate", Some(i32::MAX as f64))];
 
-/// The limit of quotas that have no more bits than an INT; others are a LONG.
+/// The maximum of an INT quota. Other integer quotas are LONG.
 const INT_LIMIT: f64 = i32::MAX as f64;
 
-/// How far from a whole number a value may be that is to be one.
+/// The tolerance when checking that a value is an integer.
 const FRACTION: f64 = 1e-6;
 
-/// Changes quotas (KIP-546), each entity's all or none.
+/// Handles AlterClientQuotas (KIP-546). The changes to each entity are atomic.
 pub fn alter_client_quotas(
     view: &View<'_>,
     request: &AlterClientQuotasRequest,
@@ -53,7 +55,7 @@ pub fn alter_client_quotas(
     let mut records = Vec::new();
     let mut entries = Vec::with_capacity(entities.len());
     for (entry, entity) in request.entries.iter().zip(&entities) {
-        // A repeated entity is answered once.
+        // Duplicates get a single result.
         if !answered.insert(entity) {
             continue;
         }
@@ -79,7 +81,7 @@ pub fn alter_client_quotas(
     decision
 }
 
-/// Whom an entry is about; where a type is there twice, its last name counts.
+/// The entry's entity. If an entity type is repeated, the last name wins.
 fn entity(entry: &RequestEntryData) -> QuotaEntity {
     let parts = entry.entity.iter().map(|part| {
         let name = part.entity_name.as_ref().map(|name| Box::from(&**name));
@@ -116,7 +118,7 @@ fn alter(
     Ok(records)
 }
 
-/// The quotas that an entity may have.
+/// Validates an entity and returns the quota keys that apply to it.
 fn known_quotas(entity: &QuotaEntity) -> Result<&'static [(&'static str, Option<f64>)], Refusal> {
     let parts = &entity.0;
     if parts.is_empty() {
@@ -133,7 +135,7 @@ fn known_quotas(entity: &QuotaEntity) -> Result<&'static [(&'static str, Option<
         }
     }
     match parts.get(IP) {
-        None => Ok(OF_USERS),
+        None => Ok(USER_QUOTAS),
         Some(_) if parts.len() > 1 => Err(invalid(
             "Invalid quota entity combination, IP entity shouldnot be combined with User or \
              ClientId",
@@ -141,7 +143,7 @@ fn known_quotas(entity: &QuotaEntity) -> Result<&'static [(&'static str, Option<
         Some(Some(address)) if address.parse::<IpAddr>().is_err() => Err(invalid(format!(
             "{address} is not a valid IP or resolvable host."
         ))),
-        Some(_) => Ok(OF_IPS),
+        Some(_) => Ok(IP_QUOTAS),
     }
 }
 
@@ -169,7 +171,7 @@ fn check_value(known: &[(&str, Option<f64>)], key: &str, value: f64) -> Result<(
     }
 }
 
-/// A record; without a value the quota is removed.
+/// Builds a quota record. A value of `None` removes the quota.
 fn record(entity: &QuotaEntity, key: &str, value: Option<f64>) -> Record {
     let parts = entity.0.iter().map(|(kind, name)| EntityData {
         entity_type: (&**kind).into(),

@@ -1,3 +1,5 @@
+//! The AlterConfigs handler.
+
 use klamm_metadata::ResourceType;
 use klamm_protocol::messages::alter_configs::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResourceResponse, AlterConfigsResponse,
@@ -10,20 +12,19 @@ use crate::{Decision, View};
 #[cfg(test)]
 mod tests;
 
-/// A request to give resources new configs instead of all those that they have. Clients before
-/// IncrementalAlterConfigs send it.
+/// A legacy AlterConfigs request, which replaces all configs of each resource.
 #[derive(Clone, Copy)]
 pub struct AlterConfigs<'a> {
     /// The request.
     pub request: &'a AlterConfigsRequest,
-    /// Whether a broker has checked it and hands it on.
+    /// Whether a broker validated and forwarded the request.
     pub forwarded: bool,
-    /// Whether the client may alter the configs of the resource with a kind and name.
+    /// Whether the client may alter the configs of the given resource.
     pub may_alter: &'a dyn Fn(ResourceType, &str) -> bool,
 }
 
 impl AlterConfigs<'_> {
-    /// Decides every resource on its own, and answers in the request's order.
+    /// Processes each resource independently. Results are in request order.
     pub fn decide(&self, view: &View<'_>) -> Decision<AlterConfigsResponse> {
         let request = Request {
             resources: &self.request.resources,
@@ -31,16 +32,18 @@ impl AlterConfigs<'_> {
             validate_only: self.request.validate_only,
             knows_loggers: false,
         };
-        let decision = request.decide(view, named, |changes, asked| self.replace(changes, asked));
+        let decision = request.decide(view, named, |changes, requested| {
+            self.replace(changes, requested)
+        });
         decision.map(|decided| {
             let responses =
                 decided
                     .into_iter()
-                    .map(|(asked, refusal)| AlterConfigsResourceResponse {
+                    .map(|(requested, refusal)| AlterConfigsResourceResponse {
                         error_code: refusal.as_ref().map_or(0, |refusal| refusal.code.0),
                         error_message: refusal.map(|refusal| (&*refusal.text).into()),
-                        resource_type: asked.resource_type,
-                        resource_name: asked.resource_name.clone(),
+                        resource_type: requested.resource_type,
+                        resource_name: requested.resource_name.clone(),
                         ..Default::default()
                     });
             AlterConfigsResponse {
@@ -53,11 +56,11 @@ impl AlterConfigs<'_> {
     fn replace(
         &self,
         changes: &mut ConfigChanges<'_>,
-        asked: &AlterConfigsResource,
+        requested: &AlterConfigsResource,
     ) -> Result<(), Refusal> {
-        let resource = resource(asked.resource_type, &asked.resource_name)?;
+        let resource = resource(requested.resource_type, &requested.resource_name)?;
         authorize(&resource, self.may_alter)?;
-        let values = asked.configs.iter();
+        let values = requested.configs.iter();
         let values = values.map(|config| (&*config.name, config.value.as_deref()));
         changes.replace(&resource, &values.collect())
     }

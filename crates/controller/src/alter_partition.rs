@@ -1,3 +1,5 @@
+//! The AlterPartition handler.
+
 use std::collections::BTreeSet;
 
 use klamm_metadata::{LeaderRecoveryState, Partition, Place, Replicas, Topic};
@@ -12,15 +14,15 @@ use crate::{Decision, View, WantedChange, Why};
 #[cfg(test)]
 mod tests;
 
-/// From this version on, a request names the epoch of every broker in the new ISR.
-const NAMES_BROKER_EPOCHS: i16 = 3;
+/// The first request version that includes the broker epoch of each ISR member.
+const FIRST_WITH_BROKER_EPOCHS: i16 = 3;
 
 /// A leader's request to change the ISR of partitions (KIP-497, KIP-841, KIP-903).
 #[derive(Clone, Copy, Debug)]
 pub struct AlterPartition<'a> {
     /// The request.
     pub request: &'a AlterPartitionRequest,
-    /// Its version.
+    /// The request's API version.
     pub version: i16,
 }
 
@@ -40,7 +42,7 @@ impl NewIsr {
 }
 
 impl AlterPartition<'_> {
-    /// Decides every partition on its own.
+    /// Processes each partition independently.
     pub fn decide(&self, view: &View<'_>) -> Decision<AlterPartitionResponse> {
         let request = self.request;
         let broker = view.image().cluster().broker(BrokerId(request.broker_id));
@@ -52,9 +54,9 @@ impl AlterPartition<'_> {
         }
         let mut decision = Decision::answer(AlterPartitionResponse::default());
         let mut changed = BTreeSet::new();
-        for asked in &request.topics {
-            let topic = view.image().topics().by_id(asked.topic_id);
-            let partitions = asked.partitions.iter().map(|partition| {
+        for requested in &request.topics {
+            let topic = view.image().topics().by_id(requested.topic_id);
+            let partitions = requested.partitions.iter().map(|partition| {
                 let altered = match topic {
                     Some(topic) => self.alter(view, topic, partition, &mut changed, &mut decision),
                     None => Err(ErrorCode::UNKNOWN_TOPIC_ID),
@@ -67,7 +69,7 @@ impl AlterPartition<'_> {
             });
             let partitions = partitions.collect();
             decision.response.topics.push(ResponseTopicData {
-                topic_id: asked.topic_id,
+                topic_id: requested.topic_id,
                 partitions,
                 ..Default::default()
             });
@@ -79,22 +81,22 @@ impl AlterPartition<'_> {
         &self,
         view: &View<'_>,
         topic: &Topic,
-        asked: &RequestPartitionData,
+        requested: &RequestPartitionData,
         changed: &mut BTreeSet<Place>,
         decision: &mut Decision<R>,
     ) -> Result<ResponsePartitionData, ErrorCode> {
         let place = Place {
             topic: topic.id(),
-            index: PartitionIndex(asked.partition_index),
+            index: PartitionIndex(requested.partition_index),
         };
         let partition = topic.partition(place.index);
         let partition = partition.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-        self.check_epochs(partition, asked)?;
+        self.check_epochs(partition, requested)?;
         if changed.contains(&place) {
-            // The partition's epoch is a later one since an earlier entry of this request.
+            // An earlier entry in this request already bumped the partition epoch.
             return Err(ErrorCode::INVALID_UPDATE_VERSION);
         }
-        let new_isr = self.parse(view, partition, asked)?;
+        let new_isr = self.parse(view, partition, requested)?;
         let kind = view.automatic(topic, partition);
         let wanted = WantedChange::new(place, partition, view.rules(topic, kind));
         let wanted = wanted.isr(new_isr.replicas()).recovery(new_isr.recovery);
@@ -113,28 +115,29 @@ impl AlterPartition<'_> {
         };
         decision.change(place, partition, change, why);
         changed.insert(place);
-        // The change ended a reassignment, and the leader with it.
+        // Completing a reassignment may have removed the current leader.
         match after.leader() == partition.leader() {
             true => Ok(described(place.index, &after)),
             false => Err(ErrorCode::NEW_LEADER_ELECTED),
         }
     }
 
-    /// A leader that is ahead of this controller talks to one that is none any more.
+    /// Validates the sender and its epochs. An epoch newer than the controller's suggests that this
+    /// controller is no longer active.
     fn check_epochs(
         &self,
         partition: &Partition,
-        asked: &RequestPartitionData,
+        requested: &RequestPartitionData,
     ) -> Result<(), ErrorCode> {
         let leader_epoch = partition.leader_epoch().0;
         let partition_epoch = partition.partition_epoch().0;
-        if asked.leader_epoch > leader_epoch || asked.partition_epoch > partition_epoch {
+        if requested.leader_epoch > leader_epoch || requested.partition_epoch > partition_epoch {
             Err(ErrorCode::NOT_CONTROLLER)
-        } else if asked.leader_epoch < leader_epoch {
+        } else if requested.leader_epoch < leader_epoch {
             Err(ErrorCode::FENCED_LEADER_EPOCH)
         } else if partition.leader().0 != self.request.broker_id {
             Err(ErrorCode::INVALID_REQUEST)
-        } else if asked.partition_epoch < partition_epoch {
+        } else if requested.partition_epoch < partition_epoch {
             Err(ErrorCode::INVALID_UPDATE_VERSION)
         } else {
             Ok(())
@@ -145,17 +148,17 @@ impl AlterPartition<'_> {
         &self,
         view: &View<'_>,
         partition: &Partition,
-        asked: &RequestPartitionData,
+        requested: &RequestPartitionData,
     ) -> Result<NewIsr, ErrorCode> {
         let state = |id: &i32| BrokerState {
             broker_id: *id,
             ..Default::default()
         };
-        let brokers = match self.version >= NAMES_BROKER_EPOCHS {
-            true => asked.new_isr_with_epochs.clone(),
-            false => asked.new_isr.iter().map(state).collect(),
+        let brokers = match self.version >= FIRST_WITH_BROKER_EPOCHS {
+            true => requested.new_isr_with_epochs.clone(),
+            false => requested.new_isr.iter().map(state).collect(),
         };
-        let recovery = LeaderRecoveryState::from_wire(asked.leader_recovery_state);
+        let recovery = LeaderRecoveryState::from_wire(requested.leader_recovery_state);
         let recovery = recovery.ok_or(ErrorCode::INVALID_REQUEST)?;
         let new_isr = NewIsr { brokers, recovery };
         let replicas = new_isr.replicas();
@@ -163,7 +166,8 @@ impl AlterPartition<'_> {
         sorted.sort_unstable();
         sorted.dedup();
         let recovering = recovery == LeaderRecoveryState::Recovering;
-        // While it recovers, the leader alone is in sync; and it does not fall back into recovery.
+        // A recovering leader must be the only ISR member, and a recovered one cannot re-enter
+        // recovery.
         let is_valid = sorted.len() == replicas.len()
             && partition.replicas().contains_all(&replicas)
             && replicas.contains(&partition.leader())
@@ -176,10 +180,10 @@ impl AlterPartition<'_> {
         let is_eligible = |state: &BrokerState| {
             let id = BrokerId(state.broker_id);
             let epoch = cluster.broker(id).map(|broker| broker.epoch.0);
-            // -1 stands for a leader that does not know the epoch. It may not know either that the
-            // replica's directory has failed since the replica had everything.
-            let is_same_run = state.broker_epoch == -1 || epoch == Some(state.broker_epoch);
-            is_same_run && view.is_live(partition, id)
+            // The leader sends -1 if it does not know the broker epoch. It may also be unaware that
+            // the replica's directory failed after the replica caught up.
+            let is_same_incarnation = state.broker_epoch == -1 || epoch == Some(state.broker_epoch);
+            is_same_incarnation && view.is_live(partition, id)
         };
         match new_isr.brokers.iter().all(is_eligible) {
             true => Ok(new_isr),

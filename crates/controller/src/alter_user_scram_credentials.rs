@@ -1,3 +1,5 @@
+//! The AlterUserScramCredentials handler.
+
 use std::collections::BTreeMap;
 
 use klamm_metadata::{Record, ScramMechanism};
@@ -14,8 +16,8 @@ use crate::{Decision, View};
 #[cfg(test)]
 mod tests;
 
-/// Sets and deletes SCRAM credentials (KIP-554), one of each user at a time. Each user is decided by
-/// itself; what there is of it twice changes nothing.
+/// Handles AlterUserScramCredentials (KIP-554). Users are processed independently; a user that
+/// appears more than once is rejected.
 pub fn alter_user_scram_credentials(
     view: &View<'_>,
     request: &AlterUserScramCredentialsRequest,
@@ -23,12 +25,12 @@ pub fn alter_user_scram_credentials(
     let mut decided: Vec<&str> = Vec::new();
     let mut by_user: BTreeMap<&str, Result<Record, Refusal>> = BTreeMap::new();
     let deletions = request.deletions.iter();
-    let deletions = deletions.map(|asked| (&*asked.name, deletion(view, asked)));
+    let deletions = deletions.map(|requested| (&*requested.name, deletion(view, requested)));
     let upsertions = request.upsertions.iter();
-    let upsertions = upsertions.map(|asked| (&*asked.name, upsertion(view, asked)));
+    let upsertions = upsertions.map(|requested| (&*requested.name, upsertion(view, requested)));
     for (user, change) in deletions.chain(upsertions) {
         match by_user.get_mut(user) {
-            // The first error of a user counts.
+            // Keep the user's first error.
             Some(Err(_)) => {}
             Some(known) => {
                 let text = "A user credential cannot be altered twice in the same request";
@@ -61,45 +63,45 @@ pub fn alter_user_scram_credentials(
     decision
 }
 
-fn deletion(view: &View<'_>, asked: &ScramCredentialDeletion) -> Result<Record, Refusal> {
-    let mechanism = check(view, &asked.name, asked.mechanism)?;
+fn deletion(view: &View<'_>, requested: &ScramCredentialDeletion) -> Result<Record, Refusal> {
+    let mechanism = check(view, &requested.name, requested.mechanism)?;
     if view
         .image()
         .scram_credentials()
-        .of(mechanism, &asked.name)
+        .of(mechanism, &requested.name)
         .is_none()
     {
         let text = "Attempt to delete a user credential that does not exist";
         return Err(Refusal::new(ErrorCode::RESOURCE_NOT_FOUND, text));
     }
     let record = RemoveUserScramCredentialRecord {
-        name: asked.name.clone(),
-        mechanism: asked.mechanism,
+        name: requested.name.clone(),
+        mechanism: requested.mechanism,
         ..Default::default()
     };
     Ok(record.into())
 }
 
-fn upsertion(view: &View<'_>, asked: &ScramCredentialUpsertion) -> Result<Record, Refusal> {
-    let mechanism = check(view, &asked.name, asked.mechanism)?;
+fn upsertion(view: &View<'_>, requested: &ScramCredentialUpsertion) -> Result<Record, Refusal> {
+    let mechanism = check(view, &requested.name, requested.mechanism)?;
     let refuse = |text: &str| Err(Refusal::new(ErrorCode::UNACCEPTABLE_CREDENTIAL, text));
-    if asked.iterations < ScramMechanism::MIN_ITERATIONS {
+    if requested.iterations < ScramMechanism::MIN_ITERATIONS {
         return refuse("Too few iterations");
     }
-    if asked.iterations > ScramMechanism::MAX_ITERATIONS {
+    if requested.iterations > ScramMechanism::MAX_ITERATIONS {
         return refuse("Too many iterations");
     }
-    if asked.salted_password.is_empty() {
+    if requested.salted_password.is_empty() {
         return refuse("The salted password must not be empty");
     }
-    let (stored_key, server_key) = mechanism.keys(&asked.salted_password);
+    let (stored_key, server_key) = mechanism.keys(&requested.salted_password);
     let record = UserScramCredentialRecord {
-        name: asked.name.clone(),
-        mechanism: asked.mechanism,
-        salt: asked.salt.clone(),
+        name: requested.name.clone(),
+        mechanism: requested.mechanism,
+        salt: requested.salt.clone(),
         stored_key,
         server_key,
-        iterations: asked.iterations,
+        iterations: requested.iterations,
         ..Default::default()
     };
     Ok(record.into())

@@ -1,3 +1,5 @@
+//! The AssignReplicasToDirs handler.
+
 use std::collections::BTreeSet;
 
 use klamm_metadata::{Broker, Place, Topic};
@@ -12,8 +14,8 @@ use crate::{Decision, ElectionKind, View, WantedChange, Why};
 #[cfg(test)]
 mod tests;
 
-/// Notes the log directories in which a broker has its replicas (KIP-858). A replica in a directory
-/// that is offline leaves the ISR.
+/// Records the log directories of a broker's replicas (KIP-858). A replica assigned to an offline
+/// directory leaves the ISR.
 pub fn assign_replicas_to_dirs(
     view: &View<'_>,
     request: &AssignReplicasToDirsRequest,
@@ -35,13 +37,15 @@ pub fn assign_replicas_to_dirs(
     let mut seen = BTreeSet::new();
     for directory in &request.directories {
         let mut topics = Vec::with_capacity(directory.topics.len());
-        for asked in &directory.topics {
-            let topic = view.image().topics().by_id(asked.topic_id);
-            let partitions = asked.partitions.iter().map(|partition| {
+        for requested in &directory.topics {
+            let topic = view.image().topics().by_id(requested.topic_id);
+            let partitions = requested.partitions.iter().map(|partition| {
                 let index = PartitionIndex(partition.partition_index);
                 let assigned = match topic {
                     // A replica is in one directory only.
-                    _ if !seen.insert((asked.topic_id, index)) => Err(ErrorCode::INVALID_REQUEST),
+                    _ if !seen.insert((requested.topic_id, index)) => {
+                        Err(ErrorCode::INVALID_REQUEST)
+                    }
                     Some(topic) => assign(view, broker, topic, index, directory.id, &mut decision),
                     None => Err(ErrorCode::UNKNOWN_TOPIC_ID),
                 };
@@ -52,7 +56,7 @@ pub fn assign_replicas_to_dirs(
                 }
             });
             topics.push(ResponseTopicData {
-                topic_id: asked.topic_id,
+                topic_id: requested.topic_id,
                 partitions: partitions.collect(),
                 ..Default::default()
             });
@@ -96,8 +100,8 @@ fn assign<R>(
         false => wanted.isr(partition.isr().filtered(|member| member != broker.id)),
     };
     let change = wanted.build(
-        // By the directory that it has until now: where that has failed, what it has in another may be
-        // less, and it is not for being there that it leads.
+        // Judge liveness by the previous directory. If that failed, the copy in the new one may be
+        // incomplete, so the move must not make the replica the leader.
         |candidate| view.is_live(partition, candidate) && (is_online || candidate != broker.id),
         |broker| view.default_dir(broker),
     );

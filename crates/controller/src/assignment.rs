@@ -1,4 +1,4 @@
-//! Replicas of new partitions, chosen by the placer or by the client.
+//! Automatic and manual replica assignment for new partitions.
 
 use std::collections::BTreeSet;
 
@@ -13,12 +13,12 @@ use crate::refusal::Refusal;
 #[cfg(test)]
 mod tests;
 
-/// How many records one request may make where they can be in a transaction.
+/// The maximum number of records per request when metadata transactions are available.
 const MAX_RECORDS: usize = 100_000;
-/// How many it may make where they cannot; Apache Kafka's limit.
+/// The maximum without metadata transactions, equal to Apache Kafka's limit.
 const MAX_RECORDS_IN_ONE_BATCH: usize = 10_000;
 
-/// Refuses an item that would make the records of a request too many.
+/// Rejects an item that would take the request over the record limit.
 pub(crate) fn check_size(view: &View<'_>, records: usize, more: usize) -> Result<(), Refusal> {
     let limit = match view.metadata_version().allows_transactions() {
         true => MAX_RECORDS,
@@ -27,11 +27,11 @@ pub(crate) fn check_size(view: &View<'_>, records: usize, more: usize) -> Result
     if records.saturating_add(more) <= limit {
         return Ok(());
     }
-    let text = format!("the request makes more than {limit} records; ask for less at a time");
+    let text = format!("the request generates more than {limit} metadata records; split it up");
     Err(Refusal::new(ErrorCode::POLICY_VIOLATION, text))
 }
 
-/// The names that a request has more than once.
+/// The names that occur more than once.
 pub(crate) fn repeated<'a>(names: impl IntoIterator<Item = &'a str>) -> BTreeSet<&'a str> {
     let mut seen = BTreeSet::new();
     names
@@ -40,8 +40,8 @@ pub(crate) fn repeated<'a>(names: impl IntoIterator<Item = &'a str>) -> BTreeSet
         .collect()
 }
 
-/// Replicas of new partitions by chance. A broker that hands its partitions over gets none; one that
-/// has stopped is as any other that is fenced. A coordinator's own topic is for those that have one.
+/// Places the replicas of new partitions. A broker in controlled shutdown is excluded until it is
+/// fenced. Internal topics are placed only on brokers that have coordinators.
 pub(crate) fn placed(
     view: &View<'_>,
     topic: &str,
@@ -76,7 +76,7 @@ pub(crate) fn placed(
     })
 }
 
-/// Replicas that a client chose. With a replication factor, there are as many.
+/// Validates a manual assignment, including its size if `replication_factor` is given.
 pub(crate) fn chosen(
     view: &View<'_>,
     replicas: &[i32],
@@ -84,7 +84,7 @@ pub(crate) fn chosen(
 ) -> Result<Replicas, Refusal> {
     let refuse = |text: String| Err(Refusal::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, text));
     if replicas.is_empty() {
-        return refuse("an assignment has no replicas".into());
+        return refuse("a replica assignment must not be empty".into());
     }
     let mut seen = BTreeSet::new();
     for id in replicas.iter().copied().map(BrokerId) {
@@ -94,7 +94,7 @@ pub(crate) fn chosen(
                 return refuse(format!("every log directory of broker {id} is cordoned"));
             }
             Some(_) if !seen.insert(id) => {
-                return refuse(format!("broker {id} is in an assignment twice"));
+                return refuse(format!("broker {id} appears twice in an assignment"));
             }
             Some(_) => {}
         }
@@ -110,8 +110,8 @@ pub(crate) fn chosen(
     }
 }
 
-/// A new partition, whose active replicas are in sync and the first of them leads. `None` where no
-/// replica is active.
+/// Builds the record of a new partition. The active replicas form the ISR and the first is the
+/// leader. Returns `None` if no replica is active.
 pub(crate) fn created(
     view: &View<'_>,
     place: Place,

@@ -1,3 +1,5 @@
+//! Construction of partition change records.
+
 use klamm_metadata::{
     LeaderRecoveryState, MetadataVersion, NO_LEADER_CHANGE, NO_RECOVERY_CHANGE, Partition, Place,
     Replicas,
@@ -10,20 +12,20 @@ use crate::{Candidates, Election, ElectionKind};
 #[cfg(test)]
 mod tests;
 
-/// What of the cluster bears on a change of a partition.
+/// The cluster and topic settings that govern a partition change.
 #[derive(Clone, Copy, Debug)]
 pub struct ChangeRules {
     /// The finalized `metadata.version`.
     pub metadata_version: MetadataVersion,
     /// Whether partitions have eligible leader replicas.
     pub elr_enabled: bool,
-    /// The topic's `min.insync.replicas`, or its number of replicas where that is less.
+    /// The topic's `min.insync.replicas`, capped at the replication factor of its first partition.
     pub min_isr: usize,
-    /// How far an election may go.
+    /// The policy that determines which replicas may be elected.
     pub election: ElectionKind,
 }
 
-/// A wanted change of a partition. It becomes a record that says no more than what changes.
+/// A builder for a partition change. The resulting record contains only the changed fields.
 #[derive(Clone, Debug)]
 pub struct WantedChange<'a> {
     place: Place,
@@ -38,7 +40,7 @@ pub struct WantedChange<'a> {
     directory: Option<(BrokerId, Uuid)>,
 }
 
-/// A change of a partition: its record, and the election that it needed.
+/// A partition change record and the election result behind it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Change {
     /// The record.
@@ -48,7 +50,8 @@ pub struct Change {
 }
 
 impl<'a> WantedChange<'a> {
-    /// No change but what an election brings.
+    /// Starts from the partition's current state, so that by default only an election can change
+    /// it.
     pub fn new(place: Place, partition: &'a Partition, rules: ChangeRules) -> Self {
         Self {
             isr: partition.isr().clone(),
@@ -64,12 +67,12 @@ impl<'a> WantedChange<'a> {
         }
     }
 
-    /// Another ISR.
+    /// Sets the target ISR.
     pub fn isr(self, isr: Replicas) -> Self {
         Self { isr, ..self }
     }
 
-    /// Another assignment, and the replicas that are on their way out and in.
+    /// Sets the target assignment and the replicas being removed and added.
     pub fn assignment(self, replicas: Replicas, removing: Replicas, adding: Replicas) -> Self {
         Self {
             replicas,
@@ -79,12 +82,12 @@ impl<'a> WantedChange<'a> {
         }
     }
 
-    /// Another recovery state.
+    /// Sets the target leader recovery state.
     pub fn recovery(self, recovery: LeaderRecoveryState) -> Self {
         Self { recovery, ..self }
     }
 
-    /// A broker that may have lost what it had not written to disk: it is eligible no more.
+    /// Excludes a broker from the ELR, because it may have lost unflushed records.
     pub fn unclean_shutdown(self, broker: BrokerId) -> Self {
         let unclean_shutdown = Some(broker);
         Self {
@@ -93,15 +96,16 @@ impl<'a> WantedChange<'a> {
         }
     }
 
-    /// Another log directory for a replica.
+    /// Sets a replica's log directory.
     pub fn directory(self, broker: BrokerId, id: Uuid) -> Self {
         let directory = Some((broker, id));
         Self { directory, ..self }
     }
 
-    /// The change, or nothing where the partition stays as it is.
+    /// Builds the change, or returns `None` if nothing changes.
     ///
-    /// `is_live` is that of [`Candidates::elect`]; `default_dir` gives a new replica its directory.
+    /// `is_live` is passed to [`Candidates::elect`]. `default_dir` selects a new replica's
+    /// directory.
     pub fn build(
         mut self,
         is_live: impl Fn(BrokerId) -> bool,
@@ -128,8 +132,8 @@ impl<'a> WantedChange<'a> {
         (record != nothing).then_some(Change { record, election })
     }
 
-    /// Ends the reassignment once what it adds is in sync and a replica that stays is; where the
-    /// assignment shrinks, once all that stay are.
+    /// Completes the reassignment once all added replicas and at least one target replica are in
+    /// sync. If the replication factor decreases, all target replicas must be in sync.
     fn complete_reassignment(&mut self) {
         if self.removing.is_empty() && self.adding.is_empty() {
             return;
@@ -146,8 +150,8 @@ impl<'a> WantedChange<'a> {
         }
     }
 
-    /// The eligible leader replicas that go with the ISR: while it is smaller than the minimum,
-    /// nothing is committed without it, so whoever was in sync when it shrank has every committed record.
+    /// Computes the ELR for the target ISR. The high watermark cannot advance below min ISR, so
+    /// replicas that leave the ISR then still have every committed record.
     fn eligible(&self) -> Replicas {
         let old = self.partition.elr();
         if !self.rules.elr_enabled {
@@ -168,7 +172,7 @@ impl<'a> WantedChange<'a> {
         });
         eligible.sort_unstable();
         eligible.dedup();
-        // The order means nothing; a record that changes nothing but the order is to be none.
+        // ELR order is irrelevant, so a mere reordering must not produce a record.
         let eligible: Replicas = eligible.into_iter().collect();
         match eligible.len() == old.len() && eligible.contains_all(old) {
             true => old.clone(),
@@ -188,8 +192,8 @@ impl<'a> WantedChange<'a> {
         let isr =
             changed(&election.isr, old.isr()).filter(|_| elr_enabled || !election.isr.is_empty());
         let isr_shrinks = isr.is_some() && !election.isr.contains_all(old.isr());
-        // The leader in the record, even the same one, raises the leader epoch: clients and replicas
-        // of a removed replica are to look again.
+        // Setting the leader, even to the same broker, bumps the leader epoch. After a replica is
+        // removed, this makes clients and followers refresh their metadata.
         let leads = election.leader != old.leader()
             || election.how.is_unclean()
             || !self.replicas.contains_all(old.replicas())

@@ -1,4 +1,4 @@
-//! Where the value of a config comes from.
+//! Config sources and inheritance.
 
 use std::borrow::Cow;
 
@@ -7,22 +7,22 @@ use klamm_metadata::config_keys::{ConfigKey, broker_key};
 
 use crate::View;
 
-/// Where a value comes from. The numbers are those of DescribeConfigs.
+/// The source of a config value. The discriminants are the DescribeConfigs wire codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ConfigSource {
-    /// It was set for the topic.
+    /// A dynamic topic config.
     Topic = 1,
-    /// It was set for the node.
+    /// A dynamic per-node config.
     Node = 2,
-    /// It was set for all nodes.
+    /// A dynamic cluster default.
     AllNodes = 3,
-    /// It is in the node's file.
+    /// The node's static configuration.
     File = 4,
-    /// Nobody has set it.
+    /// The built-in default.
     Default = 5,
-    /// It was set for the client metrics subscription.
+    /// A dynamic client metrics config.
     ClientMetrics = 7,
-    /// It was set for the group.
+    /// A dynamic group config.
     Group = 8,
 }
 
@@ -34,7 +34,7 @@ impl ConfigSource {
 }
 
 impl<'a> View<'a> {
-    /// What a source that is not the resource itself has for a key of nodes.
+    /// Looks up a node key in one source.
     pub(crate) fn node_value_of(&self, source: ConfigSource, name: &str) -> Option<&'a str> {
         let configs = self.image().configs();
         match source {
@@ -46,7 +46,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// What the node's file sets; an id has two names.
+    /// Looks up a static config. `broker.id` and `node.id` are synonyms.
     fn file_value(&self, name: &str) -> Option<&'a str> {
         let file = &self.config().properties;
         let other = match name {
@@ -59,8 +59,8 @@ impl<'a> View<'a> {
             .map(|value| &**value)
     }
 
-    /// The value of a topic or group that sets none, and where it comes from. `of_node` says what a
-    /// source has for a key of nodes.
+    /// The source and value that a topic or group inherits for `key`. `of_node` looks up a node key
+    /// in one source.
     pub(crate) fn inherited(
         &self,
         key: &ConfigKey,

@@ -1,4 +1,4 @@
-//! Changes of configs: what a request makes of them, and whether it may.
+//! Validates config changes and converts them to records.
 
 mod forwarding;
 mod requests;
@@ -23,21 +23,21 @@ pub(crate) use requests::{Request, authorize, guard, resource};
 
 use requests::kind_name;
 
-/// The longest value, in bytes: a record cannot carry more.
+/// The maximum value length that a record can encode, in bytes.
 const MAX_VALUE_LEN: usize = i16::MAX as usize;
 
-/// The config that says which log directories get no new replicas. It may be set by a broker for
-/// itself; who asks the controller may take directories from it only.
+/// The config that lists log directories closed to new replicas. Additions must go through the
+/// broker; a request sent directly to the controller may only remove directories.
 const CORDONED: &str = "cordoned.log.dirs";
 
 /// A change of one config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Op<'a> {
-    /// It gets a value, or none.
+    /// Sets the value, or deletes it if `None`.
     Set(Option<&'a str>),
-    /// Items are added to its list.
+    /// Adds items to a list.
     Append(&'a str),
-    /// Items are taken from its list.
+    /// Removes items from a list.
     Subtract(&'a str),
 }
 
@@ -94,15 +94,15 @@ impl<'a> Op<'a> {
 /// Where a change comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// A client of the controller.
+    /// A client connected directly to the controller.
     Direct,
-    /// A broker that has checked it.
+    /// A broker that validated and forwarded the request.
     Forwarded,
     /// The creation of the resource.
     Creation,
 }
 
-/// Changes of a request to several resources.
+/// Accumulates the config records of one request.
 pub(crate) struct ConfigChanges<'a> {
     view: View<'a>,
     origin: Origin,
@@ -118,14 +118,14 @@ impl<'a> ConfigChanges<'a> {
         }
     }
 
-    /// Changes some configs of a resource, all of them or none.
+    /// Atomically applies incremental changes to a resource.
     pub(crate) fn change(
         &mut self,
         resource: &ConfigResource,
         ops: &[(&str, Op<'_>)],
     ) -> Result<(), Refusal> {
         let mut records = Vec::new();
-        // Where a key is there twice, the last one counts.
+        // If a key is repeated, the last operation wins.
         let last: BTreeMap<&str, usize> = (0..).zip(ops).map(|(at, (key, _))| (*key, at)).collect();
         for (at, (key, op)) in ops.iter().enumerate() {
             if last.get(key) != Some(&at) {
@@ -133,7 +133,8 @@ impl<'a> ConfigChanges<'a> {
             }
             let old = stored(self.view, resource, key);
             let new = op.apply(resource, key, old)?;
-            // A node reads files again when its configs are set to what they are.
+            // Write unchanged node configs too, because that makes the node reload files such as
+            // key stores.
             if old != new.as_deref() || resource.kind == ConfigResourceKind::BROKER {
                 records.push(record(resource, key, new.as_deref()));
             }
@@ -141,7 +142,7 @@ impl<'a> ConfigChanges<'a> {
         self.take(resource, records)
     }
 
-    /// Gives a resource these configs instead of those that it has.
+    /// Replaces all configs of a resource.
     pub(crate) fn replace(
         &mut self,
         resource: &ConfigResource,
@@ -162,8 +163,8 @@ impl<'a> ConfigChanges<'a> {
         self.take(resource, records)
     }
 
-    /// The records of all changes. Who is eligible to lead is so by the old `min.insync.replicas`;
-    /// where that changes, nobody is any more.
+    /// Returns the records of all changes. Changing `min.insync.replicas` also clears the affected
+    /// ELRs, whose guarantee depends on the old value.
     pub(crate) fn into_records(self) -> Vec<Record> {
         let mut records = self.records;
         if !self.view.image().features().elr_enabled() {
@@ -272,7 +273,7 @@ impl<'a> ConfigChanges<'a> {
                  metadata.version >= 4.3-IV0",
             );
         }
-        // As in Apache Kafka, an empty item is one like others, and a value that is empty has one.
+        // As in Apache Kafka, empty items count, and an empty value contains one empty item.
         let items = |text: &str| -> BTreeSet<String> {
             text.split(',').map(|item| item.trim().to_owned()).collect()
         };
@@ -303,7 +304,7 @@ impl From<ConfigError> for Refusal {
     }
 }
 
-/// Whether a resource of this kind may have the name, for one that is only looked at.
+/// Validates the name of a topic resource.
 pub(crate) fn check_topic_name(name: &str) -> Result<(), Refusal> {
     match name {
         "" => Err(invalid("Default topic resources are not allowed.")),
@@ -350,7 +351,7 @@ fn invalid(text: impl Into<String>) -> Refusal {
     Refusal::new(ErrorCode::INVALID_REQUEST, text)
 }
 
-/// What a resource has, without keys of other releases: they are kept and mean nothing.
+/// A resource's configs, excluding keys unknown to this release, which are kept but ignored.
 pub(crate) fn supported<'a>(
     view: View<'a>,
     resource: &ConfigResource,
@@ -369,7 +370,7 @@ fn is_supported(kind: ConfigResourceKind, key: &str) -> bool {
     kind == ConfigResourceKind::BROKER || config_key(kind, key).is_some()
 }
 
-/// The items of a list as they are, and of its default where it has no value.
+/// The current items of a list config, falling back to its default.
 fn list(
     resource: &ConfigResource,
     key: &str,
@@ -380,7 +381,7 @@ fn list(
         ConfigResourceKind::TOPIC => {
             config_keys::config_key(resource.kind, key).map(|key| (key.kind, key.default))
         }
-        // As in Apache Kafka, a listener's own keys have no table.
+        // As in Apache Kafka, listener-prefixed keys have no known type here.
         ConfigResourceKind::BROKER => broker_key(key)
             .filter(|known| known.name == key)
             .map(|known| (known.kind, known.default)),
@@ -395,7 +396,7 @@ fn list(
     Ok(items.map(str::to_owned).collect())
 }
 
-/// The items of a change; as in Java, empty ones at the end are none.
+/// Splits on commas and drops trailing empty items, like Java's `String.split`.
 fn split(items: &str) -> Vec<String> {
     let kept = match items {
         "" => items,

@@ -1,3 +1,5 @@
+//! The ControllerRegistration handler.
+
 use std::collections::BTreeSet;
 
 use klamm_metadata::Record;
@@ -16,11 +18,11 @@ use crate::{Decision, View};
 #[cfg(test)]
 mod tests;
 
-/// The highest number of a security protocol.
+/// The highest valid security protocol id.
 const MAX_SECURITY_PROTOCOL: i16 = 3;
 
-/// Notes where a controller listens and which features it supports (KIP-919). The last registration
-/// of an id counts.
+/// Registers a controller's endpoints and supported features (KIP-919), replacing any earlier
+/// registration of its id.
 pub fn register_controller(
     view: &View<'_>,
     request: &ControllerRegistrationRequest,
@@ -48,7 +50,7 @@ fn register(view: &View<'_>, request: &ControllerRegistrationRequest) -> Result<
     for listener in &request.listeners {
         let text = match listener.security_protocol {
             0..=MAX_SECURITY_PROTOCOL if names.insert(&*listener.name) => continue,
-            0..=MAX_SECURITY_PROTOCOL => format!("listener {} is there twice", listener.name),
+            0..=MAX_SECURITY_PROTOCOL => format!("duplicate listener {}", listener.name),
             unknown => format!(
                 "Unknown security protocol {unknown} in listener {}",
                 listener.name
@@ -72,7 +74,7 @@ fn register(view: &View<'_>, request: &ControllerRegistrationRequest) -> Result<
     let record = RegisterControllerRecord {
         controller_id: request.controller_id,
         incarnation_id: request.incarnation_id,
-        // There is nothing left to migrate from.
+        // ZooKeeper migration is not supported.
         zk_migration_ready: false,
         end_points: end_points.collect(),
         features: features.collect(),

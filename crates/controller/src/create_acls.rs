@@ -1,3 +1,5 @@
+//! The CreateAcls handler.
+
 use core::net::{Ipv4Addr, Ipv6Addr};
 use std::collections::BTreeSet;
 
@@ -19,13 +21,13 @@ mod tests;
 pub struct CreateAcls<'a> {
     /// The request.
     pub request: &'a CreateAclsRequest,
-    /// Whether there is an authorizer, without which ACLs are of no use.
+    /// Whether an authorizer is configured. The ACL APIs require one.
     pub is_enabled: bool,
 }
 
 impl CreateAcls<'_> {
-    /// Decides every ACL on its own. One that is there already is created once more without a trace.
-    /// New ones get their ids from `ids`.
+    /// Processes each ACL independently. Creating an existing ACL succeeds without a record. `ids`
+    /// generates the ids of new ACLs.
     pub fn decide(
         &self,
         view: &View<'_>,
@@ -64,7 +66,7 @@ impl CreateAcls<'_> {
             let text = refusal.as_ref().map_or("", |refusal| &*refusal.text);
             results.push(AclCreationResult {
                 error_code: refusal.as_ref().map_or(0, |refusal| refusal.code.0),
-                // Where all is well Apache Kafka leaves the schema's default, an empty text.
+                // On success Apache Kafka sends the schema default, an empty string.
                 error_message: Some(text.into()),
                 ..Default::default()
             });
@@ -79,7 +81,7 @@ impl CreateAcls<'_> {
     }
 }
 
-/// Nothing is to be authorized.
+/// The error returned when no authorizer is configured.
 pub(crate) fn disabled() -> Refusal {
     Refusal::new(ErrorCode::SECURITY_DISABLED, "No Authorizer is configured.")
 }
@@ -127,7 +129,7 @@ fn check_principal(principal: &str) -> Result<(), Refusal> {
     }
 }
 
-/// Whether ACLs may name a host so: `*`, a name, an address, or a range of addresses.
+/// Validates an ACL host: `*`, a name, an IP address or a CIDR range.
 fn check_host(host: &str, allows_ranges: bool) -> Result<(), Refusal> {
     if host.is_empty() {
         return Err(invalid("Host pattern cannot be null or empty"));

@@ -1,3 +1,5 @@
+//! The CreatePartitions handler.
+
 use std::collections::BTreeSet;
 
 use klamm_metadata::{Place, Record, Replicas, Topic};
@@ -19,12 +21,12 @@ mod tests;
 pub struct CreatePartitions<'a> {
     /// The request.
     pub request: &'a CreatePartitionsRequest,
-    /// Whether the client may alter the topic with a name.
+    /// Whether the client may alter the named topic.
     pub may_alter: &'a dyn Fn(&str) -> bool,
 }
 
 impl CreatePartitions<'_> {
-    /// Decides every topic on its own; the records of all of them take effect together.
+    /// Validates each topic independently. The resulting records are applied atomically.
     pub fn decide(
         &self,
         view: &View<'_>,
@@ -35,17 +37,17 @@ impl CreatePartitions<'_> {
         let mut answered = BTreeSet::new();
         let mut results = Vec::with_capacity(topics.len());
         let mut records = Vec::new();
-        for asked in topics.iter().filter(|topic| answered.insert(&*topic.name)) {
-            let added = match repeated.contains(&*asked.name) {
+        for requested in topics.iter().filter(|topic| answered.insert(&*topic.name)) {
+            let added = match repeated.contains(&*requested.name) {
                 true => Err(Refusal::new(
                     ErrorCode::INVALID_REQUEST,
-                    "the name is there twice",
+                    "duplicate topic name",
                 )),
-                false => self.add(view, asked, &mut random, &mut records),
+                false => self.add(view, requested, &mut random, &mut records),
             };
             let refusal = added.err();
             results.push(CreatePartitionsTopicResult {
-                name: asked.name.clone(),
+                name: requested.name.clone(),
                 error_code: refusal.as_ref().map_or(0, |refusal| refusal.code.0),
                 error_message: refusal.map(|refusal| (&*refusal.text).into()),
                 ..Default::default()
@@ -66,30 +68,30 @@ impl CreatePartitions<'_> {
     fn add(
         &self,
         view: &View<'_>,
-        asked: &CreatePartitionsTopic,
+        requested: &CreatePartitionsTopic,
         random: &mut impl FnMut(usize) -> usize,
         records: &mut Vec<Record>,
     ) -> Result<(), Refusal> {
-        let name = &*asked.name;
+        let name = &*requested.name;
         if !(self.may_alter)(name) {
-            let text = "the client may not alter the topic";
+            let text = "not authorized to alter the topic";
             return Err(Refusal::new(ErrorCode::TOPIC_AUTHORIZATION_FAILED, text));
         }
         let topic = view.image().topics().by_name(name).ok_or_else(|| {
-            let text = format!("there is no topic {name}");
+            let text = format!("topic {name} does not exist");
             Refusal::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, text)
         })?;
         let first = topic.partition_count();
-        let wanted = usize::try_from(asked.count).unwrap_or(0);
+        let wanted = usize::try_from(requested.count).unwrap_or(0);
         let Some(more) = wanted.checked_sub(first).filter(|more| *more > 0) else {
             let text = format!(
-                "topic {name} has {first} partitions; {} are no more",
-                asked.count
+                "topic {name} has {first} partitions; the new count ({}) must be greater",
+                requested.count
             );
             return Err(Refusal::new(ErrorCode::INVALID_PARTITIONS, text));
         };
         check_size(view, records.len(), more)?;
-        let assignment = assignment(view, topic, asked, more, random)?;
+        let assignment = assignment(view, topic, requested, more, random)?;
         let mut added = Vec::with_capacity(more);
         for (index, replicas) in (first..).zip(assignment) {
             let place = Place {
@@ -97,7 +99,7 @@ impl CreatePartitions<'_> {
                 index: PartitionIndex(index as i32),
             };
             let partition = created(view, place, &replicas).ok_or_else(|| {
-                let code = match asked.assignments {
+                let code = match requested.assignments {
                     Some(_) => ErrorCode::INVALID_REPLICA_ASSIGNMENT,
                     None => ErrorCode::INVALID_REPLICATION_FACTOR,
                 };
@@ -110,11 +112,11 @@ impl CreatePartitions<'_> {
     }
 }
 
-/// The replicas of the new partitions: as many of each as the topic's first one has.
+/// Assigns replicas to the new partitions, using the replication factor of partition 0.
 fn assignment(
     view: &View<'_>,
     topic: &Topic,
-    asked: &CreatePartitionsTopic,
+    requested: &CreatePartitionsTopic,
     more: usize,
     random: &mut impl FnMut(usize) -> usize,
 ) -> Result<Vec<Replicas>, Refusal> {
@@ -122,12 +124,12 @@ fn assignment(
         .partitions()
         .next()
         .map_or(0, |(_, first)| first.replicas().len());
-    let Some(assignments) = &asked.assignments else {
+    let Some(assignments) = &requested.assignments else {
         return placed(view, topic.name(), more, factor as i32, random);
     };
     if assignments.len() != more {
         let count = assignments.len();
-        let text = format!("{count} assignments for {more} new partitions");
+        let text = format!("expected one assignment per new partition ({more}), got {count}");
         return Err(Refusal::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, text));
     }
     let chosen = assignments

@@ -1,3 +1,5 @@
+//! The CreateTopics handler.
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_metadata::config_keys::TOPIC_KEYS;
@@ -18,9 +20,9 @@ use crate::{Decision, View};
 #[cfg(test)]
 mod tests;
 
-/// The longest name of a topic, in characters.
+/// The maximum topic name length, in characters.
 const MAX_NAME_LEN: usize = 249;
-/// The topic of the metadata log, which is none of the cluster's.
+/// The reserved topic name of the metadata log.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// A request to create topics.
@@ -28,15 +30,15 @@ const METADATA_TOPIC: &str = "__cluster_metadata";
 pub struct CreateTopics<'a> {
     /// The request.
     pub request: &'a CreateTopicsRequest,
-    /// Whether the client may create the topic with a name.
+    /// Whether the client may create the named topic.
     pub may_create: &'a dyn Fn(&str) -> bool,
-    /// Whether the client may see the configs of the topic with a name.
+    /// Whether the client may describe the named topic's configs.
     pub may_describe_configs: &'a dyn Fn(&str) -> bool,
 }
 
 impl CreateTopics<'_> {
-    /// Decides every topic on its own; the records of all of them take effect together. New topics
-    /// get their ids from `ids`, and their places by chance.
+    /// Validates each topic independently. The resulting records are applied atomically. `ids`
+    /// generates topic ids, and `random` drives replica placement.
     pub fn decide(
         &self,
         view: &View<'_>,
@@ -50,14 +52,14 @@ impl CreateTopics<'_> {
         let mut results = Vec::with_capacity(topics.len());
         let mut records = Vec::new();
         for topic in topics {
-            // A repeated name is answered once.
+            // Duplicates get a single result.
             if !answered.insert(&*topic.name) {
                 continue;
             }
             let created = match repeated.contains(&*topic.name) {
                 true => Err(Refusal::new(
                     ErrorCode::INVALID_REQUEST,
-                    "the name is there twice",
+                    "duplicate topic name",
                 )),
                 false => match made.get(&unified(&topic.name)) {
                     Some(other) => Err(collision(&topic.name, other)),
@@ -96,15 +98,15 @@ impl CreateTopics<'_> {
     ) -> Result<CreatableTopicResult, Refusal> {
         let name = &*topic.name;
         if name == METADATA_TOPIC {
-            let text = "the topic is the metadata log's";
+            let text = "the topic name is reserved for the metadata log";
             return Err(Refusal::new(ErrorCode::INVALID_REQUEST, text));
         }
         if !(self.may_create)(name) {
-            let text = "the client may not create the topic";
+            let text = "not authorized to create the topic";
             return Err(Refusal::new(ErrorCode::TOPIC_AUTHORIZATION_FAILED, text));
         }
         if view.image().topics().by_name(name).is_some() {
-            let text = format!("topic {name} exists");
+            let text = format!("topic {name} already exists");
             return Err(Refusal::new(ErrorCode::TOPIC_ALREADY_EXISTS, text));
         }
         check_name(name)?;
@@ -143,7 +145,7 @@ impl CreateTopics<'_> {
         let result = CreatableTopicResult {
             name: topic.name.clone(),
             topic_id: id,
-            // The schema's default is an empty text.
+            // The schema default is an empty string, not null.
             error_message: None,
             ..Default::default()
         };
@@ -218,13 +220,13 @@ fn partitions(
     if !topic.assignments.is_empty() {
         if topic.replication_factor != -1 || topic.num_partitions != -1 {
             let text =
-                "with an assignment, the replication factor and the number of partitions are -1";
+                "with a manual assignment, replication factor and partition count must be -1";
             return refuse(ErrorCode::INVALID_REQUEST, text);
         }
         check_size(view, records, topic.assignments.len())?;
         return assigned(view, topic, id);
     }
-    let wanted = |asked: i32, default: i32| if asked == -1 { default } else { asked };
+    let wanted = |requested: i32, default: i32| if requested == -1 { default } else { requested };
     let config = view.config();
     let factor = topic.replication_factor.into();
     let factor = wanted(factor, config.default_replication_factor.into());
@@ -248,7 +250,7 @@ fn partitions(
     placed.collect()
 }
 
-/// The partitions of a topic whose assignment the client chose.
+/// Builds the partition records for a manual assignment.
 fn assigned(
     view: &View<'_>,
     topic: &CreatableTopic,
@@ -268,7 +270,7 @@ fn assigned(
     let numbered = (0..).zip(assigned).map(|(expected, (index, replicas))| {
         if expected != index {
             return Err(refuse(
-                "partitions are numbered from 0 without a gap".into(),
+                "partition indexes must be consecutive and start at 0".into(),
             ));
         }
         let place = place(id, index as usize);
@@ -285,12 +287,12 @@ fn place(topic: Uuid, index: usize) -> Place {
     }
 }
 
-/// Whether a topic may have this name.
+/// Whether `name` is a valid topic name.
 pub fn is_topic_name(name: &str) -> bool {
     check_name(name).is_ok()
 }
 
-/// The same, with the reason where it may not. The texts are Kafka's.
+/// Validates a topic name. The error messages match Kafka's.
 pub(crate) fn check_name(name: &str) -> Result<(), Refusal> {
     let is_legal = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     let text = match name {
@@ -310,11 +312,11 @@ pub(crate) fn check_name(name: &str) -> Result<(), Refusal> {
 }
 
 fn collision(name: &str, other: &str) -> Refusal {
-    let text = format!("{name} differs from topic {other} in '.' and '_' only");
+    let text = format!("{name} collides with topic {other}: they differ only in '.' and '_'");
     Refusal::new(ErrorCode::INVALID_TOPIC_EXCEPTION, text)
 }
 
-/// What metrics make of a name.
+/// Normalizes a topic name as in metric names.
 fn unified(name: &str) -> String {
     name.replace('.', "_")
 }

@@ -1,75 +1,77 @@
+//! Handler results and leader change reasons.
+
 use klamm_metadata::{Place, Record};
 use klamm_protocol::{BrokerId, LeaderEpoch};
 
 use crate::{Change, How};
 
-/// What a handler decides: records to append, and what to answer once they are committed.
+/// A handler's result: records to append, and the response to send once they are committed.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Decision<R> {
     /// The records, in order. They take effect when they are applied to the image.
     pub records: Vec<Record>,
-    /// Whether all records must take effect or none: a log that cannot take them in one batch puts
-    /// them in a transaction.
+    /// Whether the records must be applied atomically. If they exceed one batch, the caller must
+    /// wrap them in a transaction.
     pub atomic: bool,
-    /// The answer.
+    /// The response.
     pub response: R,
-    /// Every change of a leader that the records bring, with its reason: for logs and metrics.
+    /// The leader changes that the records cause, for logs and metrics.
     pub leader_changes: Vec<LeaderChange>,
 }
 
-/// A change of a leader, or a new leader epoch of the same one.
+/// A leader change, or a leader epoch bump with the same leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaderChange {
     /// The partition.
     pub place: Place,
-    /// Who led; [`BrokerId::NONE`] for nobody.
+    /// The previous leader, or [`BrokerId::NONE`].
     pub from: BrokerId,
-    /// Who leads; [`BrokerId::NONE`] for nobody.
+    /// The new leader, or [`BrokerId::NONE`].
     pub to: BrokerId,
-    /// The leader epoch from now on.
+    /// The new leader epoch.
     pub epoch: LeaderEpoch,
-    /// How the leader came to lead.
+    /// The rule by which the leader was selected.
     pub how: How,
-    /// Why there was an election.
+    /// The reason for a leader change.
     pub why: Why,
 }
 
-/// Why leaders change.
+/// The reason for a leader change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Why {
-    /// A client asked for the preferred leader.
+    /// A client requested a preferred leader election.
     PreferredRequested,
-    /// A client asked for an unclean election.
+    /// A client requested an unclean election.
     UncleanRequested,
-    /// A broker was not heard of for the length of a session.
+    /// A broker's session expired.
     SessionTimedOut,
-    /// A broker has lost its connections and did not come back.
+    /// A broker lost its connections and did not reconnect in time.
     ConnectionLost,
     /// A broker asked to be fenced.
     FenceRequested,
-    /// A broker hands over its partitions before it stops.
+    /// A broker is in controlled shutdown.
     ControlledShutdown,
     /// A broker has stopped.
     Stopped,
     /// A broker was unfenced: partitions without a leader may have one again.
     Unfenced,
-    /// A new run of a broker that had stopped cleanly registered.
+    /// A broker registered again after a clean shutdown.
     NewIncarnation,
-    /// A new run of a broker registered, and what it had not written to its disk may be lost.
+    /// A broker registered again after an unclean shutdown and may have lost unflushed records.
     UncleanShutdown,
     /// A broker was unregistered.
     Unregistered,
     /// A log directory of a broker has failed.
     DirectoryFailed,
-    /// A broker named the log directory of a replica.
+    /// A broker assigned a replica to a log directory.
     DirectoryAssigned,
-    /// The controller gives the lead back to preferred leaders.
+    /// Automatic preferred leader rebalancing ran.
     Rebalance,
     /// The topic allows unclean elections, and the partition has no leader.
     UncleanAllowed,
-    /// A leader changed the ISR: other brokers are to know at once where an old version needs it.
+    /// A leader changed the ISR, which bumps the leader epoch on old metadata versions.
     IsrChanged,
-    /// A reassignment was begun, has ended or was cancelled.
+    /// A reassignment was started, completed or cancelled.
     Reassignment,
 }
 
@@ -120,7 +122,7 @@ impl Why {
 }
 
 impl<R> Decision<R> {
-    /// A decision that changes nothing.
+    /// Creates a decision with a response and no records.
     pub fn answer(response: R) -> Self {
         Self {
             records: Vec::new(),
@@ -130,7 +132,7 @@ impl<R> Decision<R> {
         }
     }
 
-    /// The same decision with another answer.
+    /// Maps the response, keeping the records.
     pub(crate) fn map<S>(self, answer: impl FnOnce(R) -> S) -> Decision<S> {
         Decision {
             records: self.records,
@@ -140,13 +142,13 @@ impl<R> Decision<R> {
         }
     }
 
-    /// Takes over what another decision has but its answer.
+    /// Appends the records and leader changes of another decision.
     pub(crate) fn absorb(&mut self, other: Decision<()>) {
         self.records.extend(other.records);
         self.leader_changes.extend(other.leader_changes);
     }
 
-    /// Takes a partition's change into the decision.
+    /// Adds a partition change to the decision.
     pub(crate) fn change(
         &mut self,
         place: Place,

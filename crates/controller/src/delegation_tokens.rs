@@ -1,5 +1,5 @@
-//! Delegation tokens (KIP-48): what a client proves who it is with in another's name. A token's HMAC is
-//! made of its id and the cluster's secret key, and is not stored.
+//! Delegation tokens (KIP-48), which let a client authenticate on a user's behalf. A token's HMAC
+//! is derived from its id and the cluster's secret key, and is not stored.
 
 mod create;
 mod describe;
@@ -26,24 +26,24 @@ pub use describe::DescribeDelegationToken;
 
 /// The type of principals that may renew tokens.
 const USER: &str = "User";
-/// What stands for no time.
+/// The sentinel for an absent timestamp.
 const NO_TIMESTAMP: i64 = -1;
-/// How many tokens are removed at a time once they have expired.
+/// The maximum number of expired tokens removed in one pass.
 const MAX_REMOVED_AT_A_TIME: usize = 1000;
 
-/// What the node's configuration says of delegation tokens.
+/// The node's delegation token settings.
 #[derive(Clone, PartialEq, Eq)]
 pub struct DelegationTokenConfig {
-    /// `delegation.token.secret.key`; there are no tokens without one.
+    /// `delegation.token.secret.key`. Tokens are disabled if it is unset.
     pub secret_key: Option<Box<str>>,
-    /// `delegation.token.max.lifetime.ms`: how long a token may live at most.
+    /// `delegation.token.max.lifetime.ms`: a token's maximum lifetime.
     pub max_lifetime_ms: i64,
-    /// `delegation.token.expiry.time.ms`: how long it lives until it is renewed.
+    /// `delegation.token.expiry.time.ms`: how long a token is valid without renewal.
     pub expiry_time_ms: i64,
 }
 
 impl DelegationTokenConfig {
-    /// Kafka's defaults: no tokens; a week, and a day until a token is to be renewed.
+    /// Kafka's defaults: tokens disabled, a maximum lifetime of one week, and expiry after one day.
     pub fn new() -> Self {
         const DAY_MS: i64 = 24 * 60 * 60 * 1000;
         Self {
@@ -58,7 +58,7 @@ impl DelegationTokenConfig {
         Some(Bytes::copy_from_slice(&mac.into_bytes()))
     }
 
-    /// Whether this is the HMAC of a token; how long that takes tells nothing of it.
+    /// Verifies a token's HMAC in constant time.
     fn is_hmac_of(&self, token_id: &str, hmac: &[u8]) -> bool {
         self.mac(token_id)
             .is_some_and(|mac| mac.verify_slice(hmac).is_ok())
@@ -67,7 +67,7 @@ impl DelegationTokenConfig {
     fn mac(&self, token_id: &str) -> Option<Hmac<Sha512>> {
         let key = self.secret_key.as_ref()?;
         let mac = Hmac::<Sha512>::new_from_slice(key.as_bytes());
-        let mac = mac.expect("a key may have any length");
+        let mac = mac.expect("HMAC accepts keys of any length");
         Some(mac.chain_update(token_id.as_bytes()))
     }
 }
@@ -79,7 +79,7 @@ impl Default for DelegationTokenConfig {
 }
 
 impl std::fmt::Debug for DelegationTokenConfig {
-    /// Leaves the key out.
+    /// Omits the secret key.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let mut debug = f.debug_struct("DelegationTokenConfig");
         debug
@@ -89,14 +89,14 @@ impl std::fmt::Debug for DelegationTokenConfig {
     }
 }
 
-/// Who asks, when, and whether it may ask at all.
+/// The sender and time of a token request.
 #[derive(Clone, Copy, Debug)]
 pub struct TokenRequester<'a> {
     /// The client's principal, such as `User:alice`.
     pub principal: &'a str,
-    /// Whether it has proved who it is by more than a token.
+    /// Whether the client authenticated by means other than a delegation token.
     pub is_allowed: bool,
-    /// Now, in milliseconds since 1970.
+    /// The current time in Unix milliseconds.
     pub now_ms: i64,
 }
 
@@ -114,12 +114,12 @@ pub fn renew_delegation_token(
         }
         check_renewer(token, requester)?;
         let period = match request.renew_period_ms {
-            asked @ 1.. => asked.min(config.expiry_time_ms),
+            requested @ 1.. => requested.min(config.expiry_time_ms),
             _ => config.expiry_time_ms,
         };
         let until = requester.now_ms.saturating_add(period);
         let until = until.min(token.max_timestamp_ms);
-        Ok((until, until_record(id, token, until)))
+        Ok((until, expiry_record(id, token, until)))
     };
     let answer = |error_code: i16, expiry_timestamp_ms| RenewDelegationTokenResponse {
         error_code,
@@ -132,7 +132,7 @@ pub fn renew_delegation_token(
     }
 }
 
-/// Ends a token, at once or earlier than it would, for its owner or one of its renewers.
+/// Expires a token immediately or after the requested period, for its owner or a renewer.
 pub fn expire_delegation_token(
     view: &View<'_>,
     request: &ExpireDelegationTokenRequest,
@@ -152,7 +152,7 @@ pub fn expire_delegation_token(
             .now_ms
             .saturating_add(request.expiry_time_period_ms);
         let until = until.min(token.max_timestamp_ms);
-        Ok((until, until_record(id, token, until)))
+        Ok((until, expiry_record(id, token, until)))
     };
     let answer = |error_code: i16, expiry_timestamp_ms| ExpireDelegationTokenResponse {
         error_code,
@@ -165,7 +165,7 @@ pub fn expire_delegation_token(
     }
 }
 
-/// Removes tokens that have expired, and says whether there are more of them.
+/// Removes a batch of expired tokens. The response is whether more remain.
 pub fn remove_expired_tokens(view: &View<'_>, now_ms: i64) -> Decision<bool> {
     let tokens = view.image().delegation_tokens().iter();
     let mut expired = tokens.filter(|(_, token)| has_expired(token, now_ms));
@@ -189,7 +189,7 @@ fn find<'a>(
     found.ok_or(ErrorCode::DELEGATION_TOKEN_NOT_FOUND)
 }
 
-/// Whether there are tokens, and for this client.
+/// Checks that tokens are enabled and that the client may send token requests.
 fn check_requests(
     view: &View<'_>,
     requester: &TokenRequester<'_>,
@@ -219,7 +219,7 @@ fn has_expired(token: &DelegationToken, now_ms: i64) -> bool {
     token.max_timestamp_ms < now_ms || token.expiration_timestamp_ms < now_ms
 }
 
-/// The time in the answer to a request that failed: Kafka tells those that it does not look at at all.
+/// The timestamp in an error response. Kafka sends -1 if the request is not allowed, else 0.
 fn timestamp_of(code: ErrorCode) -> i64 {
     match code {
         ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED => NO_TIMESTAMP,
@@ -227,7 +227,7 @@ fn timestamp_of(code: ErrorCode) -> i64 {
     }
 }
 
-fn until_record(id: &str, token: &DelegationToken, until_ms: i64) -> Record {
+fn expiry_record(id: &str, token: &DelegationToken, until_ms: i64) -> Record {
     DelegationTokenRecord {
         owner: (&*token.owner).into(),
         requester: (&*token.requester).into(),

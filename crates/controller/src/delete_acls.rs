@@ -1,3 +1,5 @@
+//! The DeleteAcls handler.
+
 use std::collections::BTreeSet;
 
 use klamm_metadata::{Acl, AclFilter, UnknownFilter, WireFilter};
@@ -21,12 +23,13 @@ mod tests;
 pub struct DeleteAcls<'a> {
     /// The request.
     pub request: &'a DeleteAclsRequest,
-    /// Whether there is an authorizer, without which ACLs are of no use.
+    /// Whether an authorizer is configured. The ACL APIs require one.
     pub is_enabled: bool,
 }
 
 impl DeleteAcls<'_> {
-    /// Decides every filter on its own: what two of them mean is deleted once, and is in both answers.
+    /// Processes each filter independently. An ACL that matches several filters is deleted once and
+    /// appears in each result.
     pub fn decide(&self, view: &View<'_>) -> Decision<DeleteAclsResponse> {
         let mut removed = BTreeSet::new();
         let mut results = Vec::with_capacity(self.request.filters.len());
@@ -85,7 +88,7 @@ impl DeleteAcls<'_> {
     }
 }
 
-/// Why a filter is none.
+/// The error for a filter with an unknown code.
 pub(crate) fn unknown(part: UnknownFilter) -> Refusal {
     let text = match part {
         UnknownFilter::Pattern => "Unknown patternFilter.",
@@ -103,7 +106,7 @@ fn matching(acl: &Acl) -> DeleteAclsMatchingAcl {
         host: (&*acl.host).into(),
         operation: acl.operation.to_wire(),
         permission_type: acl.permission.to_wire(),
-        // The schema's default is an empty text.
+        // The schema default is an empty string, not null.
         error_message: None,
         ..Default::default()
     }

@@ -1,3 +1,5 @@
+//! The DeleteTopics handler.
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_metadata::Topic;
@@ -18,13 +20,13 @@ mod tests;
 pub struct DeleteTopics<'a> {
     /// The request.
     pub request: &'a DeleteTopicsRequest,
-    /// Whether the client may see the topic with a name.
+    /// Whether the client may describe the named topic.
     pub may_describe: &'a dyn Fn(&str) -> bool,
-    /// Whether the client may delete the topic with a name.
+    /// Whether the client may delete the named topic.
     pub may_delete: &'a dyn Fn(&str) -> bool,
 }
 
-/// What a client calls a topic.
+/// How a request identifies a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Named<'a> {
     Name(&'a str),
@@ -45,8 +47,8 @@ impl<'a> Named<'a> {
 }
 
 impl DeleteTopics<'_> {
-    /// Decides every topic on its own; the records of all of them take effect together. Nothing in
-    /// the answer tells a client of a topic that it may not see.
+    /// Validates each topic independently. The resulting records are applied atomically. The
+    /// response does not reveal topics that the client may not describe.
     pub fn decide(&self, view: &View<'_>) -> Decision<DeleteTopicsResponse> {
         let names = self
             .request
@@ -76,11 +78,11 @@ impl DeleteTopics<'_> {
         let mut decision = Decision::answer(DeleteTopicsResponse::default());
         for (named, decided) in decided {
             let result = match (named, &decided) {
-                // One that is named both ways is deleted by neither, and answered once.
+                // A topic listed both by name and by id is not deleted, and gets one result.
                 (Named::Name(_), Ok(topic)) if by_id.contains(&topic.id()) => {
                     DeletableTopicResult {
                         error_code: ErrorCode::INVALID_REQUEST.0,
-                        error_message: Some("the topic is given by name and by id".into()),
+                        error_message: Some("the topic is listed both by name and by id".into()),
                         ..self.result(view, named, &decided)
                     }
                 }
@@ -108,9 +110,9 @@ impl DeleteTopics<'_> {
     ) -> Result<&'t Topic, Refusal> {
         let found = find(view, named);
         match named {
-            Named::Neither => Err(invalid("neither a name nor an id is given")),
-            Named::Both(..) => Err(invalid("a name and an id are given")),
-            Named::Name(_) | Named::Id(_) if count > 1 => Err(invalid("the topic is there twice")),
+            Named::Neither => Err(invalid("a topic name or id is required")),
+            Named::Both(..) => Err(invalid("specify a topic name or id, not both")),
+            Named::Name(_) | Named::Id(_) if count > 1 => Err(invalid("duplicate topic")),
             Named::Name(name) => self.check_name(name, found),
             Named::Id(_) => self.check_id(found),
         }
@@ -121,7 +123,7 @@ impl DeleteTopics<'_> {
             return Err(unauthorized());
         }
         let unknown = || {
-            let text = format!("there is no topic {name}");
+            let text = format!("topic {name} does not exist");
             Refusal::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, text)
         };
         let topic = found.ok_or_else(unknown)?;
@@ -133,7 +135,7 @@ impl DeleteTopics<'_> {
     }
 
     fn check_id<'t>(&self, found: Option<&'t Topic>) -> Result<&'t Topic, Refusal> {
-        let unknown = || Refusal::new(ErrorCode::UNKNOWN_TOPIC_ID, "there is no topic with the id");
+        let unknown = || Refusal::new(ErrorCode::UNKNOWN_TOPIC_ID, "unknown topic id");
         let topic = found.ok_or_else(unknown)?;
         if (self.may_delete)(topic.name()) {
             Ok(topic)
@@ -153,7 +155,7 @@ impl DeleteTopics<'_> {
             (_, Ok(topic)) => (Some(topic.name()), topic.id()),
             (Named::Name(name), _) => (Some(name), Uuid::ZERO),
             (Named::Both(name, id), _) => (Some(name), id),
-            // The name of a topic given by id is for those who may see it.
+            // Reveal the name only if the client may describe the topic.
             (Named::Id(id), Err(refusal)) => {
                 let is_found = refusal.code == ErrorCode::TOPIC_AUTHORIZATION_FAILED;
                 (visible.filter(|_| is_found).map(Topic::name), id)
@@ -184,6 +186,6 @@ fn invalid(text: &str) -> Refusal {
 }
 
 fn unauthorized() -> Refusal {
-    let text = "the client may not delete the topic";
+    let text = "not authorized to delete the topic";
     Refusal::new(ErrorCode::TOPIC_AUTHORIZATION_FAILED, text)
 }

@@ -1,3 +1,5 @@
+//! The DescribeAcls handler.
+
 use std::collections::BTreeMap;
 
 use klamm_metadata::{Acl, AclFilter, WireFilter};
@@ -13,17 +15,17 @@ use crate::refusal::Refusal;
 #[cfg(test)]
 mod tests;
 
-/// A request to see ACLs.
+/// A request to describe ACLs.
 #[derive(Clone, Copy, Debug)]
 pub struct DescribeAcls<'a> {
     /// The request.
     pub request: &'a DescribeAclsRequest,
-    /// Whether there is an authorizer, without which ACLs are of no use.
+    /// Whether an authorizer is configured. The ACL APIs require one.
     pub is_enabled: bool,
 }
 
 impl DescribeAcls<'_> {
-    /// The ACLs that the client means, resource by resource.
+    /// Returns the matching ACLs, grouped by resource.
     pub fn answer(&self, view: &View<'_>) -> DescribeAclsResponse {
         match self.resources(view) {
             Ok(resources) => DescribeAclsResponse {

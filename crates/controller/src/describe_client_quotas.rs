@@ -1,3 +1,5 @@
+//! The DescribeClientQuotas handler.
+
 use std::collections::BTreeMap;
 
 use klamm_metadata::QuotaEntity;
@@ -17,15 +19,15 @@ mod tests;
 /// How a name of an entity is compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Match<'a> {
-    /// It is this one.
+    /// Matches this exact name.
     Exact(&'a str),
-    /// It is the default of its type.
+    /// Matches the default entity.
     Default,
-    /// It is any, or the default.
+    /// Matches any name, including the default entity.
     Any,
 }
 
-/// Tells quotas (KIP-546).
+/// Handles DescribeClientQuotas (KIP-546).
 pub fn describe_client_quotas(
     view: &View<'_>,
     request: &DescribeClientQuotasRequest,

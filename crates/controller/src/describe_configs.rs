@@ -1,3 +1,5 @@
+//! The DescribeConfigs handler.
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_metadata::config_keys::{
@@ -20,17 +22,17 @@ use crate::refusal::Refusal;
 #[cfg(test)]
 mod tests;
 
-/// A request to see configs, answered by the controller itself: of its own node, all nodes, topics,
-/// groups and client metrics. What it is for is not told of any config.
+/// A request to describe the configs of the local node, the cluster defaults, topics, groups or
+/// client metrics. Config documentation is never returned.
 #[derive(Clone, Copy)]
 pub struct DescribeConfigs<'a> {
     /// The request.
     pub request: &'a DescribeConfigsRequest,
-    /// Whether the client may see the configs of the resource with a kind and name.
+    /// Whether the client may describe the configs of the given resource.
     pub may_describe: &'a dyn Fn(ResourceType, &str) -> bool,
 }
 
-/// One config of an answer, before its synonyms are left out.
+/// A config entry with all its synonyms, whether or not they were requested.
 struct Described {
     name: SmallString,
     value: Option<String>,
@@ -40,22 +42,22 @@ struct Described {
 }
 
 impl DescribeConfigs<'_> {
-    /// Answers for every resource on its own, in the request's order.
+    /// Processes each resource independently. Results are in request order.
     pub fn answer(&self, view: &View<'_>) -> DescribeConfigsResponse {
-        let results = self.request.resources.iter().map(|asked| {
-            let described = self.describe(view, asked);
+        let results = self.request.resources.iter().map(|requested| {
+            let described = self.describe(view, requested);
             let refusal = described.as_ref().err();
             DescribeConfigsResult {
                 error_code: refusal.map_or(0, |refusal| refusal.code.0),
-                // Where all is well Apache Kafka leaves the schema's default, an empty text.
+                // On success Apache Kafka sends the schema default, an empty string.
                 error_message: match refusal {
                     None => Some("".into()),
                     Some(refusal) => Some(&*refusal.text)
                         .filter(|text| !text.is_empty())
                         .map(Into::into),
                 },
-                resource_type: asked.resource_type,
-                resource_name: asked.resource_name.clone(),
+                resource_type: requested.resource_type,
+                resource_name: requested.resource_name.clone(),
                 configs: described.unwrap_or_default(),
                 ..Default::default()
             }
@@ -69,10 +71,10 @@ impl DescribeConfigs<'_> {
     fn describe(
         &self,
         view: &View<'_>,
-        asked: &DescribeConfigsResource,
+        requested: &DescribeConfigsResource,
     ) -> Result<Vec<DescribeConfigsResourceResult>, Refusal> {
-        let kind = ConfigResourceKind(asked.resource_type);
-        let name = &*asked.resource_name;
+        let kind = ConfigResourceKind(requested.resource_type);
+        let name = &*requested.resource_name;
         let guarded = match kind {
             ConfigResourceKind::BROKER_LOGGER => ConfigResourceKind::BROKER,
             kind => kind,
@@ -98,7 +100,7 @@ impl DescribeConfigs<'_> {
             ConfigResourceKind::CLIENT_METRICS => client_metrics(view, name)?,
             _ => group(view, name)?,
         };
-        let wanted = asked.configuration_keys.as_deref().unwrap_or_default();
+        let wanted = requested.configuration_keys.as_deref().unwrap_or_default();
         let is_wanted = |described: &Described| {
             wanted.is_empty() || wanted.iter().any(|key| **key == *described.name)
         };
@@ -134,7 +136,7 @@ impl DescribeConfigs<'_> {
 fn topic(view: &View<'_>, name: &str) -> Result<Vec<Described>, Refusal> {
     check_name(name)?;
     if view.image().topics().by_name(name).is_none() {
-        // Kafka says no more than that.
+        // Kafka sends no message with this error.
         return Err(Refusal::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, ""));
     }
     let resource = ConfigResource::topic(name);
@@ -154,7 +156,7 @@ fn group(view: &View<'_>, name: &str) -> Result<Vec<Described>, Refusal> {
     };
     let mut described = described(view, GROUP_KEYS, &resource, ConfigSource::Group, of_node);
     for config in &mut described {
-        // The first assignor is the one that holds where none is named.
+        // The first configured assignor is the default.
         if &*config.name == "streams.assignor.name" && config.value.is_none() {
             let assignors = view.node_value("group.streams.assignors");
             let assignors =
@@ -188,8 +190,8 @@ fn client_metrics(view: &View<'_>, name: &str) -> Result<Vec<Described>, Refusal
     ))
 }
 
-/// Every key of a table, and whatever else is set, in the order of the names. `of_node` names the key
-/// of nodes that a key's value is taken from.
+/// Describes the keys in `table` and any others that are set, sorted by name. `of_node` maps a key
+/// to the node key that it inherits from.
 fn described(
     view: &View<'_>,
     table: &'static [ConfigKey],
@@ -230,7 +232,7 @@ fn described(
     all.into_iter().map(describe).collect()
 }
 
-/// The value of a key as Kafka writes it, or of what it inherits.
+/// The key's own or inherited value, in Kafka's canonical format.
 fn canonical(view: &View<'_>, key: &'static ConfigKey, own: Option<&str>) -> Option<String> {
     let inherited = || view.inherited(key, node_value).1;
     let text = own.map_or_else(inherited, |own| Some(own.into()))?;
@@ -240,13 +242,13 @@ fn canonical(view: &View<'_>, key: &'static ConfigKey, own: Option<&str>) -> Opt
     })
 }
 
-/// What is set for all nodes.
+/// Describes the dynamic cluster defaults.
 fn all_nodes(view: &View<'_>) -> Vec<Described> {
     let configs = view.image().configs();
     let resource = ConfigResource::all_nodes();
     let set = configs
         .values(&resource)
-        .filter(|(name, value)| is_taken(name, value));
+        .filter(|(name, value)| is_valid_dynamic(name, value));
     let described = set.map(|(name, value)| {
         let synonyms = node_synonyms(view, name, &BrokerKey::synonyms(name));
         let source = ConfigSource::AllNodes.to_wire();
@@ -264,13 +266,13 @@ fn all_nodes(view: &View<'_>) -> Vec<Described> {
     described.collect()
 }
 
-/// What holds for the controller's own node.
+/// Describes the local node's effective configuration.
 fn own_node(view: &View<'_>) -> Vec<Described> {
     let configs = view.image().configs();
     let own = ConfigResource::node(view.config().node_id);
     let all = ConfigResource::all_nodes();
     let dynamic = configs.values(&own).chain(configs.values(&all));
-    let dynamic = dynamic.filter(|(name, value)| is_taken(name, value));
+    let dynamic = dynamic.filter(|(name, value)| is_valid_dynamic(name, value));
     let file = view.config().properties.keys().map(|name| &**name);
     let listed = broker_keys()
         .filter(|key| !key.internal)
@@ -296,7 +298,7 @@ fn own_node(view: &View<'_>) -> Vec<Described> {
     described.collect()
 }
 
-/// The value of a node. What is changed by one of its names is no more what the file says by another.
+/// The effective value of a node key. A dynamic value for any synonym hides the static value.
 fn held<'a>(view: &View<'a>, name: &str, synonyms: &[&str]) -> Option<&'a str> {
     let [node, all_nodes, file, default] = NODE_SOURCES;
     let of = |source, name| node_value(view, source, name);
@@ -309,7 +311,7 @@ fn held<'a>(view: &View<'a>, name: &str, synonyms: &[&str]) -> Option<&'a str> {
     dynamic.or_else(of_file).or_else(|| of(default, name))
 }
 
-/// Where values of nodes come from, the closest first.
+/// The sources of node configs, in order of precedence.
 const NODE_SOURCES: [ConfigSource; 4] = [
     ConfigSource::Node,
     ConfigSource::AllNodes,
@@ -317,8 +319,8 @@ const NODE_SOURCES: [ConfigSource; 4] = [
     ConfigSource::Default,
 ];
 
-/// Everything that is set for the names of a key of nodes. As in Apache Kafka, what is set by another
-/// name counts from the first that is set by its own on.
+/// Lists the values of a node key's synonyms by precedence. As in Apache Kafka, entries before the
+/// first one named `main` are dropped.
 fn node_synonyms(view: &View<'_>, main: &str, names: &[&str]) -> Vec<DescribeConfigsSynonym> {
     let set = NODE_SOURCES.iter().flat_map(|source| {
         names.iter().filter_map(|name| {
@@ -329,19 +331,19 @@ fn node_synonyms(view: &View<'_>, main: &str, names: &[&str]) -> Vec<DescribeCon
     set.skip_while(|set| *set.name != *main).collect()
 }
 
-/// What a source has for a key of nodes. A node takes no dynamic value that it could not use.
+/// Looks up a node key in one source, ignoring invalid dynamic values.
 fn node_value<'a>(view: &View<'a>, source: ConfigSource, name: &str) -> Option<&'a str> {
     let value = view.node_value_of(source, name)?;
     let is_dynamic = matches!(source, ConfigSource::Node | ConfigSource::AllNodes);
-    (!is_dynamic || is_taken(name, value)).then_some(value)
+    (!is_dynamic || is_valid_dynamic(name, value)).then_some(value)
 }
 
-/// As in Apache Kafka, a listener's own key counts as one that cannot be changed.
+/// As in Apache Kafka, listener-prefixed keys are reported as read-only.
 fn is_read_only(name: &str) -> bool {
     broker_key(name).is_none_or(|key| !key.dynamic || key.name != name)
 }
 
-fn is_taken(name: &str, value: &str) -> bool {
+fn is_valid_dynamic(name: &str, value: &str) -> bool {
     broker_key(name).is_none_or(|key| key.dynamic && key.parse(value).is_ok())
 }
 

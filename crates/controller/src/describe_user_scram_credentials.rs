@@ -1,3 +1,5 @@
+//! The DescribeUserScramCredentials handler.
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::ErrorCode;
@@ -12,7 +14,8 @@ use crate::assignment::repeated;
 #[cfg(test)]
 mod tests;
 
-/// Tells which SCRAM credentials users have (KIP-554), and nothing that is secret of them.
+/// Lists the mechanisms and iteration counts of users' SCRAM credentials (KIP-554), without
+/// secrets.
 pub fn describe_user_scram_credentials(
     view: &View<'_>,
     request: &DescribeUserScramCredentialsRequest,
@@ -25,8 +28,8 @@ pub fn describe_user_scram_credentials(
             ..Default::default()
         });
     }
-    let asked = request.users.as_deref().unwrap_or_default();
-    let named = || asked.iter().map(|user| &*user.name);
+    let requested = request.users.as_deref().unwrap_or_default();
+    let named = || requested.iter().map(|user| &*user.name);
     let repeated = repeated(named());
     let mut users: Vec<&str> = named().collect();
     if users.is_empty() {

@@ -1,3 +1,5 @@
+//! The ElectLeaders handler.
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -17,15 +19,15 @@ mod tests;
 pub struct ElectLeaders<'a> {
     /// The request.
     pub request: &'a ElectLeadersRequest,
-    /// Its version.
+    /// The request's API version.
     pub version: i16,
     /// Whether the client may alter the cluster.
     pub authorized: bool,
-    /// When it arrived.
+    /// When the request arrived.
     pub arrived: Now,
 }
 
-/// What a client may ask for.
+/// The requested election type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Wanted {
     Preferred,
@@ -33,10 +35,10 @@ enum Wanted {
 }
 
 impl ElectLeaders<'_> {
-    /// Decides every partition on its own: what cannot be elected does not hold up the others.
+    /// Processes each partition independently, so a failed election does not block the others.
     pub fn decide(&self, view: &View<'_>, now: Now) -> Decision<ElectLeadersResponse> {
         if !self.authorized {
-            let text = "the client may not ALTER the cluster";
+            let text = "not authorized to ALTER the cluster";
             return self.refuse(ErrorCode::CLUSTER_AUTHORIZATION_FAILED, Some(text));
         }
         let timeout_ms = u64::try_from(self.request.timeout_ms).unwrap_or(0);
@@ -44,7 +46,7 @@ impl ElectLeaders<'_> {
             return self.refuse(ErrorCode::REQUEST_TIMED_OUT, None);
         }
         let Some(wanted) = self.wanted() else {
-            let text = format!("there is no election type {}", self.request.election_type);
+            let text = format!("unknown election type {}", self.request.election_type);
             return self.refuse(ErrorCode::INVALID_REQUEST, Some(&text));
         };
         let mut decision = Decision::answer(ElectLeadersResponse::default());
@@ -69,8 +71,8 @@ impl ElectLeaders<'_> {
         Decision::answer(Self::refused(self.request, self.version, code, text))
     }
 
-    /// The answer to a request that is refused as a whole: one error for all, which version 0 has no
-    /// room for, and one for each listed partition.
+    /// Builds the response to a rejected request. The error is set on each listed partition and,
+    /// from version 1, at the top level.
     pub fn refused(
         request: &ElectLeadersRequest,
         version: i16,
@@ -106,14 +108,14 @@ impl ElectLeaders<'_> {
             *mentions.entry(&topic.topic).or_default() += 1;
         }
         let mut results = Vec::with_capacity(listed.len());
-        for asked in listed {
-            let name = &*asked.topic;
+        for requested in listed {
+            let name = &*requested.topic;
             let topic = view.image().topics().by_name(name);
-            let ballot = topic.map(|topic| Ballot::new(view, topic, wanted));
-            let (unique, repeated) = split_repeated(&asked.partitions);
+            let election = topic.map(|topic| TopicElection::new(view, topic, wanted));
+            let (unique, repeated) = split_repeated(&requested.partitions);
             let partition_result = unique.into_iter().map(|index| {
                 let invalid = |what: &str| {
-                    let text = format!("{what} is named more than once");
+                    let text = format!("{what} is listed more than once");
                     result(index, ErrorCode::INVALID_REQUEST, Some(&text))
                 };
                 if mentions[name] > 1 {
@@ -122,16 +124,16 @@ impl ElectLeaders<'_> {
                 if repeated.contains(&index) {
                     return invalid(&format!("partition {index} of topic {name}"));
                 }
-                match &ballot {
-                    Some(ballot) => ballot.elect(index, decision),
+                match &election {
+                    Some(election) => election.elect(index, decision),
                     None => {
-                        let text = format!("there is no topic {name}");
+                        let text = format!("topic {name} does not exist");
                         result(index, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, Some(&text))
                     }
                 }
             });
             results.push(ReplicaElectionResult {
-                topic: asked.topic.clone(),
+                topic: requested.topic.clone(),
                 partition_result: partition_result.collect(),
                 ..Default::default()
             });
@@ -140,7 +142,7 @@ impl ElectLeaders<'_> {
     }
 }
 
-/// Every partition of every topic; those that need no election are left out of the answer.
+/// Runs the election for all partitions. Those that need none are omitted from the response.
 fn elect_all<R>(
     view: &View<'_>,
     wanted: Wanted,
@@ -148,11 +150,11 @@ fn elect_all<R>(
 ) -> Vec<ReplicaElectionResult> {
     let topics = view.image().topics().iter_by_name();
     let results = topics.map(|topic| {
-        let ballot = Ballot::new(view, topic, wanted);
+        let election = TopicElection::new(view, topic, wanted);
         let needed = topic
             .partitions()
             .filter(|(_, partition)| is_needed(partition, wanted));
-        let results = needed.map(|(index, _)| ballot.elect(index, decision));
+        let results = needed.map(|(index, _)| election.elect(index, decision));
         ReplicaElectionResult {
             topic: topic.name().into(),
             partition_result: results.collect(),
@@ -163,7 +165,7 @@ fn elect_all<R>(
 }
 
 /// The elections of one topic's partitions.
-struct Ballot<'a> {
+struct TopicElection<'a> {
     view: &'a View<'a>,
     topic: &'a Topic,
     wanted: Wanted,
@@ -171,7 +173,7 @@ struct Ballot<'a> {
     why: Why,
 }
 
-impl<'a> Ballot<'a> {
+impl<'a> TopicElection<'a> {
     fn new(view: &'a View<'a>, topic: &'a Topic, wanted: Wanted) -> Self {
         let (kind, why) = match wanted {
             Wanted::Preferred => (ElectionKind::Preferred, Why::PreferredRequested),
@@ -193,8 +195,8 @@ impl<'a> Ballot<'a> {
         };
         if !is_needed(partition, self.wanted) {
             let text = match self.wanted {
-                Wanted::Preferred => "the preferred leader leads already",
-                Wanted::Unclean => "the partition has a leader",
+                Wanted::Preferred => "the preferred replica is already the leader",
+                Wanted::Unclean => "the partition already has a leader",
             };
             return result(index, ErrorCode::ELECTION_NOT_NEEDED, Some(text));
         }
@@ -212,7 +214,7 @@ impl<'a> Ballot<'a> {
                 result(index, ErrorCode::NONE, None)
             }
             None if self.wanted == Wanted::Preferred => {
-                let text = "the preferred leader is not alive and in sync";
+                let text = "the preferred replica is offline or not in the ISR";
                 result(index, ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE, Some(text))
             }
             None => {
@@ -230,7 +232,7 @@ fn is_needed(partition: &Partition, wanted: Wanted) -> bool {
     }
 }
 
-/// The partitions in the order in which they are first named, and those named more than once.
+/// Returns the distinct partitions in request order, and the set of duplicates.
 fn split_repeated(listed: &[i32]) -> (Vec<PartitionIndex>, BTreeSet<PartitionIndex>) {
     let mut seen = BTreeSet::new();
     let listed = listed.iter().copied().map(PartitionIndex);

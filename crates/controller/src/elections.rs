@@ -1,39 +1,41 @@
+//! The leader election rules.
+
 use klamm_metadata::{LeaderRecoveryState, Replicas};
 use klamm_protocol::BrokerId;
 
 #[cfg(test)]
 mod tests;
 
-/// Why and how far an election goes.
+/// The policy that determines which replicas may be elected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ElectionKind {
-    /// Keep the partition online with a replica that has everything: the current leader, if it may
-    /// stay.
+    /// Keeps the partition online with an up-to-date replica, retaining the current leader if
+    /// possible.
     Online,
-    /// As `Online`, and the preferred leader before anybody else.
+    /// Like `Online`, but tries the preferred replica first.
     Preferred,
-    /// As `Online`, and rather any live replica than none: what it lacks is lost.
+    /// Like `Online`, but falls back to any live replica, which may lose records.
     Unclean,
-    /// As `Online`, and never a leader that may have lost records: where it is not certain yet that
-    /// those who have them are gone.
+    /// Like `Online`, but never elects a replica that may have lost records. Used while an
+    /// up-to-date replica may still return.
     CleanOnly,
 }
 
-/// How the leader came to lead.
+/// The rule by which the leader was selected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum How {
-    /// It leads already.
+    /// The current leader was retained.
     Kept,
-    /// It is in sync.
+    /// The leader was elected from the ISR.
     InSync,
-    /// It is an eligible leader replica: nobody is in sync, and it has every committed record.
+    /// The ISR is empty and the leader was elected from the ELR, so it has every committed record.
     Eligible,
-    /// It was the last to lead. No other replica is known to have more; what it did not write to its
-    /// disk is lost.
+    /// The last known leader was elected as the best remaining choice. Its unflushed records may be
+    /// lost.
     LastKnownLeader,
-    /// It is alive, and no more is known of it: records may be lost.
+    /// A live but out-of-sync replica was elected. Records may be lost.
     Unclean,
-    /// Nobody may lead.
+    /// No replica can be elected.
     Nobody,
 }
 
@@ -44,7 +46,7 @@ impl How {
     }
 }
 
-/// A partition as an election sees it: its state after the change that calls for one.
+/// The input of an election: the partition's state after the change that triggered it.
 #[derive(Clone, Copy, Debug)]
 pub struct Candidates<'a> {
     /// The replicas in the order of the assignment: the preferred leader first.
@@ -53,7 +55,7 @@ pub struct Candidates<'a> {
     pub isr: &'a [BrokerId],
     /// The eligible leader replicas.
     pub elr: &'a [BrokerId],
-    /// Who led last, where nobody leads.
+    /// The last known leader, if the partition is leaderless.
     pub last_known_elr: &'a [BrokerId],
     /// The current leader, or [`BrokerId::NONE`].
     pub leader: BrokerId,
@@ -63,7 +65,7 @@ pub struct Candidates<'a> {
     pub elr_enabled: bool,
 }
 
-/// What an election comes to: the partition's state from now on.
+/// The partition's state after an election.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Election {
     /// The leader, or [`BrokerId::NONE`].
@@ -72,19 +74,19 @@ pub struct Election {
     pub isr: Replicas,
     /// The eligible leader replicas.
     pub elr: Replicas,
-    /// Who led last, where nobody leads.
+    /// The last known leader, if the partition is leaderless.
     pub last_known_elr: Replicas,
     /// The recovery state.
     pub recovery: LeaderRecoveryState,
-    /// How the leader came to lead.
+    /// The rule by which the leader was selected.
     pub how: How,
 }
 
 impl Candidates<'_> {
-    /// Picks the leader. Every change of a leader goes through here.
+    /// Selects the leader. Every leader change goes through this function.
     ///
-    /// `is_live` says of a replica whether its broker is registered, not fenced and not shutting down,
-    /// and its log directory online.
+    /// `is_live` returns whether a replica's broker is registered, unfenced and not shutting down,
+    /// and its log directory is online.
     pub fn elect(&self, kind: ElectionKind, is_live: impl Fn(BrokerId) -> bool) -> Election {
         let (leader, how) = self.pick(kind, is_live);
         let unclean = how.is_unclean();

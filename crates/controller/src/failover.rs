@@ -1,4 +1,4 @@
-//! What becomes of a broker's partitions when it goes or comes.
+//! Partition changes when a broker is fenced, unfenced or unregistered, or loses a directory.
 
 use klamm_metadata::{Broker, Partition, Place};
 use klamm_protocol::data::metadata::{BrokerRegistrationChangeRecord, UnregisterBrokerRecord};
@@ -9,23 +9,24 @@ use crate::{Decision, ElectionKind, View, WantedChange, Why};
 #[cfg(test)]
 mod tests;
 
-/// What happens to a broker.
+/// The broker state change that triggers elections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Event {
-    /// Nothing; leaders are elected where there are none.
+    /// No change; only leaderless partitions get an election.
     Nothing,
-    /// It may be elected from now on.
-    Comes(BrokerId),
-    /// It is out of sync from now on and not elected; what it has it keeps.
-    Goes(BrokerId),
-    /// As `Goes`, and it may have lost what it had.
-    LosesData(BrokerId),
+    /// The broker becomes electable.
+    Unfenced(BrokerId),
+    /// The broker leaves the ISR and cannot be elected, but keeps its data.
+    Removed(BrokerId),
+    /// Like `Removed`, but the broker may have lost data.
+    UncleanShutdown(BrokerId),
 }
 
-/// Fences a broker: others lead what it led, and it is in no ISR. A fenced broker stays as it is.
+/// Fences a broker, moving its leaderships and removing it from ISRs. Does nothing if it is already
+/// fenced.
 ///
-/// While it is not certain that the broker is gone ([`Why::ConnectionLost`]), leaders are elected
-/// cleanly or not at all; [`elect_leaderless`] makes up for it once its session is over.
+/// With [`Why::ConnectionLost`] the broker may still be alive, so only clean elections run.
+/// [`elect_leaderless`] runs the deferred ones once its session expires.
 pub fn fence(view: &View<'_>, broker: &Broker, why: Why) -> Decision<()> {
     let mut decision = Decision::answer(());
     if !broker.fenced {
@@ -35,15 +36,15 @@ pub fn fence(view: &View<'_>, broker: &Broker, why: Why) -> Decision<()> {
     decision
 }
 
-/// Unfences a broker: what has no leader may have one again.
+/// Unfences a broker and retries the elections of leaderless partitions.
 pub(crate) fn unfence<R>(view: &View<'_>, broker: &Broker, decision: &mut Decision<R>) {
     decision.records.push(fencing(broker, false));
     let places = view.image().topics().leaderless();
-    let view = view.as_comes(broker.id);
-    decision.move_leaders(&view, Event::Comes(broker.id), Why::Unfenced, places);
+    let view = view.with_unfencing(broker.id);
+    decision.move_leaders(&view, Event::Unfenced(broker.id), Why::Unfenced, places);
 }
 
-/// Elects leaders where there are none, as far as each topic allows.
+/// Elects leaders for leaderless partitions, subject to each topic's unclean election setting.
 pub fn elect_leaderless(view: &View<'_>, why: Why) -> Decision<()> {
     let mut decision = Decision::answer(());
     let places = view.image().topics().leaderless();
@@ -51,15 +52,15 @@ pub fn elect_leaderless(view: &View<'_>, why: Why) -> Decision<()> {
     decision
 }
 
-/// Unregisters a broker: it is in no ISR, and may register again as if it were new. Where it was in
-/// sync last it stays eligible; when it registers again without a clean stop, it is that no more.
+/// Unregisters a broker and removes it from ISRs. It may register again as a new broker. It remains
+/// in ELRs until it registers without proof of a clean shutdown.
 pub fn unregister(view: &View<'_>, id: BrokerId) -> Result<Decision<()>, ErrorCode> {
     let broker = view.image().cluster().broker(id);
     let broker = broker.ok_or(ErrorCode::BROKER_ID_NOT_REGISTERED)?;
     let mut decision = Decision::answer(());
     decision.leave(view, id, Why::Unregistered);
     let eligible = view.image().topics().with_in_elr(id);
-    decision.move_leaders(view, Event::Goes(id), Why::Unregistered, eligible);
+    decision.move_leaders(view, Event::Removed(id), Why::Unregistered, eligible);
     decision.records.push(
         UnregisterBrokerRecord {
             broker_id: id.0,
@@ -72,20 +73,25 @@ pub fn unregister(view: &View<'_>, id: BrokerId) -> Result<Decision<()>, ErrorCo
 }
 
 impl<R> Decision<R> {
-    /// The broker leaves every ISR, and others lead what it led.
+    /// Removes the broker from every ISR and moves its leaderships.
     pub(crate) fn leave(&mut self, view: &View<'_>, id: BrokerId, why: Why) {
         let places = view.image().topics().with_in_isr(id);
-        self.move_leaders(view, Event::Goes(id), why, places);
+        self.move_leaders(view, Event::Removed(id), why, places);
     }
 
-    /// The broker leaves every ISR and ELR: it may have lost what made it eligible.
+    /// Removes the broker from every ISR and ELR, because it may have lost committed records.
     pub(crate) fn leave_uncleanly(&mut self, view: &View<'_>, id: BrokerId) {
         let topics = view.image().topics();
         let places = topics.with_in_isr(id).chain(topics.with_in_elr(id));
-        self.move_leaders(view, Event::LosesData(id), Why::UncleanShutdown, places);
+        self.move_leaders(
+            view,
+            Event::UncleanShutdown(id),
+            Why::UncleanShutdown,
+            places,
+        );
     }
 
-    /// The broker leaves the ISR of the partitions that it has in directories that failed.
+    /// Removes the broker from the ISRs of the partitions in its failed directories.
     pub(crate) fn leave_directories(
         &mut self,
         view: &View<'_>,
@@ -94,7 +100,7 @@ impl<R> Decision<R> {
     ) {
         let places = view.image().topics().of_broker(id);
         let places = places.filter(|(_, p)| p.directory(id).is_some_and(&is_failed));
-        self.move_leaders(view, Event::Goes(id), Why::DirectoryFailed, places);
+        self.move_leaders(view, Event::Removed(id), Why::DirectoryFailed, places);
     }
 
     fn move_leaders<'a>(
@@ -106,7 +112,7 @@ impl<R> Decision<R> {
     ) {
         for (place, partition) in places {
             let topic = view.image().topics().by_id(place.topic);
-            let topic = topic.expect("an index names topics that exist");
+            let topic = topic.expect("indexed topics exist");
             let election = match why {
                 Why::ConnectionLost => ElectionKind::CleanOnly,
                 _ => view.automatic(topic, partition),
@@ -114,15 +120,19 @@ impl<R> Decision<R> {
             let wanted = WantedChange::new(place, partition, view.rules(topic, election));
             let without = |broker| partition.isr().filtered(|member| member != broker);
             let wanted = match event {
-                Event::Nothing | Event::Comes(_) => wanted,
-                Event::Goes(broker) => wanted.isr(without(broker)),
-                Event::LosesData(broker) => wanted.isr(without(broker)).unclean_shutdown(broker),
+                Event::Nothing | Event::Unfenced(_) => wanted,
+                Event::Removed(broker) => wanted.isr(without(broker)),
+                Event::UncleanShutdown(broker) => {
+                    wanted.isr(without(broker)).unclean_shutdown(broker)
+                }
             };
             let is_live = |candidate| match event {
-                Event::Comes(broker) if broker == candidate => {
+                Event::Unfenced(broker) if broker == candidate => {
                     view.has_online_dir(partition, broker)
                 }
-                Event::Goes(broker) | Event::LosesData(broker) if broker == candidate => false,
+                Event::Removed(broker) | Event::UncleanShutdown(broker) if broker == candidate => {
+                    false
+                }
                 _ => view.is_live(partition, candidate),
             };
             let change = wanted.build(is_live, |broker| view.default_dir(broker));

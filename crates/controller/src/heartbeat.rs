@@ -1,3 +1,5 @@
+//! The BrokerHeartbeat handler.
+
 use klamm_metadata::Broker;
 use klamm_protocol::data::metadata::BrokerRegistrationChangeRecord;
 use klamm_protocol::messages::broker_heartbeat::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
@@ -9,27 +11,27 @@ use crate::{Decision, Sessions, View, Why, fence};
 #[cfg(test)]
 mod tests;
 
-/// What a heartbeat comes to.
+/// The result of a heartbeat.
 #[derive(Clone, Debug, PartialEq)]
 pub struct HeartbeatReply {
     /// The response.
     pub response: BrokerHeartbeatResponse,
-    /// Whether the broker is handing over its partitions. The caller then tells
-    /// [`Sessions::handed_over`] the offset up to which the decision's records are.
+    /// Whether the broker is in controlled shutdown. If so, the caller must pass the offset of the
+    /// decision's last record to [`Sessions::handed_over`].
     pub handing_over: bool,
 }
 
-/// What a broker is about to be.
+/// A broker's state after a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Next {
     Fenced,
     Unfenced,
-    HandingOver,
+    ControlledShutdown,
     Stopped,
 }
 
-/// Decides on a broker's heartbeat (KIP-631). The caller tells [`Sessions::heard`] of it before, if
-/// the broker's epoch is right.
+/// Handles a broker heartbeat (KIP-631). If the broker epoch is valid, the caller must call
+/// [`Sessions::heard`] first.
 pub fn heartbeat(
     view: &View<'_>,
     sessions: &Sessions,
@@ -47,8 +49,8 @@ pub fn heartbeat(
         ..Default::default()
     }));
     leave_failed_dirs(view, broker, request, &mut decision);
-    // One thing at a time: what is decided on a broker's state would not know yet of a failed
-    // directory. The broker asks again with its next heartbeat.
+    // After a directory failure, defer any state change to the next heartbeat, because the image
+    // does not reflect the failure yet.
     let next = match decision.records.is_empty() {
         true => next(view, sessions, broker, request),
         false => current(broker),
@@ -56,15 +58,15 @@ pub fn heartbeat(
     let said = &mut decision.response;
     said.response.is_fenced = matches!(next, Next::Fenced | Next::Stopped);
     said.response.should_shut_down = next == Next::Stopped;
-    said.handing_over = next == Next::HandingOver;
+    said.handing_over = next == Next::ControlledShutdown;
     match next {
         Next::Unfenced if broker.fenced => unfence(view, broker, &mut decision),
         Next::Fenced => decision.absorb(fence(view, broker, Why::FenceRequested)),
         Next::Stopped => decision.absorb(fence(view, broker, Why::Stopped)),
-        Next::HandingOver => {
-            // What it leads still it leads until it has stopped, or another may lead cleanly: a
-            // controller before this one may have got no further than the first of the records.
-            let again = view.as_left_by(broker.id);
+        Next::ControlledShutdown => {
+            // A previous controller may have written only part of the shutdown's records. Move the
+            // remaining leaderships, but only by clean elections.
+            let again = view.with_departing(broker.id);
             let view = match broker.in_controlled_shutdown {
                 true => &again,
                 false => {
@@ -92,7 +94,7 @@ fn reply(response: BrokerHeartbeatResponse) -> HeartbeatReply {
 fn current(broker: &Broker) -> Next {
     match broker {
         _ if broker.fenced => Next::Fenced,
-        _ if broker.in_controlled_shutdown => Next::HandingOver,
+        _ if broker.in_controlled_shutdown => Next::ControlledShutdown,
         _ => Next::Unfenced,
     }
 }
@@ -107,13 +109,15 @@ fn next(
     let is_caught_up = || sessions.is_caught_up(broker, Offset(request.current_metadata_offset));
     match current(broker) {
         Next::Fenced if request.want_shut_down => Next::Stopped,
-        // It has seen its own registration, and with it everything before: it knows what it leads.
+        // The broker has replayed its own registration, so it knows its leaderships.
         Next::Fenced if !request.want_fence && is_caught_up() => Next::Unfenced,
         Next::Unfenced if request.want_fence && request.want_shut_down => Next::Stopped,
         Next::Unfenced if request.want_fence => Next::Fenced,
-        Next::Unfenced if request.want_shut_down && leads() => Next::HandingOver,
+        Next::Unfenced if request.want_shut_down && leads() => Next::ControlledShutdown,
         Next::Unfenced if request.want_shut_down => Next::Stopped,
-        Next::HandingOver if !leads() && sessions.may_stop(broker, view.image().cluster()) => {
+        Next::ControlledShutdown
+            if !leads() && sessions.may_stop(broker, view.image().cluster()) =>
+        {
             Next::Stopped
         }
         unchanged => unchanged,
@@ -127,9 +131,8 @@ fn in_controlled_shutdown(broker: &Broker) -> BrokerRegistrationChangeRecord {
     }
 }
 
-/// Replicas leave the directories that were online so far and are not any more. When the last of them
-/// fails, the broker stops by itself; its registration keeps them, since one without directories means
-/// that nobody knows.
+/// Removes the replicas in newly failed directories from their ISRs. If all directories failed, the
+/// broker shuts itself down and the registration keeps them, because an empty list means unknown.
 fn leave_failed_dirs(
     view: &View<'_>,
     broker: &Broker,
@@ -155,7 +158,7 @@ fn leave_failed_dirs(
     }
 }
 
-/// The change of the cordoned directories, where the broker names others than before.
+/// The record that updates the cordoned directories, if they changed.
 fn cordoned(
     view: &View<'_>,
     broker: &Broker,

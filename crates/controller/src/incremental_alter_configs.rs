@@ -1,3 +1,5 @@
+//! The IncrementalAlterConfigs handler.
+
 use klamm_metadata::{ConfigResourceKind, ResourceType};
 use klamm_protocol::ErrorCode;
 use klamm_protocol::messages::incremental_alter_configs::{
@@ -12,21 +14,21 @@ use crate::{Decision, View};
 #[cfg(test)]
 mod tests;
 
-/// A request to change configs one by one (KIP-339).
+/// A request to change individual configs (KIP-339).
 #[derive(Clone, Copy)]
 pub struct IncrementalAlterConfigs<'a> {
     /// The request.
     pub request: &'a IncrementalAlterConfigsRequest,
-    /// Whether a broker has checked it and hands it on.
+    /// Whether a broker validated and forwarded the request.
     pub forwarded: bool,
-    /// Whether the client may alter the configs of the resource with a kind and name.
+    /// Whether the client may alter the configs of the given resource.
     pub may_alter: &'a dyn Fn(ResourceType, &str) -> bool,
-    /// Whether the client may do what brokers do (CLUSTER_ACTION), which the levels of loggers need.
+    /// Whether the client has CLUSTER_ACTION, which changing logger levels requires.
     pub may_act: bool,
 }
 
 impl IncrementalAlterConfigs<'_> {
-    /// Decides every resource on its own, and answers in the request's order.
+    /// Processes each resource independently. Results are in request order.
     pub fn decide(&self, view: &View<'_>) -> Decision<IncrementalAlterConfigsResponse> {
         let request = Request {
             resources: &self.request.resources,
@@ -34,16 +36,18 @@ impl IncrementalAlterConfigs<'_> {
             validate_only: self.request.validate_only,
             knows_loggers: true,
         };
-        let decision = request.decide(view, named, |changes, asked| self.change(changes, asked));
+        let decision = request.decide(view, named, |changes, requested| {
+            self.change(changes, requested)
+        });
         decision.map(|decided| {
             let responses =
                 decided
                     .into_iter()
-                    .map(|(asked, refusal)| AlterConfigsResourceResponse {
+                    .map(|(requested, refusal)| AlterConfigsResourceResponse {
                         error_code: refusal.as_ref().map_or(0, |refusal| refusal.code.0),
                         error_message: refusal.map(|refusal| (&*refusal.text).into()),
-                        resource_type: asked.resource_type,
-                        resource_name: asked.resource_name.clone(),
+                        resource_type: requested.resource_type,
+                        resource_name: requested.resource_name.clone(),
                         ..Default::default()
                     });
             IncrementalAlterConfigsResponse {
@@ -56,19 +60,19 @@ impl IncrementalAlterConfigs<'_> {
     fn change(
         &self,
         changes: &mut ConfigChanges<'_>,
-        asked: &AlterConfigsResource,
+        requested: &AlterConfigsResource,
     ) -> Result<(), Refusal> {
-        let resource = resource(asked.resource_type, &asked.resource_name)?;
+        let resource = resource(requested.resource_type, &requested.resource_name)?;
         if resource.kind == ConfigResourceKind::BROKER_LOGGER {
             if !self.may_act {
-                let text = "the levels of loggers need CLUSTER_ACTION on the cluster";
+                let text = "changing logger levels requires CLUSTER_ACTION on the cluster";
                 return Err(Refusal::new(ErrorCode::CLUSTER_AUTHORIZATION_FAILED, text));
             }
-            let text = "this node has no loggers whose levels can be set";
+            let text = "dynamic logger levels are not supported";
             return Err(Refusal::new(ErrorCode::INVALID_REQUEST, text));
         }
         authorize(&resource, self.may_alter)?;
-        let ops = asked.configs.iter().map(|config| {
+        let ops = requested.configs.iter().map(|config| {
             let value = config.value.as_deref();
             let op = Op::from_wire(&config.name, config.config_operation, value)?;
             Ok((&*config.name, op))

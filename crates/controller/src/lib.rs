@@ -1,14 +1,22 @@
-//! The decisions of a Kafka controller: who leads, who is in sync, what is where.
+//! The logic of a Kafka controller: leader election, ISR changes, replica placement and the admin
+//! APIs.
 //!
-//! This crate is pure: it opens no socket or file, reads no clock and draws no random number. It reads
-//! the cluster's [`Image`](klamm_metadata::Image) and answers with records; it never changes the image.
+//! This crate is pure: no clock, socket, file or randomness. Handlers read the cluster's
+//! [`Image`](klamm_metadata::Image) and return records; they never modify it.
 //!
-//! - [`Candidates::elect`] is the one function that picks a leader.
-//! - [`WantedChange`] turns a wanted change of a partition into a record, with the election, the
-//!   eligible leader replicas, the epochs and the end of a reassignment that go with it.
-//! - A handler reads a [`View`] and gives a [`Decision`]: records, an answer, and the reason of every
-//!   change of a leader. The caller appends the records, applies them to the image at once, so that
-//!   the next decision sees them, and answers when they are committed.
+//! - [`Candidates::elect`] is the only function that selects a leader.
+//! - [`WantedChange`] turns a partition change into a record, including the resulting election,
+//!   ELR, epoch bumps, directories and reassignment completion.
+//! - A handler reads a [`View`] and returns a [`Decision`]: records, a response, and the reason for
+//!   each leader change. The caller appends the records, applies them immediately so that the next
+//!   decision sees them, and responds once they are committed.
+//! - [`Sessions`] tracks heartbeats, which are not in the log. [`Lost`] tracks brokers fenced
+//!   before their session expired. Until it does, their partitions get only clean elections, unless
+//!   a client requests an unclean one.
+//!
+//! Elections and partition changes are tested exhaustively against a reference model.
+//! `interop/controller` compares them, and the config, feature, ACL, quota and credential handlers,
+//! with Apache Kafka's classes. `docs/differences.md` lists the intentional differences.
 
 mod allocate_producer_ids;
 mod alter_client_quotas;

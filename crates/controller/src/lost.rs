@@ -1,3 +1,5 @@
+//! Deferral of unclean elections after early fencing.
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -9,18 +11,18 @@ use crate::Now;
 #[cfg(test)]
 mod tests;
 
-/// Brokers that were fenced since they had lost their connections, before their sessions were over:
-/// they may be alive, and have what nobody else has. Until their sessions would have ended that is not
-/// given up; who is unfenced before, is awaited no longer.
+/// Brokers that were fenced early, on connection loss instead of session expiry. Such a broker may
+/// be alive and hold the only complete copy of a partition, so unclean elections are deferred until
+/// its session would have expired or it is unfenced.
 #[derive(Clone, Debug, Default)]
 pub struct Lost {
-    /// When the session of each would end.
+    /// Each broker's session expiry time.
     brokers: BTreeMap<BrokerId, Now>,
 }
 
 impl Lost {
-    /// Those of a controller that becomes active, where brokers are fenced early. It does not know
-    /// since when a broker has been fenced: each may come back until a session would have ended.
+    /// Creates the state of a newly active controller with early fencing enabled. It cannot know
+    /// when brokers were fenced, so it waits for every fenced broker until `session_end`.
     pub fn new(cluster: &Cluster, session_end: Now) -> Self {
         let mut lost = Self::default();
         for broker in cluster.brokers().filter(|broker| broker.fenced) {
@@ -29,7 +31,7 @@ impl Lost {
         lost
     }
 
-    /// A broker is fenced early; its session would end then.
+    /// Records an early-fenced broker and its session expiry time.
     pub fn add(&mut self, id: BrokerId, session_end: Now) {
         self.brokers.insert(id, session_end);
     }
@@ -41,9 +43,9 @@ impl Lost {
         }
     }
 
-    /// Forgets those who are back or gone, and those whose sessions are over by now. The answer is
-    /// whether there were any: then there may be leaders to elect that could not be elected before
-    /// ([`elect_leaderless`](crate::elect_leaderless)).
+    /// Removes brokers that were unfenced or unregistered, or whose sessions expired. Returns
+    /// whether there were any, in which case the caller should run the deferred elections with
+    /// [`elect_leaderless`](crate::elect_leaderless).
     pub fn end_sessions(&mut self, cluster: &Cluster, now: Now) -> bool {
         let before = self.brokers.len();
         self.brokers
@@ -51,13 +53,13 @@ impl Lost {
         self.brokers.len() < before
     }
 
-    /// When [`Lost::end_sessions`] is to be asked next.
+    /// When to call [`Lost::end_sessions`] next.
     pub fn next_deadline(&self) -> Option<Now> {
         self.brokers.values().min().copied()
     }
 
-    /// Whether a partition's records may be with one of them alone, other than the one that is
-    /// coming back now.
+    /// Whether an early-fenced broker other than `coming`, which is being unfenced, may hold the
+    /// partition's only complete copy.
     pub(crate) fn may_have(
         &self,
         cluster: &Cluster,
@@ -72,7 +74,7 @@ impl Lost {
     }
 }
 
-/// Whether a broker is registered and has not come into service.
+/// Whether a broker is registered and fenced.
 fn is_fenced(cluster: &Cluster, id: BrokerId) -> bool {
     cluster.broker(id).is_some_and(|broker| broker.fenced)
 }

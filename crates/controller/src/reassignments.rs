@@ -1,4 +1,4 @@
-//! Moving partitions to other brokers (KIP-455): begin, cancel, list.
+//! Starting, cancelling and listing partition reassignments (KIP-455).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,31 +20,31 @@ use crate::{Decision, ElectionKind, View, WantedChange, Why};
 #[cfg(test)]
 mod tests;
 
-/// Begins, replaces and cancels reassignments, each partition on its own. Who may alter the cluster
-/// may ask for it.
+/// Starts, replaces or cancels the reassignment of each partition independently. The caller must
+/// check ALTER on the cluster.
 pub fn alter_partition_reassignments(
     view: &View<'_>,
     request: &AlterPartitionReassignmentsRequest,
 ) -> Decision<AlterPartitionReassignmentsResponse> {
     let mut decision = Decision::answer(AlterPartitionReassignmentsResponse {
         allow_replication_factor_change: request.allow_replication_factor_change,
-        // The schema's default is an empty text.
+        // The schema default is an empty string, not null.
         error_message: None,
         ..Default::default()
     });
     let mut seen = BTreeSet::new();
-    for asked in &request.topics {
-        let topic = view.image().topics().by_name(&asked.name);
-        let partitions = asked.partitions.iter().map(|partition| {
+    for requested in &request.topics {
+        let topic = view.image().topics().by_name(&requested.name);
+        let partitions = requested.partitions.iter().map(|partition| {
             let index = PartitionIndex(partition.partition_index);
             let altered = match topic {
-                _ if !seen.insert((&*asked.name, index)) => {
-                    let text = format!("partition {index} is named more than once");
+                _ if !seen.insert((&*requested.name, index)) => {
+                    let text = format!("partition {index} is listed more than once");
                     Err(Refusal::new(ErrorCode::INVALID_REQUEST, text))
                 }
                 Some(topic) => alter(view, topic, partition, request, &mut decision),
                 None => {
-                    let text = format!("there is no topic {}", asked.name);
+                    let text = format!("topic {} does not exist", requested.name);
                     Err(Refusal::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, text))
                 }
             };
@@ -58,7 +58,7 @@ pub fn alter_partition_reassignments(
         });
         let partitions = partitions.collect();
         decision.response.responses.push(ReassignableTopicResponse {
-            name: asked.name.clone(),
+            name: requested.name.clone(),
             partitions,
             ..Default::default()
         });
@@ -69,19 +69,19 @@ pub fn alter_partition_reassignments(
 fn alter<R>(
     view: &View<'_>,
     topic: &Topic,
-    asked: &ReassignablePartition,
+    requested: &ReassignablePartition,
     request: &AlterPartitionReassignmentsRequest,
     decision: &mut Decision<R>,
 ) -> Result<(), Refusal> {
     let place = Place {
         topic: topic.id(),
-        index: PartitionIndex(asked.partition_index),
+        index: PartitionIndex(requested.partition_index),
     };
     let partition = topic.partition(place.index).ok_or_else(|| {
         let text = format!("topic {} has no partition {}", topic.name(), place.index);
         Refusal::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, text)
     })?;
-    let wanted = match &asked.replicas {
+    let wanted = match &requested.replicas {
         None => cancelled(view, topic, place, partition)?,
         Some(target) => {
             let target = chosen(view, target, None)?;
@@ -101,8 +101,8 @@ fn alter<R>(
     Ok(())
 }
 
-/// The assignment becomes the target and behind it what is to be removed. To be added is what the
-/// partition did not have before any reassignment.
+/// Starts a reassignment. The assignment becomes the target followed by the replicas to remove. The
+/// replicas to add are computed against the original assignment.
 fn begun<'a>(
     view: &View<'_>,
     topic: &Topic,
@@ -131,8 +131,7 @@ fn begun<'a>(
     WantedChange::new(place, partition, rules).assignment(replicas, removing, adding)
 }
 
-/// The assignment becomes what it was before the reassignment. Where only added replicas are in sync,
-/// that loses records.
+/// Reverts to the original assignment. This loses records if only added replicas are in sync.
 fn cancelled<'a>(
     view: &View<'_>,
     topic: &Topic,
@@ -159,7 +158,7 @@ fn cancelled<'a>(
             .isr(first.into())
             .recovery(LeaderRecoveryState::Recovering)),
         _ => {
-            let text = "only replicas that the reassignment adds are in sync; to cancel it now needs \
+            let text = "only replicas that the reassignment adds are in sync; cancelling requires \
                         an unclean election, which the topic does not allow";
             Err(Refusal::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, text))
         }
@@ -184,7 +183,7 @@ fn check_factor(partition: &Partition, target: &Replicas) -> Result<(), Refusal>
     Err(Refusal::new(ErrorCode::INVALID_REPLICATION_FACTOR, text))
 }
 
-/// The reassignments under way, of the partitions that the request names or of all.
+/// Lists the ongoing reassignments of the requested partitions, or of all if the list is null.
 pub fn list_partition_reassignments(
     view: &View<'_>,
     request: &ListPartitionReassignmentsRequest,
@@ -200,12 +199,16 @@ pub fn list_partition_reassignments(
                 }
             }
         }
-        Some(asked) => {
-            for asked in asked {
-                let Some(topic) = topics.by_name(&asked.name) else {
+        Some(requested) => {
+            for requested in requested {
+                let Some(topic) = topics.by_name(&requested.name) else {
                     continue;
                 };
-                let named = asked.partition_indexes.iter().copied().map(PartitionIndex);
+                let named = requested
+                    .partition_indexes
+                    .iter()
+                    .copied()
+                    .map(PartitionIndex);
                 let found = named.filter_map(|index| Some((index, topic.partition(index)?)));
                 let found = found.filter(|(_, partition)| partition.is_reassigning());
                 for (index, partition) in found {

@@ -1,7 +1,9 @@
+//! Per-item request errors.
+
 use klamm_metadata::placement::PlacementError;
 use klamm_protocol::ErrorCode;
 
-/// Why an item of a request is refused.
+/// The error code and message for a rejected request item.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Refusal {
     pub(crate) code: ErrorCode,
@@ -14,7 +16,7 @@ impl Refusal {
         Self { code, text }
     }
 
-    /// The client may not do it.
+    /// An authorization failure, with Kafka's message.
     pub(crate) fn unauthorized(code: ErrorCode) -> Self {
         let text = match code {
             ErrorCode::TOPIC_AUTHORIZATION_FAILED => "Topic authorization failed.",

@@ -1,3 +1,5 @@
+//! The BrokerRegistration handler.
+
 use std::collections::BTreeSet;
 
 use klamm_metadata::{Broker, BrokerEpoch, MetadataVersion, directory};
@@ -14,75 +16,75 @@ use crate::{Decision, Now, Sessions, View, Why};
 #[cfg(test)]
 mod tests;
 
-/// From this version on, a request says which epoch the broker had before.
-const NAMES_PREVIOUS_EPOCH: i16 = 3;
+/// The first request version that includes the previous broker epoch.
+const FIRST_WITH_PREVIOUS_EPOCH: i16 = 3;
 
 /// A broker's request to be registered.
 #[derive(Clone, Copy, Debug)]
 pub struct Registration<'a> {
     /// The request.
     pub request: &'a BrokerRegistrationRequest,
-    /// Its version.
+    /// The request's API version.
     pub version: i16,
     /// The cluster's id.
     pub cluster_id: &'a str,
     /// The offset of the next record, which becomes the broker's epoch.
     pub next_offset: Offset,
-    /// What connections say of the broker's earlier run.
+    /// The connection state of the broker's previous incarnation.
     pub earlier: EarlierRun,
 }
 
-/// What the controller's connections say of the run of a broker that is registered, when another one
-/// asks to be.
+/// The connection state of the broker's previous incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EarlierRun {
-    /// It has none.
+    /// The previous incarnation has no connection.
     Gone,
-    /// The broker has some that tell its id and not its run, and may be of either: whoever registers
-    /// has followed the metadata log before.
+    /// Connections with this broker id exist, but may belong to either incarnation, because a
+    /// broker fetches metadata before it registers.
     Unknown,
-    /// It has one.
+    /// The previous incarnation is still connected.
     Connected,
 }
 
-/// What comes of a registration.
+/// The result of a successful registration.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Registered {
-    /// The answer.
+    /// The response.
     pub response: BrokerRegistrationResponse,
-    /// The earlier run's session would have ended then. Until it would, the caller awaits the broker
-    /// ([`Lost::add`](crate::Lost::add)): what it had alone, its next run may bring back.
+    /// When the previous incarnation's session would have expired. The caller passes it to
+    /// [`Lost::add`](crate::Lost::add) to defer unclean elections, because the new incarnation may
+    /// still have the data.
     pub awaited_until: Option<Now>,
 }
 
-/// Why a broker is not registered.
+/// Why a broker registration was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum RegistrationError {
-    /// It belongs to another cluster.
-    #[error("the broker is of the cluster {0}, not of this one")]
+    /// The broker belongs to another cluster.
+    #[error("the broker's cluster id {0} does not match the controller's")]
     ClusterId(String),
-    /// Another run of it is alive.
+    /// Another incarnation of the broker may still be alive.
     #[error(
-        "broker {0} is registered and alive; if it is the same one, wait until its session ends"
+        "broker {0} is already registered; if it restarted, wait for its old session to expire"
     )]
     Duplicate(BrokerId),
-    /// It is a broker of a cluster that uses ZooKeeper.
+    /// The broker runs in ZooKeeper mode.
     #[error("brokers that use ZooKeeper cannot be registered")]
     ZooKeeper,
-    /// It names no log directory, one that is not its own, or one twice.
-    #[error("log directories: {0}")]
+    /// The log directory ids are missing, reserved, duplicated or owned by another broker.
+    #[error("invalid log directories: {0}")]
     LogDirs(String),
-    /// It does not say which `metadata.version` it supports.
-    #[error("the broker names no supported range of metadata.version")]
+    /// The broker did not report its supported `metadata.version` range.
+    #[error("the broker did not report its supported metadata.version range")]
     NoMetadataVersion,
-    /// It does not support a feature at the level that the cluster has.
+    /// The broker does not support a feature's finalized level.
     #[error("the broker supports {name} {min} to {max}; the cluster has {level}")]
     Feature {
         /// The feature.
         name: String,
-        /// The level that the cluster has.
+        /// The finalized level.
         level: i16,
-        /// The least level that the broker supports.
+        /// The lowest level that the broker supports.
         min: i16,
         /// The highest level that the broker supports.
         max: i16,
@@ -104,12 +106,12 @@ impl From<&RegistrationError> for ErrorCode {
 }
 
 impl Registration<'_> {
-    /// Registers the broker. A new run of it is fenced, and out of every ISR, until it has caught up;
-    /// a repeated request of the same run keeps its epoch and state. The caller tells
-    /// [`Sessions::registered`] of it.
+    /// Registers the broker. A new incarnation is fenced and removed from ISRs until it catches up.
+    /// A retry from the same incarnation keeps its epoch and state. The caller must then call
+    /// [`Sessions::registered`].
     ///
-    /// A new run need not wait until the session of the earlier one is over, where that one is known to
-    /// have ended. Then leaders are elected cleanly or not at all, as when a broker is lost.
+    /// If the previous incarnation is known to have exited, the new one need not wait for its
+    /// session to expire. Only clean elections run in that case, as with early fencing.
     pub fn decide(
         &self,
         view: &View<'_>,
@@ -119,14 +121,15 @@ impl Registration<'_> {
         let id = BrokerId(self.request.broker_id);
         let known = view.image().cluster().broker(id);
         self.check(view, known, sessions, now)?;
-        let other_run = known.filter(|known| known.incarnation != self.request.incarnation_id);
-        let in_service = other_run.filter(|other| !other.fenced);
+        let other_incarnation =
+            known.filter(|known| known.incarnation != self.request.incarnation_id);
+        let in_service = other_incarnation.filter(|other| !other.fenced);
         let awaited_until = in_service.and_then(|other| sessions.valid_until(other, now));
         let mut decision = Decision::answer(Registered {
             awaited_until,
             ..Registered::default()
         });
-        let view = &awaited_until.map_or(*view, |_| view.as_left_by(id));
+        let view = &awaited_until.map_or(*view, |_| view.with_departing(id));
         let same_run = known.filter(|known| known.incarnation == self.request.incarnation_id);
         if same_run.is_none() {
             let elr_enabled = view.image().features().elr_enabled();
@@ -143,11 +146,11 @@ impl Registration<'_> {
         Ok(decision)
     }
 
-    /// A broker that stopped cleanly knows the epoch that it had. Old ones do not say, so nobody knows
-    /// what they have lost.
+    /// Whether the broker proved a clean shutdown by reporting its previous epoch. Older request
+    /// versions cannot, so they count as unclean.
     fn stopped_cleanly(&self, known: Option<&Broker>) -> bool {
         let known_epoch = known.map(|known| known.epoch.0);
-        self.version >= NAMES_PREVIOUS_EPOCH
+        self.version >= FIRST_WITH_PREVIOUS_EPOCH
             && known_epoch == Some(self.request.previous_broker_epoch)
     }
 
@@ -162,8 +165,8 @@ impl Registration<'_> {
         if *request.cluster_id != *self.cluster_id {
             return Err(RegistrationError::ClusterId(request.cluster_id.to_string()));
         }
-        let other_run = known.filter(|known| known.incarnation != request.incarnation_id);
-        if let Some(other) = other_run.filter(|other| sessions.is_valid(other, now))
+        let other_incarnation = known.filter(|known| known.incarnation != request.incarnation_id);
+        if let Some(other) = other_incarnation.filter(|other| sessions.is_valid(other, now))
             && self.may_be_alive(other)
         {
             return Err(RegistrationError::Duplicate(other.id));
@@ -177,8 +180,8 @@ impl Registration<'_> {
         self.check_features(view)
     }
 
-    /// Whether an earlier run may not have ended. A run locks its log directories: who has one of them
-    /// now has it after the earlier run.
+    /// Whether the previous incarnation may still be running. Brokers lock their log directories,
+    /// so a shared directory id proves that it has exited.
     fn may_be_alive(&self, earlier: &Broker) -> bool {
         let mut named = self.request.log_dirs.iter();
         match self.earlier {
@@ -192,7 +195,7 @@ impl Registration<'_> {
         let named = &self.request.log_dirs;
         let refuse = |text: String| Err(RegistrationError::LogDirs(text));
         if named.is_empty() {
-            return refuse("none is named".into());
+            return refuse("at least one is required".into());
         }
         let mut seen = BTreeSet::new();
         for id in named {
@@ -200,13 +203,13 @@ impl Registration<'_> {
                 return refuse(format!("{id} is reserved"));
             }
             if !seen.insert(id) {
-                return refuse(format!("{id} is named twice"));
+                return refuse(format!("{id} is listed twice"));
             }
         }
         for other in view.image().cluster().brokers() {
             let taken = other.log_dirs.iter().find(|id| seen.contains(id));
             if let Some(id) = taken.filter(|_| other.id.0 != self.request.broker_id) {
-                return refuse(format!("{id} is one of broker {}", other.id));
+                return refuse(format!("{id} already belongs to broker {}", other.id));
             }
         }
         Ok(())
@@ -223,7 +226,7 @@ impl Registration<'_> {
         }
         let version = (MetadataVersion::FEATURE, view.metadata_version().level());
         let finalized = || view.image().features().levels().chain([version]);
-        // What the cluster has not finalized is at level 0, for the broker as for the cluster.
+        // A feature that is not finalized is at level 0, which the broker must support.
         let unfinalized = self
             .request
             .features

@@ -1,4 +1,4 @@
-//! What the controller does by itself from time to time.
+//! Periodic preferred and unclean leader elections.
 
 use klamm_metadata::{Partition, Place};
 
@@ -7,11 +7,11 @@ use crate::{Decision, ElectionKind, View, WantedChange, Why};
 #[cfg(test)]
 mod tests;
 
-/// How many leaders Apache Kafka elects in one round.
+/// The maximum number of elections per round, as in Apache Kafka.
 pub const MAX_ELECTIONS_PER_ROUND: usize = 1000;
 
-/// Gives the lead back to preferred leaders (`auto.leader.rebalance.enable`), at most so many times.
-/// The answer is whether there may be more to do, at once.
+/// Runs up to `max_elections` preferred leader elections (`auto.leader.rebalance.enable`). The
+/// response is whether another round should follow immediately.
 pub fn rebalance(view: &View<'_>, max_elections: usize) -> Decision<bool> {
     let places = view.image().topics().off_preferred();
     elect(
@@ -23,8 +23,8 @@ pub fn rebalance(view: &View<'_>, max_elections: usize) -> Decision<bool> {
     )
 }
 
-/// Elects leaders uncleanly where there are none and the topic allows it, at most so many times. The
-/// answer is whether there may be more to do, at once.
+/// Runs up to `max_elections` unclean elections for leaderless partitions whose topics allow them.
+/// The response is whether another round should follow immediately.
 pub fn elect_uncleanly(view: &View<'_>, max_elections: usize) -> Decision<bool> {
     let topics = view.image().topics();
     let allowed = topics.leaderless().filter(|(place, _)| {
@@ -48,14 +48,14 @@ fn elect<'a>(
     max_elections: usize,
 ) -> Decision<bool> {
     let mut decision = Decision::answer(false);
-    // What a broker may bring back with it waits for it.
+    // Skip partitions that are waiting for an early-fenced broker.
     for (place, partition) in places.filter(|(_, partition)| !view.awaits(partition)) {
         if decision.records.len() >= max_elections {
             decision.response = true;
             break;
         }
         let topic = view.image().topics().by_id(place.topic);
-        let topic = topic.expect("an index names topics that exist");
+        let topic = topic.expect("indexed topics exist");
         let change = WantedChange::new(place, partition, view.rules(topic, kind)).build(
             |broker| view.is_live(partition, broker),
             |broker| view.default_dir(broker),

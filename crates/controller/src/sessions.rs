@@ -1,3 +1,5 @@
+//! Broker session tracking.
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 

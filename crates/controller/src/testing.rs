@@ -13,7 +13,7 @@ use crate::{ControllerConfig, Decision, View};
 /// The id of the controller itself.
 pub(crate) const NODE: BrokerId = BrokerId(100);
 
-/// A cluster whose metadata tests write and decide on.
+/// A metadata image and configuration for handler tests.
 #[derive(Clone, Debug)]
 pub(crate) struct Fixture {
     pub(crate) image: Image,
@@ -67,7 +67,7 @@ impl Fixture {
         });
     }
 
-    /// A broker that names these features, in service.
+    /// Registers an unfenced broker that supports these features.
     pub(crate) fn register_with(&mut self, broker_id: i32, features: &[&str]) {
         let feature = |name: &&str| BrokerFeature {
             name: (*name).into(),
@@ -94,7 +94,7 @@ impl Fixture {
         });
     }
 
-    /// A topic; each partition has its replicas all in sync, the first leading.
+    /// Creates a topic with full ISRs and preferred leaders.
     pub(crate) fn topic(&mut self, name: &str, assignment: &[&[i32]]) {
         self.apply(TopicRecord {
             name: name.into(),
@@ -145,8 +145,8 @@ impl Fixture {
         self.image.topics().partition(place).unwrap()
     }
 
-    /// Applies what was decided, and holds every change of a leader to the image before and after.
-    pub(crate) fn carry_out<R>(&mut self, decision: &Decision<R>) {
+    /// Applies a decision and checks its leader changes against the image before and after.
+    pub(crate) fn apply_decision<R>(&mut self, decision: &Decision<R>) {
         let before = self.image.clone();
         for record in &decision.records {
             self.image.apply(record).unwrap();

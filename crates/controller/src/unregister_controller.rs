@@ -1,3 +1,5 @@
+//! The UnregisterController handler.
+
 use klamm_protocol::data::metadata::UnregisterControllerRecord;
 use klamm_protocol::messages::unregister_controller::{
     UnregisterControllerRequest, UnregisterControllerResponse,
@@ -9,8 +11,8 @@ use crate::{Decision, View};
 #[cfg(test)]
 mod tests;
 
-/// Forgets a controller that is no more, so that what it supported binds nobody (KIP-1312). One that
-/// runs registers again.
+/// Unregisters a controller, so that it no longer constrains feature upgrades (KIP-1312). A
+/// controller that is still running registers again.
 pub fn unregister_controller(
     view: &View<'_>,
     request: &UnregisterControllerRequest,

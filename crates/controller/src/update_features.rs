@@ -1,3 +1,5 @@
+//! The UpdateFeatures handler.
+
 use std::collections::BTreeMap;
 
 use klamm_metadata::{ConfigResource, ConfigResourceKind, Feature, MetadataVersion, Record};
@@ -13,28 +15,29 @@ use crate::{Decision, ElectionConfig, View};
 #[cfg(test)]
 mod tests;
 
-/// The last version of the request whose answer names each feature.
+/// The last version whose response has per-feature results.
 const LAST_WITH_RESULTS: i16 = 1;
 
 const UPGRADE: i8 = 1;
 const UNSAFE_DOWNGRADE: i8 = 3;
 
-/// A request to change what the cluster's features are finalized at (KIP-584, KIP-778).
+/// A request to change finalized feature levels (KIP-584, KIP-778).
 #[derive(Clone, Copy, Debug)]
 pub struct UpdateFeatures<'a> {
     /// The request.
     pub request: &'a UpdateFeaturesRequest,
-    /// Its version.
+    /// The request's API version.
     pub version: i16,
-    /// The level of `kraft.version`, which is the quorum's own: no record here changes it.
+    /// The current `kraft.version`. The Raft layer owns it, so this handler writes no record for
+    /// it.
     pub kraft_version: i16,
 }
 
 impl UpdateFeatures<'_> {
-    /// Changes all of the features or none.
+    /// Applies the feature updates atomically.
     pub fn decide(&self, view: &View<'_>) -> Decision<UpdateFeaturesResponse> {
         let mut decision = Decision::answer(UpdateFeaturesResponse {
-            // The schema's default is an empty text.
+            // The schema default is an empty string, not null.
             error_message: None,
             ..Default::default()
         });
@@ -61,7 +64,7 @@ impl UpdateFeatures<'_> {
         decision
     }
 
-    /// The level that the quorum is to raise `kraft.version` to, where the update is not refused.
+    /// The level to which the Raft layer must upgrade `kraft.version` if the request succeeds.
     pub fn kraft_upgrade(&self) -> Option<i16> {
         let mut updates = self.request.feature_updates.iter().rev();
         let last = updates.find(|update| *update.feature == *Feature::KRAFT_VERSION.name)?;
@@ -73,7 +76,7 @@ impl UpdateFeatures<'_> {
         let updates = self.request.feature_updates.iter();
         let results = updates.map(|update| UpdatableFeatureResult {
             feature: update.feature.clone(),
-            // Kafka's name of success.
+            // Kafka sends this message on success.
             error_message: Some("NONE".into()),
             ..Default::default()
         });
@@ -82,7 +85,7 @@ impl UpdateFeatures<'_> {
 
     fn records(&self, view: &View<'_>) -> Result<Vec<Record>, Refusal> {
         let updates = &self.request.feature_updates;
-        // Where a feature is there twice, the last one counts.
+        // If a feature is repeated, the last update wins.
         let named = updates.iter().map(|update| (&*update.feature, update));
         let last: BTreeMap<&str, &FeatureUpdateKey> = named.collect();
         let level = |name: &str| last.get(name).map(|update| update.max_version_level);
@@ -102,7 +105,8 @@ impl UpdateFeatures<'_> {
         Ok(records)
     }
 
-    /// The record of one update. `metadata_version` is what that is to be.
+    /// Validates one update and builds its record. `metadata_version` is the level after the
+    /// request.
     fn update(
         &self,
         view: &View<'_>,
@@ -168,7 +172,7 @@ impl UpdateFeatures<'_> {
     }
 }
 
-/// What a feature at a level depends on, and will not be there.
+/// Describes the feature level's `metadata.version` dependency, if it is unmet.
 fn missing_version(feature: Feature, level: i16, metadata_version: i16) -> Option<String> {
     let name = MetadataVersion::FEATURE;
     let least = MetadataVersion::MINIMUM;
@@ -179,7 +183,7 @@ fn missing_version(feature: Feature, level: i16, metadata_version: i16) -> Optio
     (metadata_version < needed).then(|| format!("{name} level {needed}"))
 }
 
-/// A downgrade that could lose records is refused, whatever the client is willing to lose.
+/// Rejects a downgrade that could lose metadata, even if the client requested an unsafe one.
 fn check_metadata_version(view: &View<'_>, level: i16, is_unsafe: bool) -> Result<(), Refusal> {
     let current = view.metadata_version();
     let Some(new) = MetadataVersion::from_level(level) else {
@@ -203,7 +207,7 @@ fn check_metadata_version(view: &View<'_>, level: i16, is_unsafe: bool) -> Resul
     Err(Refusal::new(ErrorCode::INVALID_UPDATE_VERSION, text))
 }
 
-/// Who does not support a level, of this controller, the brokers and the other controllers.
+/// Describes the first controller or broker that does not support the level, if any.
 fn not_supported(view: &View<'_>, name: &str, level: i16) -> Option<String> {
     let own = view.config().node_id;
     let cluster = view.image().cluster();
@@ -219,7 +223,7 @@ fn not_supported(view: &View<'_>, name: &str, level: i16) -> Option<String> {
         }
     }
     if !view.metadata_version().allows_controller_registration() {
-        // Nobody can tell.
+        // Controllers do not register at this version, so their support is unknown.
         return None;
     }
     for controller in cluster.controllers().filter(|other| other.id != own) {
@@ -235,7 +239,7 @@ fn not_supported(view: &View<'_>, name: &str, level: i16) -> Option<String> {
         .map(|id| format!("controller {id} has not registered, and may not support this feature"))
 }
 
-/// What this release supports.
+/// The levels of a feature that this release supports.
 fn local_range(name: &str) -> Option<VersionRange> {
     let (min, max) = match Feature::from_name(name) {
         Some(feature) => (0, feature.max_level()),
@@ -248,7 +252,7 @@ fn local_range(name: &str) -> Option<VersionRange> {
     Some(VersionRange { min, max })
 }
 
-/// Why a node does not support a level; a feature that it does not know has level 0 alone.
+/// The error message if a node does not support a level. An unknown feature supports only level 0.
 fn out_of_range(level: i16, who: &str, range: Option<VersionRange>) -> Option<String> {
     let VersionRange { min, max } = range.unwrap_or(VersionRange { min: 0, max: 0 });
     if (min..=max).contains(&level) {
@@ -261,8 +265,8 @@ fn out_of_range(level: i16, who: &str, range: Option<VersionRange>) -> Option<St
     })
 }
 
-/// What must be set before partitions have eligible leader replicas: `min.insync.replicas` for all
-/// nodes, and for none alone, so that every controller decides by the same one.
+/// The config records needed to enable ELR. They set a cluster default for `min.insync.replicas`
+/// and remove per-node overrides, so that all controllers use the same value.
 fn elr_safety(view: &View<'_>) -> Vec<Record> {
     let key = ElectionConfig::MinInsyncReplicas.key();
     let configs = view.image().configs();

@@ -1,3 +1,5 @@
+//! Read-only controller state for handlers.
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_metadata::{ConfigResource, Image, MetadataVersion, Partition, Topic, directory};
@@ -8,7 +10,7 @@ use crate::{ChangeRules, ElectionKind, Lost};
 #[cfg(test)]
 mod tests;
 
-/// What the node's own configuration says, where nothing dynamic does.
+/// The controller's static configuration. Dynamic configs take precedence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControllerConfig {
     /// `node.id`.
@@ -17,28 +19,28 @@ pub struct ControllerConfig {
     pub min_insync_replicas: usize,
     /// `unclean.leader.election.enable`.
     pub unclean_leader_election: bool,
-    /// `num.partitions`: how many a new topic has that does not say.
+    /// `num.partitions`: the default partition count of a new topic.
     pub num_partitions: i32,
-    /// `default.replication.factor`: how many replicas a new topic has that does not say.
+    /// `default.replication.factor`: the default replication factor of a new topic.
     pub default_replication_factor: i16,
-    /// The nodes of `controller.quorum.voters`; none where the quorum's own log says who votes.
+    /// The node ids in `controller.quorum.voters`; empty with a dynamic quorum.
     pub voters: BTreeSet<BrokerId>,
-    /// What the node's file sets, as it stands there: topics and groups take values from it.
+    /// The node's raw properties, from which topics and groups inherit values.
     pub properties: BTreeMap<String, String>,
 }
 
-/// A config that elections read, at every level where it may be set: the topic, the controller's own
-/// node, all nodes, the node's file.
+/// A config that affects elections. It is resolved from the topic, the controller's node, the
+/// cluster default and the static configuration, in that order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ElectionConfig {
-    /// How many replicas must be in sync for a partition to be written to.
+    /// The minimum ISR size for `acks=all` writes.
     MinInsyncReplicas,
-    /// Whether a replica that is not in sync may lead where no other can.
+    /// Whether an out-of-sync replica may be elected as a last resort.
     UncleanLeaderElection,
 }
 
 impl ElectionConfig {
-    /// Every one.
+    /// All election configs.
     pub const ALL: [Self; 2] = [Self::MinInsyncReplicas, Self::UncleanLeaderElection];
 
     /// Its key, which is the same for topics and for nodes.
@@ -65,7 +67,7 @@ impl ControllerConfig {
     }
 }
 
-/// What handlers decide on: the cluster's metadata as the active controller has it.
+/// The input of every handler: the active controller's metadata image and configuration.
 #[derive(Clone, Copy, Debug)]
 pub struct View<'a> {
     image: &'a Image,
@@ -77,7 +79,8 @@ pub struct View<'a> {
 }
 
 impl<'a> View<'a> {
-    /// A view; `None` while the log has no `metadata.version` yet, with which every log begins.
+    /// Creates a view, or returns `None` until the log's initial `metadata.version` record is
+    /// applied.
     pub fn new(image: &'a Image, config: &'a ControllerConfig) -> Option<Self> {
         let metadata_version = image.features().metadata_version()?;
         Some(Self {
@@ -90,26 +93,26 @@ impl<'a> View<'a> {
         })
     }
 
-    /// The same while it is not certain that some brokers are gone.
+    /// Defers unclean elections for the partitions of these early-fenced brokers.
     pub fn awaiting(self, lost: &'a Lost) -> Self {
         let lost = Some(lost);
         Self { lost, ..self }
     }
 
-    /// The same in the moment in which a broker comes back, and is awaited no longer.
-    pub(crate) fn as_comes(self, broker: BrokerId) -> Self {
+    /// Stops deferring elections for `broker`, which is being unfenced.
+    pub(crate) fn with_unfencing(self, broker: BrokerId) -> Self {
         let coming = Some(broker);
         Self { coming, ..self }
     }
 
-    /// The same while a broker leaves that has its records still: what only that one may have is not
-    /// given up for another leader.
-    pub(crate) fn as_left_by(self, broker: BrokerId) -> Self {
+    /// Defers unclean elections for the partitions of `broker`, which is leaving with its data
+    /// intact.
+    pub(crate) fn with_departing(self, broker: BrokerId) -> Self {
         let leaving = Some(broker);
         Self { leaving, ..self }
     }
 
-    /// Whether a partition's records may be with a broker alone that may come back.
+    /// Whether a broker that may return could hold the partition's only complete copy.
     pub(crate) fn awaits(&self, partition: &Partition) -> bool {
         let cluster = self.image.cluster();
         let mut has_all = partition.isr().iter().chain(partition.elr().iter());
@@ -120,7 +123,8 @@ impl<'a> View<'a> {
             .is_some_and(|lost| lost.may_have(cluster, partition, self.coming))
     }
 
-    /// The kind of election that nobody asks for: as unclean as the topic allows.
+    /// The election policy for controller-initiated changes: unclean only if the topic allows it
+    /// and no early-fenced or departing broker may hold the data.
     pub(crate) fn automatic(&self, topic: &Topic, partition: &Partition) -> ElectionKind {
         match self.allows_unclean_elections(topic) {
             _ if self.awaits(partition) => ElectionKind::CleanOnly,
@@ -144,7 +148,7 @@ impl<'a> View<'a> {
         self.metadata_version
     }
 
-    /// What bears on changes of a topic's partitions.
+    /// The cluster and topic settings that govern a partition change.
     pub fn rules(&self, topic: &Topic, election: ElectionKind) -> ChangeRules {
         ChangeRules {
             metadata_version: self.metadata_version,
@@ -154,8 +158,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// How many replicas must be in sync for a topic to be written to: `min.insync.replicas`, and no
-    /// more than its first partition has replicas.
+    /// The topic's `min.insync.replicas`, capped at the replication factor of its first partition.
     pub fn min_isr(&self, topic: &Topic) -> usize {
         let wanted = self.topic_value(topic, ElectionConfig::MinInsyncReplicas, |text| {
             let count = text.parse::<i32>().ok().filter(|count| *count >= 1)?;
@@ -168,7 +171,7 @@ impl<'a> View<'a> {
             .min(replicas)
     }
 
-    /// Whether `unclean.leader.election.enable` holds for a topic.
+    /// The topic's effective `unclean.leader.election.enable`.
     pub fn allows_unclean_elections(&self, topic: &Topic) -> bool {
         let parse = |text: &str| text.to_ascii_lowercase().parse().ok();
         self.topic_value(topic, ElectionConfig::UncleanLeaderElection, parse)
@@ -189,7 +192,8 @@ impl<'a> View<'a> {
             .is_some_and(|(broker, id)| broker.has_online_dir(id))
     }
 
-    /// The directory of a new replica: the broker's only one, or one that it is to choose.
+    /// The directory of a new replica: the broker's only one, or a placeholder until the broker
+    /// chooses.
     pub fn default_dir(&self, broker: BrokerId) -> Uuid {
         match self
             .image
@@ -203,7 +207,8 @@ impl<'a> View<'a> {
         }
     }
 
-    /// What holds for a key of the controller's own node: set for it, for all nodes, or in its file.
+    /// Resolves a node key from this node's dynamic config, the cluster default or the static
+    /// config.
     pub fn node_value(&self, key: &str) -> Option<&'a str> {
         let dynamic = self.image.configs().node_value(self.config.node_id, key);
         dynamic.or_else(|| self.config.properties.get(key).map(|value| &**value))

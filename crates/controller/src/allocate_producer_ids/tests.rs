@@ -15,7 +15,7 @@ fn ask(
 }
 
 #[test]
-fn blocks_follow_one_another_whoever_asks() {
+fn blocks_are_consecutive_across_brokers() {
     let mut fixture = Fixture::new(2);
     fixture.fence(2, true);
     for (broker, start) in [(1, 0), (2, 1000), (1, 2000)] {
@@ -24,13 +24,13 @@ fn blocks_follow_one_another_whoever_asks() {
         assert_eq!(response.error_code, 0);
         let block = (response.producer_id_start, response.producer_id_len);
         assert_eq!(block, (start, 1000));
-        fixture.carry_out(&decision);
+        fixture.apply_decision(&decision);
         assert_eq!(fixture.image.next_producer_id(), start + 1000);
     }
 }
 
 #[test]
-fn another_registration_gets_none() {
+fn stale_broker_epoch_is_rejected() {
     let fixture = Fixture::new(1);
     for (broker, epoch) in [(1, 0), (1, 2), (2, 2), (-1, -1)] {
         let decision = ask(&fixture, broker, epoch);
@@ -43,7 +43,7 @@ fn another_registration_gets_none() {
 }
 
 #[test]
-fn the_last_block_ends_where_numbers_do() {
+fn allocation_stops_before_overflow() {
     let mut fixture = Fixture::new(1);
     for (next, code) in [
         (i64::MAX - 1000, ErrorCode::NONE),

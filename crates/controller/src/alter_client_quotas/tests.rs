@@ -33,7 +33,7 @@ fn decide(
     alter_client_quotas(&fixture.view(), &request)
 }
 
-/// What the only entry is refused with; empty where it is not.
+/// The error message for a single entry; empty on success.
 fn text(entity: &[(&str, Option<&str>)], ops: &[(&str, Option<f64>)]) -> String {
     let decision = decide(&Fixture::new(0), vec![entry(entity, ops)]);
     let result = &decision.response.entries[0];
@@ -52,7 +52,7 @@ const ALICE: (&str, Option<&str>) = ("user", Some("alice"));
 const RATE: &str = "producer_byte_rate";
 
 #[test]
-fn quotas_change_where_they_differ() {
+fn only_changed_quotas_are_written() {
     let mut fixture = Fixture::new(0);
     let both = [ALICE, ("client-id", None)];
     let entity = entity(&entry(&both, &[]));
@@ -69,7 +69,7 @@ fn quotas_change_where_they_differ() {
     for expected in [2, 0] {
         let decision = decide(&fixture, vec![set.clone()]);
         assert_eq!(decision.records.len(), expected);
-        fixture.carry_out(&decision);
+        fixture.apply_decision(&decision);
     }
     let request = AlterClientQuotasRequest {
         entries: vec![entry(&both, &[(RATE, None)])],
@@ -80,7 +80,7 @@ fn quotas_change_where_they_differ() {
     let remove = entry(&both, &[(RATE, None), ("consumer_byte_rate", None)]);
     let decision = decide(&fixture, vec![remove]);
     assert_eq!(decision.records.len(), 1);
-    fixture.carry_out(&decision);
+    fixture.apply_decision(&decision);
     assert_eq!(of(&fixture), [("request_percentage".to_owned(), 0.5)]);
 }
 
@@ -163,7 +163,7 @@ fn values_are_positive_and_whole_where_they_have_to_be() {
 }
 
 #[test]
-fn what_is_there_twice_changes_nothing() {
+fn duplicate_entries_change_nothing() {
     let fixture = Fixture::new(0);
     let rate = [(RATE, Some(5.0))];
     let bob = ("user", Some("bob"));

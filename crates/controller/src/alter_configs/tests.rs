@@ -30,16 +30,16 @@ fn decide(
         resources,
         ..Default::default()
     };
-    let asked = AlterConfigs {
+    let requested = AlterConfigs {
         request: &request,
         forwarded: false,
         may_alter: &|_, name| name != "hidden",
     };
-    asked.decide(&fixture.view())
+    requested.decide(&fixture.view())
 }
 
 #[test]
-fn what_is_not_named_is_taken_away() {
+fn omitted_keys_are_deleted() {
     let mut fixture = Fixture::new(1);
     fixture.topic("t", &[&[1]]);
     fixture.config(TOPIC, "t", "flush.ms", "7");
@@ -48,14 +48,14 @@ fn what_is_not_named_is_taken_away() {
     let wanted = [("retention.ms", Some("8")), ("segment.ms", Some("7"))];
     let decision = decide(&fixture, vec![resource(TOPIC, "t", &wanted)]);
     assert_eq!(decision.response.responses[0].error_code, 0);
-    // What stays as it is needs no record.
+    // Unchanged values produce no record.
     let changed = decision.records.iter().map(|record| match record {
         Record::Config(config) => (&*config.name, config.value.as_deref()),
         other => panic!("{other:?}"),
     });
     let changed: Vec<_> = changed.collect();
     assert_eq!(changed, [("retention.ms", Some("8")), ("flush.ms", None)]);
-    fixture.carry_out(&decision);
+    fixture.apply_decision(&decision);
     let resource = ConfigResource::topic("t");
     let values = fixture.image.configs().values(&resource);
     let values: Vec<_> = values.collect();
@@ -63,7 +63,7 @@ fn what_is_not_named_is_taken_away() {
 }
 
 #[test]
-fn what_elections_need_is_not_taken_away_by_not_naming_it() {
+fn required_election_config_cannot_be_deleted_by_omission() {
     let mut fixture = Fixture::new(1);
     fixture.config(NODE, "", "min.insync.replicas", "2");
     let code = |fixture: &Fixture| {
@@ -78,7 +78,7 @@ fn what_elections_need_is_not_taken_away_by_not_naming_it() {
 }
 
 #[test]
-fn each_resource_is_decided_and_answered_once() {
+fn each_resource_gets_one_result() {
     let mut fixture = Fixture::new(1);
     for topic in ["t", "hidden"] {
         fixture.topic(topic, &[&[1]]);

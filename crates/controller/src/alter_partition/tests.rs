@@ -5,7 +5,7 @@ use klamm_protocol::{SmallVec, Uuid};
 use super::*;
 use crate::testing::{Fixture, topic_id};
 
-/// What the leader of partition 0 of topic `t` asks for, whose epochs are those of the partition.
+/// A request from the leader of `t-0`, with the partition's current epochs.
 fn request(fixture: &Fixture, isr: &[i32]) -> AlterPartitionRequest {
     let partition = fixture.partition("t", 0);
     let state = |id: &i32| BrokerState {
@@ -13,7 +13,7 @@ fn request(fixture: &Fixture, isr: &[i32]) -> AlterPartitionRequest {
         broker_epoch: (*id).into(),
         ..Default::default()
     };
-    let asked = RequestPartitionData {
+    let requested = RequestPartitionData {
         partition_index: 0,
         leader_epoch: partition.leader_epoch().0,
         partition_epoch: partition.partition_epoch().0,
@@ -23,7 +23,7 @@ fn request(fixture: &Fixture, isr: &[i32]) -> AlterPartitionRequest {
     };
     let topic = RequestTopicData {
         topic_id: topic_id("t"),
-        partitions: vec![asked],
+        partitions: vec![requested],
         ..Default::default()
     };
     AlterPartitionRequest {
@@ -58,14 +58,14 @@ fn the_leader_shrinks_and_expands_the_isr() {
     let mut fixture = cluster();
     for isr in [&[1, 3][..], &[1], &[1, 2], &[1, 2, 3]] {
         let decision = decide(&fixture, &request(&fixture, isr));
-        fixture.carry_out(&decision);
+        fixture.apply_decision(&decision);
         let partition = fixture.partition("t", 0);
         assert_eq!(partition.isr().to_wire()[..], *isr);
         assert_eq!(only(&decision), &described(PartitionIndex(0), partition));
         assert_eq!(partition.leader_epoch().0, 0);
         assert_eq!(decision.leader_changes, []);
     }
-    // What changes nothing is answered with what is.
+    // A no-op request returns the current state.
     let same = decide(&fixture, &request(&fixture, &[1, 2, 3]));
     assert_eq!(same.records, []);
     assert_eq!(only(&same).partition_epoch, 4);
@@ -86,10 +86,10 @@ fn version_2_names_brokers_without_epochs() {
 }
 
 #[test]
-fn requests_that_do_not_fit_are_refused() {
+fn invalid_requests_are_rejected() {
     let refused = |change: &dyn Fn(&mut AlterPartitionRequest), code: ErrorCode| {
         let mut fixture = cluster();
-        // Epochs above 0, so that there are lower ones.
+        // Bump the epochs so that stale values exist.
         fixture.change(
             "t",
             0,
@@ -167,7 +167,7 @@ fn requests_that_do_not_fit_are_refused() {
 }
 
 #[test]
-fn an_unknown_epoch_of_a_replica_is_not_held_against_it() {
+fn unknown_replica_broker_epoch_is_accepted() {
     let fixture = cluster();
     let mut request = request(&fixture, &[1, 2]);
     request.topics[0].partitions[0].new_isr_with_epochs[1].broker_epoch = -1;
@@ -187,7 +187,7 @@ fn a_stale_broker_epoch_is_refused_as_a_whole() {
 }
 
 #[test]
-fn who_is_fenced_or_shutting_down_does_not_join() {
+fn fenced_or_shutting_down_broker_cannot_join_the_isr() {
     let mut fixture = cluster();
     fixture.fence(2, true);
     fixture.apply(BrokerRegistrationChangeRecord {
@@ -204,7 +204,7 @@ fn who_is_fenced_or_shutting_down_does_not_join() {
 
 /// The leader may not have heard yet that the directory of a follower has failed.
 #[test]
-fn who_has_lost_its_directory_does_not_join() {
+fn replica_in_a_failed_directory_cannot_join_the_isr() {
     let mut fixture = cluster();
     let gone = Uuid::from_bytes([0x99; 16]);
     let moved = PartitionChangeRecord {
@@ -232,7 +232,7 @@ fn who_has_lost_its_directory_does_not_join() {
 }
 
 #[test]
-fn a_recovering_leader_is_alone_until_it_has_recovered() {
+fn isr_cannot_expand_during_leader_recovery() {
     let mut fixture = cluster();
     fixture.change(
         "t",
@@ -248,7 +248,7 @@ fn a_recovering_leader_is_alone_until_it_has_recovered() {
     let mut recovered = request(&fixture, &[1, 2]);
     recovered.topics[0].partitions[0].leader_recovery_state = 0;
     let decision = decide(&fixture, &recovered);
-    fixture.carry_out(&decision);
+    fixture.apply_decision(&decision);
     let partition = fixture.partition("t", 0);
     assert_eq!(partition.recovery(), LeaderRecoveryState::Recovered);
     assert_eq!(partition.isr().len(), 2);
@@ -273,7 +273,7 @@ fn the_same_partition_twice_changes_once() {
 }
 
 #[test]
-fn the_end_of_a_reassignment_may_take_the_lead_away() {
+fn completing_a_reassignment_can_change_the_leader() {
     let mut fixture = cluster();
     fixture.change(
         "t",
@@ -288,7 +288,7 @@ fn the_end_of_a_reassignment_may_take_the_lead_away() {
     let decision = decide(&fixture, &request(&fixture, &[1, 2, 3, 4]));
     assert_eq!(only(&decision).error_code, ErrorCode::NEW_LEADER_ELECTED.0);
     assert_eq!(decision.leader_changes[0].why, Why::Reassignment);
-    fixture.carry_out(&decision);
+    fixture.apply_decision(&decision);
     let partition = fixture.partition("t", 0);
     assert_eq!(partition.replicas().to_wire()[..], [4, 2, 3]);
     assert_eq!(partition.leader(), BrokerId(4));

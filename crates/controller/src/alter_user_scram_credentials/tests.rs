@@ -50,7 +50,7 @@ fn credentials_are_set_and_deleted() {
         vec![],
         vec![set("a", 1, 4096), set("b", 2, 16_384)],
     );
-    fixture.carry_out(&decision);
+    fixture.apply_decision(&decision);
     let of = |fixture: &Fixture, mechanism, user: &str| {
         let credential = fixture.image.scram_credentials().of(mechanism, user);
         credential.map(|credential| credential.stored_key.len())
@@ -62,7 +62,7 @@ fn credentials_are_set_and_deleted() {
         codes(&decision),
         [("a", ErrorCode::NONE), ("b", ErrorCode::NONE)]
     );
-    fixture.carry_out(&decision);
+    fixture.apply_decision(&decision);
     assert_eq!(of(&fixture, ScramMechanism::Sha256, "a"), None);
     assert_eq!(fixture.image.scram_credentials().iter().count(), 2);
 }
@@ -71,7 +71,7 @@ fn credentials_are_set_and_deleted() {
 fn a_user_changes_once_in_a_request() {
     let mut fixture = Fixture::new(0);
     let decision = decide(&fixture, vec![], vec![set("a", 1, 4096), set("b", 1, 4096)]);
-    fixture.carry_out(&decision);
+    fixture.apply_decision(&decision);
     let decision = decide(
         &fixture,
         vec![
@@ -102,9 +102,9 @@ fn a_user_changes_once_in_a_request() {
 }
 
 #[test]
-fn credentials_that_cannot_be_are_refused() {
+fn invalid_credentials_are_rejected() {
     let mut fixture = Fixture::new(0);
-    let code = |fixture: &Fixture, asked| codes(&decide(fixture, vec![], vec![asked]))[0].1;
+    let code = |fixture: &Fixture, requested| codes(&decide(fixture, vec![], vec![requested]))[0].1;
     let unacceptable = ErrorCode::UNACCEPTABLE_CREDENTIAL;
     assert_eq!(code(&fixture, set("a", 1, 4095)), unacceptable);
     assert_eq!(code(&fixture, set("a", 1, 16_385)), unacceptable);

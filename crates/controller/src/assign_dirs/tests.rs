@@ -10,7 +10,7 @@ use crate::testing::{Fixture, topic_id};
 const ONLINE: Uuid = Uuid::from_bytes([0x71; 16]);
 const OFFLINE: Uuid = Uuid::from_bytes([0x99; 16]);
 
-/// Broker 1 has a partition of a topic in each of these directories.
+/// A request from broker 1 with these (directory, topic, partition) assignments.
 fn request(directories: &[(Uuid, Uuid, i32)]) -> AssignReplicasToDirsRequest {
     let directory = |(id, topic_id, partition_index): &(Uuid, Uuid, i32)| {
         let partition = RequestPartitionData {
@@ -56,33 +56,36 @@ fn cluster() -> Fixture {
 }
 
 #[test]
-fn a_directory_is_noted_once() {
+fn directory_assignment_is_idempotent() {
     let mut fixture = cluster();
-    let asked = request(&[(ONLINE, topic_id("t"), 0)]);
-    let decision = assign_replicas_to_dirs(&fixture.view(), &asked);
+    let requested = request(&[(ONLINE, topic_id("t"), 0)]);
+    let decision = assign_replicas_to_dirs(&fixture.view(), &requested);
     assert_eq!(codes(&decision), [0]);
-    fixture.carry_out(&decision);
+    fixture.apply_decision(&decision);
     let partition = fixture.partition("t", 0);
     assert_eq!(partition.directory(BrokerId(1)), Some(ONLINE));
     assert_eq!(partition.directory(BrokerId(2)), Some(directory::MIGRATING));
     assert_eq!((partition.leader().0, partition.leader_epoch().0), (1, 0));
-    assert_eq!(assign_replicas_to_dirs(&fixture.view(), &asked).records, []);
+    assert_eq!(
+        assign_replicas_to_dirs(&fixture.view(), &requested).records,
+        []
+    );
 }
 
 #[test]
 fn a_replica_in_an_offline_directory_leaves_the_isr() {
     let mut fixture = cluster();
-    let asked = request(&[(OFFLINE, topic_id("t"), 0)]);
-    let decision = assign_replicas_to_dirs(&fixture.view(), &asked);
+    let requested = request(&[(OFFLINE, topic_id("t"), 0)]);
+    let decision = assign_replicas_to_dirs(&fixture.view(), &requested);
     assert_eq!(decision.records.len(), 1);
     assert_eq!(decision.leader_changes[0].why, Why::DirectoryAssigned);
-    fixture.carry_out(&decision);
+    fixture.apply_decision(&decision);
     let partition = fixture.partition("t", 0);
     assert_eq!(partition.leader(), BrokerId(2));
     assert_eq!(partition.isr()[..], [BrokerId(2)]);
 }
 
-/// Its log in another directory may have less: to be there does not make it leader.
+/// The log in the new directory may be incomplete, so the move must not elect the replica.
 #[test]
 fn a_replica_whose_directory_has_failed_does_not_lead_from_another() {
     for (before, leader) in [
@@ -99,9 +102,9 @@ fn a_replica_whose_directory_has_failed_does_not_lead_from_another() {
             ..Default::default()
         };
         fixture.change("t", 0, change);
-        let asked = request(&[(ONLINE, topic_id("t"), 0)]);
-        let decision = assign_replicas_to_dirs(&fixture.view(), &asked);
-        fixture.carry_out(&decision);
+        let requested = request(&[(ONLINE, topic_id("t"), 0)]);
+        let decision = assign_replicas_to_dirs(&fixture.view(), &requested);
+        fixture.apply_decision(&decision);
         let partition = fixture.partition("t", 0);
         assert_eq!(partition.directory(BrokerId(1)), Some(ONLINE));
         assert_eq!(partition.leader(), BrokerId(leader), "{before}");
@@ -109,7 +112,7 @@ fn a_replica_whose_directory_has_failed_does_not_lead_from_another() {
 }
 
 #[test]
-fn what_does_not_fit_is_refused() {
+fn invalid_assignments_are_rejected() {
     let fixture = cluster();
     let t = topic_id("t");
     let directories = [
@@ -134,14 +137,14 @@ fn what_does_not_fit_is_refused() {
 #[test]
 fn a_stale_epoch_or_an_old_cluster_is_refused_as_a_whole() {
     let mut fixture = cluster();
-    let asked = request(&[(ONLINE, topic_id("t"), 0)]);
+    let requested = request(&[(ONLINE, topic_id("t"), 0)]);
     let stale = AssignReplicasToDirsRequest {
         broker_epoch: 0,
-        ..asked.clone()
+        ..requested.clone()
     };
     let refused = assign_replicas_to_dirs(&fixture.view(), &stale).response;
     assert_eq!(refused.error_code, ErrorCode::STALE_BROKER_EPOCH.0);
     fixture.feature("metadata.version", 16);
-    let refused = assign_replicas_to_dirs(&fixture.view(), &asked).response;
+    let refused = assign_replicas_to_dirs(&fixture.view(), &requested).response;
     assert_eq!(refused.error_code, ErrorCode::UNSUPPORTED_VERSION.0);
 }

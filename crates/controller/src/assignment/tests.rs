@@ -13,9 +13,9 @@ fn place(fixture: &Fixture, topic: &str, replication_factor: i32) -> Result<Vec<
 }
 
 #[test]
-fn coordinators_topics_are_for_brokers_that_have_coordinators() {
+fn internal_topics_are_placed_on_brokers_with_coordinators() {
     let mut fixture = Fixture::new(0);
-    // Of a release of Apache Kafka before 4.0, of one after that, and of klamm.
+    // A Kafka 3 broker, a Kafka 4 broker and a klamm broker.
     fixture.register_with(1, &["metadata.version"]);
     fixture.register_with(2, &["metadata.version", ELR, GROUPS]);
     fixture.register_with(3, &["metadata.version", ELR]);
@@ -36,12 +36,12 @@ fn coordinators_topics_are_for_brokers_that_have_coordinators() {
     assert_eq!(
         place(&fixture, "__consumer_offsets", 3).unwrap_err(),
         "klamm's brokers (3) have no coordinators and get no replicas of __consumer_offsets; among \
-         the others, a replication factor of 3 needs as many brokers; 2 may be used"
+         the others, replication factor 3 exceeds the number of usable brokers (2)"
     );
 }
 
 #[test]
-fn without_brokers_of_klamm_nothing_is_said_of_them() {
+fn placement_error_mentions_klamm_brokers_only_if_present() {
     let mut fixture = Fixture::new(0);
     fixture.register_with(1, &[ELR, GROUPS]);
     let refused = place(&fixture, "__consumer_offsets", 2).unwrap_err();

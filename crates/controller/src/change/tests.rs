@@ -59,7 +59,7 @@ fn after(partition: &Partition, change: Option<Change>) -> Partition {
 }
 
 #[test]
-fn nothing_changes_where_nothing_is_wanted() {
+fn empty_change_produces_no_record() {
     let partition = from(&partition(&[1, 2, 3], &[1, 2, 3]));
     assert_eq!(
         WantedChange::new(place(), &partition, rules()).build(all_live, unassigned),
@@ -107,7 +107,7 @@ fn a_shrunk_isr_raises_the_leader_epoch_for_old_brokers_only() {
         assert_eq!(changed.partition_epoch().0, 10, "{version}");
         assert_eq!(changed.leader(), BrokerId(1), "{version}");
     }
-    // A grown one never does.
+    // An ISR expansion never bumps the leader epoch.
     let partition = from(&self::partition(&[1, 2, 3], &[1, 2]));
     let rules = ChangeRules {
         metadata_version: MetadataVersion::MINIMUM,
@@ -135,7 +135,7 @@ fn an_unclean_shutdown_ends_eligibility() {
 }
 
 #[test]
-fn a_reassignment_ends_when_what_it_adds_is_in_sync() {
+fn reassignment_completes_when_added_replicas_are_in_sync() {
     let mut record = partition(&[4, 5, 1, 2], &[1, 2]);
     record.adding_replicas = [4, 5][..].into();
     record.removing_replicas = [1, 2][..].into();
@@ -169,7 +169,7 @@ fn a_shrinking_reassignment_waits_for_all_that_stay() {
         after(&partition, with_isr(&[1, 2])).replicas(),
         &ids(&[1, 2])
     );
-    // One that adds as many as it removes needs only what it adds.
+    // With an unchanged replication factor, only the added replicas must catch up.
     let mut record = self::partition(&[4, 1, 2, 3], &[1, 3]);
     record.adding_replicas = [4][..].into();
     record.removing_replicas = [3][..].into();
@@ -197,7 +197,7 @@ fn a_removed_replica_always_raises_the_leader_epoch() {
 }
 
 #[test]
-fn a_removed_replica_is_eligible_no_more() {
+fn removed_replica_leaves_the_elr() {
     let mut record = partition(&[4, 1], &[1]);
     record.adding_replicas = [4][..].into();
     record.removing_replicas = [1][..].into();
@@ -237,7 +237,7 @@ fn new_replicas_get_a_directory_and_others_keep_theirs() {
 }
 
 #[test]
-fn an_eligible_replica_in_another_order_is_no_change() {
+fn reordered_elr_produces_no_record() {
     let mut record = partition(&[1, 17, 16], &[]);
     record.eligible_leader_replicas = Some([17, 16][..].into());
     record.last_known_elr = Some([1][..].into());

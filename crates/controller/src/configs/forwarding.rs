@@ -97,7 +97,7 @@ impl ResourceChange<'_> {
             Kind::BROKER => self.validate_broker(view),
             Kind::TOPIC | Kind::GROUP | Kind::CLIENT_METRICS => Ok(()),
             Kind::BROKER_LOGGER if self.is_incremental => {
-                Err(invalid("this node has no loggers whose levels can be set"))
+                Err(invalid("dynamic logger levels are not supported"))
             }
             Kind(code) => Err(invalid(format!("Unknown resource type {code}"))),
         }

@@ -1,4 +1,4 @@
-//! The resources that requests name.
+//! Resource parsing and authorization shared by the config APIs.
 
 use std::collections::BTreeMap;
 
@@ -9,17 +9,17 @@ use super::{ConfigChanges, Origin};
 use crate::refusal::Refusal;
 use crate::{Decision, View};
 
-/// A request to change configs of resources, without what is its API's own.
+/// The parts common to AlterConfigs and IncrementalAlterConfigs requests.
 pub(crate) struct Request<'a, T> {
     pub(crate) resources: &'a [T],
     pub(crate) forwarded: bool,
     pub(crate) validate_only: bool,
-    /// Whether loggers are resources of their own, which are answered as often as they are named.
+    /// Whether the API supports logger resources, which get one result per occurrence.
     pub(crate) knows_loggers: bool,
 }
 
 impl<'a, T> Request<'a, T> {
-    /// Decides every resource with `change`. What was refused is for the API's own response.
+    /// Applies `change` to each resource, and returns the per-resource errors for the response.
     pub(crate) fn decide<'v>(
         &self,
         view: &View<'v>,
@@ -39,8 +39,8 @@ impl<'a, T> Request<'a, T> {
             ConfigResourceKind::BROKER_LOGGER => !self.knows_loggers,
             _ => false,
         };
-        let decided = each(self.resources, named, is_single, |asked| {
-            change(&mut changes, asked)
+        let decided = each(self.resources, named, is_single, |requested| {
+            change(&mut changes, requested)
         });
         let mut decision = Decision::answer(decided);
         if !self.validate_only {
@@ -51,8 +51,8 @@ impl<'a, T> Request<'a, T> {
     }
 }
 
-/// Decides every resource of a request on its own, in the request's order. One of a kind that may be
-/// there once and is there twice is refused, and answered once.
+/// Processes each resource independently, in request order. A duplicate whose type satisfies
+/// `is_single` is rejected with a single result.
 fn each<'a, T>(
     resources: &'a [T],
     named: impl Fn(&'a T) -> (i8, &'a str),
@@ -77,7 +77,7 @@ fn each<'a, T>(
     decided
 }
 
-/// The resource of a request.
+/// Parses a resource type and name.
 pub(crate) fn resource(kind: i8, name: &str) -> Result<ConfigResource, Refusal> {
     match ConfigResourceKind(kind) {
         kind @ (ConfigResourceKind::TOPIC
@@ -104,8 +104,8 @@ pub(crate) fn authorize(
     }
 }
 
-/// What authorizes a change of a resource's configs, or that they are seen: the kind of resource, its
-/// name, and the error of who may not.
+/// Maps a config resource to the ACL resource type and name that protect it, and the error code for
+/// denied access.
 pub(crate) fn guard(
     kind: ConfigResourceKind,
     name: &str,

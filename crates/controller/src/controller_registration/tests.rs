@@ -36,7 +36,7 @@ fn the_last_registration_counts() {
     for name in ["OLD", "NEW"] {
         let decision = register_controller(&fixture.view(), &request(vec![listener(name, 0)]));
         assert_eq!(decision.response.error_code, 0);
-        fixture.carry_out(&decision);
+        fixture.apply_decision(&decision);
     }
     let controller = fixture.image.cluster().controller(BrokerId(101)).unwrap();
     assert_eq!(controller.incarnation, Uuid::from_bytes([7; 16]));
@@ -54,7 +54,7 @@ fn the_last_registration_counts() {
 }
 
 #[test]
-fn what_does_not_fit_is_refused() {
+fn invalid_registrations_are_rejected() {
     let mut fixture = Fixture::new(0);
     let code = |fixture: &Fixture, listeners| {
         let decision = register_controller(&fixture.view(), &request(listeners));

@@ -21,14 +21,14 @@ fn decide(fixture: &Fixture, creations: Vec<AclCreation>) -> Decision<CreateAcls
         creations,
         ..Default::default()
     };
-    let asked = CreateAcls {
+    let requested = CreateAcls {
         request: &request,
         is_enabled: true,
     };
     let mut next = 0;
-    asked.decide(&fixture.view(), || {
+    requested.decide(&fixture.view(), || {
         next += 1;
-        // The same one comes twice now and then.
+        // Generate duplicate ids on purpose.
         Uuid::from_bytes([next / 2; 16])
     })
 }
@@ -41,7 +41,7 @@ fn code(fixture: &Fixture, creation: AclCreation) -> ErrorCode {
 }
 
 #[test]
-fn what_is_there_is_made_once() {
+fn duplicate_acl_is_created_once() {
     let mut fixture = Fixture::new(0);
     let decision = decide(&fixture, vec![creation("t"), creation("u"), creation("t")]);
     let codes: Vec<_> = decision
@@ -60,15 +60,15 @@ fn what_is_there_is_made_once() {
         })
         .collect();
     assert_eq!(ids.len(), 2);
-    fixture.carry_out(&decision);
+    fixture.apply_decision(&decision);
     let again = decide(&fixture, vec![creation("u"), creation("v")]);
-    fixture.carry_out(&again);
+    fixture.apply_decision(&again);
     assert_eq!(again.records.len(), 1);
     assert_eq!(fixture.image.acls().iter().count(), 3);
 }
 
 #[test]
-fn what_cannot_be_is_refused_by_itself() {
+fn invalid_acls_are_rejected_individually() {
     let fixture = Fixture::new(0);
     let wrong = [
         AclCreation {
@@ -191,11 +191,11 @@ fn without_an_authorizer_there_are_no_acls() {
         creations: vec![creation("t"), creation("u")],
         ..Default::default()
     };
-    let asked = CreateAcls {
+    let requested = CreateAcls {
         request: &request,
         is_enabled: false,
     };
-    let decision = asked.decide(&fixture.view(), || Uuid::ZERO);
+    let decision = requested.decide(&fixture.view(), || Uuid::ZERO);
     assert_eq!(decision.records, []);
     let codes = decision
         .response

@@ -26,11 +26,11 @@ fn decide(
         validate_only,
         ..Default::default()
     };
-    let asked = CreatePartitions {
+    let requested = CreatePartitions {
         request: &request,
         may_alter: &|name| name != "secret",
     };
-    asked.decide(&fixture.view(), |_| 0)
+    requested.decide(&fixture.view(), |_| 0)
 }
 
 fn codes(decision: &Decision<CreatePartitionsResponse>) -> Vec<(String, i16)> {
@@ -47,13 +47,13 @@ fn cluster() -> Fixture {
 }
 
 #[test]
-fn partitions_are_added_with_as_many_replicas() {
+fn new_partitions_keep_the_replication_factor() {
     for assignments in [None, Some(&[&[2, 3][..], &[3, 1][..]][..])] {
         let mut fixture = cluster();
         let decision = decide(&fixture, vec![topic("t", 3, assignments)], false);
         assert_eq!(codes(&decision), [("t".to_owned(), 0)]);
         assert!(decision.atomic);
-        fixture.carry_out(&decision);
+        fixture.apply_decision(&decision);
         let made = fixture.image.topics().by_name("t").unwrap();
         assert_eq!(made.partition_count(), 3);
         for (_, partition) in made.partitions() {
@@ -68,7 +68,7 @@ fn partitions_are_added_with_as_many_replicas() {
 }
 
 #[test]
-fn what_cannot_be_is_refused() {
+fn invalid_requests_are_rejected() {
     let mut fixture = cluster();
     fixture.fence(3, true);
     let code = |topic: CreatePartitionsTopic| {
@@ -118,7 +118,7 @@ fn what_cannot_be_is_refused() {
 }
 
 #[test]
-fn a_name_that_is_there_twice_is_refused_once() {
+fn duplicate_topic_is_rejected_once() {
     let mut fixture = cluster();
     fixture.topic("u", &[&[1]]);
     let topics = vec![
@@ -136,7 +136,7 @@ fn a_name_that_is_there_twice_is_refused_once() {
 }
 
 #[test]
-fn a_request_to_validate_changes_nothing() {
+fn validate_only_changes_nothing() {
     let decision = decide(&cluster(), vec![topic("t", 2, None)], true);
     assert_eq!(codes(&decision), [("t".to_owned(), 0)]);
     assert_eq!(decision.records, []);

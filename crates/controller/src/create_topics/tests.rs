@@ -49,12 +49,12 @@ fn decide_for(
         next += 1;
         Uuid::from_bytes([0xc0 + next; 16])
     };
-    let asked = CreateTopics {
+    let requested = CreateTopics {
         request,
         may_create,
         may_describe_configs: &|name| name != "hidden",
     };
-    asked.decide(&fixture.view(), ids, |_| 0)
+    requested.decide(&fixture.view(), ids, |_| 0)
 }
 
 fn decide(fixture: &Fixture, topics: Vec<CreatableTopic>) -> Decision<CreateTopicsResponse> {
@@ -72,7 +72,7 @@ fn codes(decision: &Decision<CreateTopicsResponse>) -> Vec<(String, i16)> {
         .collect()
 }
 
-/// The code of the only topic.
+/// The error code from creating a single topic.
 fn code(fixture: &Fixture, topic: CreatableTopic) -> ErrorCode {
     let decision = decide(fixture, vec![topic]);
     let code = ErrorCode(decision.response.topics[0].error_code);
@@ -81,7 +81,7 @@ fn code(fixture: &Fixture, topic: CreatableTopic) -> ErrorCode {
 }
 
 #[test]
-fn a_topic_is_placed_and_led() {
+fn new_topic_gets_replicas_and_leaders() {
     let mut fixture = Fixture::new(3);
     fixture.fence(3, true);
     let decision = decide(&fixture, vec![topic("t", 2, 3)]);
@@ -106,7 +106,7 @@ fn a_topic_is_placed_and_led() {
 }
 
 #[test]
-fn what_is_not_said_comes_from_the_configuration() {
+fn unspecified_counts_use_configured_defaults() {
     let mut fixture = Fixture::new(3);
     fixture.config.num_partitions = 4;
     fixture.config.default_replication_factor = 2;
@@ -121,7 +121,7 @@ fn what_is_not_said_comes_from_the_configuration() {
 }
 
 #[test]
-fn an_assignment_is_taken_as_it_is() {
+fn manual_assignment_is_preserved() {
     let mut fixture = Fixture::new(3);
     fixture.fence(2, true);
     let decision = decide(&fixture, vec![assigned("t", &[(1, &[3, 1]), (0, &[2, 3])])]);
@@ -138,7 +138,7 @@ fn an_assignment_is_taken_as_it_is() {
 }
 
 #[test]
-fn an_assignment_that_cannot_be_is_refused() {
+fn invalid_assignment_is_rejected() {
     let mut fixture = Fixture::new(3);
     fixture.fence(3, true);
     let invalid = ErrorCode::INVALID_REPLICA_ASSIGNMENT;
@@ -190,7 +190,7 @@ fn cordoned_brokers_get_no_replicas() {
 }
 
 #[test]
-fn brokers_that_stop_get_no_replicas_until_they_have() {
+fn broker_in_controlled_shutdown_gets_no_replicas_until_fenced() {
     let mut fixture = Fixture::new(2);
     fixture.apply(
         klamm_protocol::data::metadata::BrokerRegistrationChangeRecord {
@@ -210,7 +210,7 @@ fn brokers_that_stop_get_no_replicas_until_they_have() {
 }
 
 #[test]
-fn sizes_that_cannot_be_are_refused() {
+fn invalid_counts_are_rejected() {
     let fixture = Fixture::new(2);
     let factor = ErrorCode::INVALID_REPLICATION_FACTOR;
     for wrong in [topic("t", 1, 0), topic("t", 1, -2), topic("t", 1, 3)] {
@@ -256,7 +256,7 @@ fn names_are_checked() {
     assert_eq!(code(&fixture, topic("a-b", 1, 1)), ErrorCode::NONE);
     let metadata = topic("__cluster_metadata", 1, 1);
     assert_eq!(code(&fixture, metadata), ErrorCode::INVALID_REQUEST);
-    // Two of one request collide as well; the first is made.
+    // Names also collide within one request; the first topic is created.
     let decision = decide(&fixture, vec![topic("c.d", 1, 1), topic("c_d", 1, 1)]);
     assert_eq!(
         codes(&decision),
@@ -310,7 +310,7 @@ fn configs_are_checked_and_stored_between_topic_and_partitions() {
         let wrong = with_config(topic("t", 1, 1), key, value);
         assert_eq!(code(&fixture, wrong), ErrorCode::INVALID_CONFIG, "{key}");
     }
-    // As in Apache Kafka, the new topic's partitions are told to forget what they never had.
+    // As in Apache Kafka, a ClearElrRecord is written even for a new topic.
     let min_isr = with_config(topic("t", 1, 1), "min.insync.replicas", Some("2"));
     let mut fixture = fixture;
     let decision = decide(&fixture, vec![min_isr]);
@@ -321,11 +321,11 @@ fn configs_are_checked_and_stored_between_topic_and_partitions() {
         "PartitionRecord",
     ];
     assert_eq!(kinds(&decision), made);
-    fixture.carry_out(&decision);
+    fixture.apply_decision(&decision);
 }
 
 #[test]
-fn a_new_topic_is_described_with_what_it_inherits() {
+fn response_includes_inherited_configs() {
     let mut fixture = Fixture::new(1);
     let file = [
         ("log.retention.hours", "2"),
@@ -336,8 +336,8 @@ fn a_new_topic_is_described_with_what_it_inherits() {
     fixture.config(4, "", "log.segment.bytes", "3000000");
     fixture.config(4, "100", "compression.type", "zstd");
     fixture.config(4, "1", "message.max.bytes", "1");
-    let asked = with_config(topic("t", 1, 1), "flush.ms", Some(" 7"));
-    let decision = decide(&fixture, vec![asked]);
+    let requested = with_config(topic("t", 1, 1), "flush.ms", Some(" 7"));
+    let decision = decide(&fixture, vec![requested]);
     let described = decision.response.topics[0].configs.as_ref().unwrap();
     assert!(described.is_sorted_by_key(|config| config.name.to_string()));
     let of = |name: &str| {
@@ -362,7 +362,7 @@ fn a_new_topic_is_described_with_what_it_inherits() {
 }
 
 #[test]
-fn a_request_to_validate_changes_nothing() {
+fn validate_only_changes_nothing() {
     let fixture = Fixture::new(1);
     let request = CreateTopicsRequest {
         topics: vec![topic("t", 1, 1), topic("u", 1, 9)],

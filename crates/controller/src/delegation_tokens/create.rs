@@ -1,3 +1,5 @@
+//! The CreateDelegationToken handler.
+
 use klamm_metadata::DelegationToken;
 use klamm_protocol::messages::create_delegation_token::{
     CreateDelegationTokenRequest, CreateDelegationTokenResponse,
@@ -5,8 +7,8 @@ use klamm_protocol::messages::create_delegation_token::{
 use klamm_protocol::{ErrorCode, Uuid};
 
 use super::{
-    DelegationTokenConfig, NO_TIMESTAMP, TokenRequester, USER, check_requests, parts, until_record,
-    with_record,
+    DelegationTokenConfig, NO_TIMESTAMP, TokenRequester, USER, check_requests, expiry_record,
+    parts, with_record,
 };
 use crate::{Decision, View};
 
@@ -15,14 +17,14 @@ use crate::{Decision, View};
 pub struct CreateDelegationToken<'a> {
     /// The request.
     pub request: &'a CreateDelegationTokenRequest,
-    /// Who asks.
+    /// The sender and time of a token request.
     pub requester: TokenRequester<'a>,
-    /// Whether the client may have tokens for the user with this principal.
+    /// Whether the client may create tokens for the given principal.
     pub may_create_for: &'a dyn Fn(&str) -> bool,
 }
 
 impl CreateDelegationToken<'_> {
-    /// Makes a token with this id, which nobody can guess.
+    /// Creates a token. `id` must be unpredictable.
     pub fn decide(
         &self,
         view: &View<'_>,
@@ -51,7 +53,7 @@ impl CreateDelegationToken<'_> {
                     token_id: (&*id).into(),
                     ..response
                 };
-                let record = until_record(&id, &token, token.expiration_timestamp_ms);
+                let record = expiry_record(&id, &token, token.expiration_timestamp_ms);
                 with_record(response, record)
             }
             Err(code) => {
@@ -71,7 +73,7 @@ impl CreateDelegationToken<'_> {
         }
     }
 
-    /// Whom the token is to stand for: the client itself unless it says otherwise.
+    /// The token's owner, which defaults to the requester.
     fn owner(&self) -> String {
         let named = self.request.owner_principal_name.as_deref();
         match named.filter(|name| !name.is_empty()) {
@@ -108,7 +110,7 @@ impl CreateDelegationToken<'_> {
             .iter()
             .map(|renewer| format!("{}:{}", renewer.principal_type, renewer.principal_name).into());
         let lifetime_ms = match self.request.max_lifetime_ms {
-            asked @ 1.. => asked.min(config.max_lifetime_ms),
+            requested @ 1.. => requested.min(config.max_lifetime_ms),
             _ => config.max_lifetime_ms,
         };
         let now_ms = requester.now_ms;

@@ -1,3 +1,5 @@
+//! The DescribeDelegationToken handler.
+
 use klamm_metadata::DelegationToken;
 use klamm_protocol::messages::describe_delegation_token::{
     DescribeDelegationTokenRequest, DescribeDelegationTokenResponse, DescribedDelegationToken,
@@ -7,21 +9,21 @@ use klamm_protocol::messages::describe_delegation_token::{
 use super::{DelegationTokenConfig, TokenRequester, check_requests, parts};
 use crate::View;
 
-/// A request to see delegation tokens.
+/// A request to describe delegation tokens.
 #[derive(Clone, Copy)]
 pub struct DescribeDelegationToken<'a> {
     /// The request.
     pub request: &'a DescribeDelegationTokenRequest,
-    /// Who asks.
+    /// The sender and time of a token request.
     pub requester: TokenRequester<'a>,
-    /// Whether the client may see the token with an id, which is another's.
+    /// Whether the client may describe another user's token, given its id.
     pub may_describe: &'a dyn Fn(&str) -> bool,
-    /// Whether the client may see the tokens of the user with a principal.
+    /// Whether the client may describe the tokens of the given principal.
     pub may_describe_of: &'a dyn Fn(&str) -> bool,
 }
 
 impl DescribeDelegationToken<'_> {
-    /// The tokens that the client asks for and may see. Its own it always may.
+    /// Returns the requested tokens that the client may describe, which always include its own.
     pub fn answer(
         &self,
         view: &View<'_>,
@@ -57,7 +59,7 @@ impl DescribeDelegationToken<'_> {
     }
 }
 
-/// Whether a token is a user's: as its owner, who asked for it, or one of its renewers.
+/// Whether `principal` is the token's owner, its requester or a renewer.
 fn concerns(token: &DelegationToken, principal: &str) -> bool {
     let own = [&token.owner, &token.requester];
     let mut users = own.into_iter().chain(&token.renewers);

@@ -47,19 +47,19 @@ fn create_for(
         max_lifetime_ms: 5000,
         ..Default::default()
     };
-    let asked = CreateDelegationToken {
+    let requested = CreateDelegationToken {
         request: &request,
         requester,
         may_create_for: &|owner| owner == BOB,
     };
-    asked.decide(&fixture.view(), &config(), Uuid::from_bytes([7; 16]))
+    requested.decide(&fixture.view(), &config(), Uuid::from_bytes([7; 16]))
 }
 
 /// A cluster with one token: alice's, which bob may renew.
 fn cluster() -> (Fixture, Bytes) {
     let mut fixture = Fixture::new(0);
     let decision = create_for(&fixture, asks(ALICE, NOW), None, "User");
-    fixture.carry_out(&decision);
+    fixture.apply_decision(&decision);
     (fixture, decision.response.hmac)
 }
 
@@ -93,13 +93,13 @@ fn expire(
 }
 
 #[test]
-fn a_token_stands_for_its_owner_and_ends() {
+fn new_token_has_an_owner_and_an_expiry() {
     let (fixture, hmac) = cluster();
     let (id, token) = fixture.image.delegation_tokens().iter().next().unwrap();
     assert_eq!(id, "BwcHBwcHBwcHBwcHBwcHBw");
     assert_eq!((&*token.owner, &*token.requester), (ALICE, ALICE));
     assert_eq!(token.renewers, [BOB.into()]);
-    // The client asked for more than there is.
+    // The requested lifetime is capped at the configured maximum.
     assert_eq!(token.max_timestamp_ms, NOW + 1000);
     assert_eq!(token.expiration_timestamp_ms, NOW + 100);
     assert_eq!(hmac.len(), 64);
@@ -107,7 +107,7 @@ fn a_token_stands_for_its_owner_and_ends() {
 }
 
 #[test]
-fn who_may_have_a_token() {
+fn token_creation_checks_the_requester() {
     let fixture = Fixture::new(0);
     let code = |decision: Decision<CreateDelegationTokenResponse>| {
         let code = ErrorCode(decision.response.error_code);
@@ -143,17 +143,17 @@ fn who_may_have_a_token() {
         ErrorCode::UNSUPPORTED_VERSION
     );
     let request = CreateDelegationTokenRequest::default();
-    let asked = CreateDelegationToken {
+    let requested = CreateDelegationToken {
         request: &request,
         requester: alice,
         may_create_for: &|_| true,
     };
-    let off = asked.decide(&fixture.view(), &DelegationTokenConfig::new(), Uuid::ZERO);
+    let off = requested.decide(&fixture.view(), &DelegationTokenConfig::new(), Uuid::ZERO);
     assert_eq!(code(off), ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED);
 }
 
 #[test]
-fn a_token_is_renewed_up_to_its_end() {
+fn renewal_is_capped_at_the_max_lifetime() {
     let (fixture, hmac) = cluster();
     assert_eq!(
         renew(&fixture, &hmac, asks(ALICE, NOW + 50), 0),
@@ -178,7 +178,7 @@ fn a_token_is_renewed_up_to_its_end() {
 }
 
 #[test]
-fn a_token_is_ended_at_once_or_later() {
+fn token_expires_immediately_or_after_a_period() {
     let (mut fixture, hmac) = cluster();
     let later = expire(&fixture, &hmac, asks(BOB, NOW), 5000);
     assert_eq!(later.response.expiry_timestamp_ms, NOW + 1000);
@@ -196,7 +196,7 @@ fn a_token_is_ended_at_once_or_later() {
     // One that has expired can still be removed.
     let removed = expire(&fixture, &hmac, asks(ALICE, NOW + 101), -1);
     assert_eq!(removed.response.expiry_timestamp_ms, NOW + 101);
-    fixture.carry_out(&removed);
+    fixture.apply_decision(&removed);
     assert_eq!(fixture.image.delegation_tokens().iter().count(), 0);
 }
 
@@ -214,13 +214,13 @@ fn tokens_that_have_expired_are_removed() {
     for (removed, more) in [(1000, true), (400, false), (0, false)] {
         let decision = remove_expired_tokens(&fixture.view(), 1400);
         assert_eq!((decision.records.len(), decision.response), (removed, more));
-        fixture.carry_out(&decision);
+        fixture.apply_decision(&decision);
     }
     assert_eq!(fixture.image.delegation_tokens().iter().count(), 100);
 }
 
 #[test]
-fn tokens_are_told_to_those_whom_they_concern() {
+fn describe_returns_only_visible_tokens() {
     let (fixture, hmac) = cluster();
     let seen = |owners: Option<&[&str]>, who, of_owner: bool| {
         let owners = owners.map(|owners| {
@@ -235,13 +235,13 @@ fn tokens_are_told_to_those_whom_they_concern() {
             owners,
             ..Default::default()
         };
-        let asked = DescribeDelegationToken {
+        let requested = DescribeDelegationToken {
             request: &request,
             requester: asks(who, NOW),
             may_describe: &|_| false,
             may_describe_of: &|_| of_owner,
         };
-        asked.answer(&fixture.view(), &config()).tokens
+        requested.answer(&fixture.view(), &config()).tokens
     };
     assert_eq!(seen(None, ALICE, false)[0].hmac, hmac);
     assert_eq!(seen(None, BOB, false).len(), 1);

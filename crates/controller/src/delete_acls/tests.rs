@@ -28,11 +28,11 @@ fn decide(fixture: &Fixture, filters: Vec<DeleteAclsFilter>) -> Decision<DeleteA
         filters,
         ..Default::default()
     };
-    let asked = DeleteAcls {
+    let requested = DeleteAcls {
         request: &request,
         is_enabled: true,
     };
-    asked.decide(&fixture.view())
+    requested.decide(&fixture.view())
 }
 
 fn choice<'a>(rng: &mut Rng, of: &[&'a str]) -> &'a str {
@@ -65,7 +65,7 @@ fn filter(rng: &mut Rng) -> DeleteAclsFilter {
     }
 }
 
-/// What a filter means, written down case by case.
+/// A reference model of filter matching.
 fn is_meant(filter: &DeleteAclsFilter, acl: &Acl) -> bool {
     let name = filter.resource_name_filter.as_deref();
     let by_name = match (filter.pattern_type_filter, name) {
@@ -87,9 +87,9 @@ fn is_meant(filter: &DeleteAclsFilter, acl: &Acl) -> bool {
         && [1, acl.permission.to_wire()].contains(&filter.permission_type)
 }
 
-/// Random filters against random ACLs: what is deleted is what is described, and what the model means.
+/// DeleteAcls, DescribeAcls and the model agree on random filters and ACLs.
 #[test]
-fn filters_mean_what_they_say() {
+fn filters_match_the_model() {
     let mut rng = Rng::with_seed(11);
     let mut meant_at_all = 0;
     for _ in 0..400 {
@@ -119,7 +119,7 @@ fn filters_mean_what_they_say() {
             other => panic!("{other:?}"),
         });
         assert!(removed.eq(expected.iter().copied()));
-        fixture.carry_out(&decision);
+        fixture.apply_decision(&decision);
         assert_eq!(fixture.image.acls().iter().count(), 30 - expected.len());
         meant_at_all += expected.len();
     }
@@ -137,16 +137,16 @@ fn described(fixture: &Fixture, filter: &DeleteAclsFilter) -> usize {
         permission_type: filter.permission_type,
         ..Default::default()
     };
-    let asked = DescribeAcls {
+    let requested = DescribeAcls {
         request: &request,
         is_enabled: true,
     };
-    let resources = asked.answer(&fixture.view()).resources;
+    let resources = requested.answer(&fixture.view()).resources;
     resources.iter().map(|resource| resource.acls.len()).sum()
 }
 
 #[test]
-fn a_filter_that_nobody_knows_deletes_nothing() {
+fn unknown_filter_deletes_nothing() {
     let mut fixture = Fixture::new(0);
     fixture.apply(acl(&mut Rng::with_seed(1)).to_record(Uuid::from_bytes([1; 16])));
     let unknown = [
@@ -190,11 +190,11 @@ fn a_filter_that_nobody_knows_deletes_nothing() {
         filters: vec![any()],
         ..Default::default()
     };
-    let asked = DeleteAcls {
+    let requested = DeleteAcls {
         request: &request,
         is_enabled: false,
     };
-    let decision = asked.decide(&fixture.view());
+    let decision = requested.decide(&fixture.view());
     let code = ErrorCode(decision.response.filter_results[0].error_code);
     assert_eq!(
         (code, decision.records.len()),

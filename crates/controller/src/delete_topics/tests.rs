@@ -23,20 +23,20 @@ fn decide(fixture: &Fixture, topics: Vec<DeleteTopicState>) -> Decision<DeleteTo
     decide_request(fixture, &request)
 }
 
-/// Topics whose names begin with `hidden` may not be seen, those with `kept` not be deleted.
+/// The client may not describe `hidden*` topics or delete `kept*` topics.
 fn decide_request(
     fixture: &Fixture,
     request: &DeleteTopicsRequest,
 ) -> Decision<DeleteTopicsResponse> {
-    let asked = DeleteTopics {
+    let requested = DeleteTopics {
         request,
         may_describe: &|name| !name.starts_with("hidden"),
         may_delete: &|name| !name.starts_with("hidden") && !name.starts_with("kept"),
     };
-    asked.decide(&fixture.view())
+    requested.decide(&fixture.view())
 }
 
-/// Name, id and code of the only answer.
+/// The name, id and error code of the only result.
 fn only(decision: &Decision<DeleteTopicsResponse>) -> (Option<&str>, Uuid, ErrorCode) {
     let [result] = &decision.response.responses[..] else {
         panic!("{:?}", decision.response);
@@ -83,7 +83,7 @@ fn a_topic_is_deleted_by_name_or_id() {
 }
 
 #[test]
-fn what_is_unknown_or_unclear_is_refused() {
+fn unknown_or_ambiguous_topic_is_rejected() {
     let fixture = cluster();
     let other = Uuid::from_bytes([1; 16]);
     let invalid = ErrorCode::INVALID_REQUEST;
@@ -131,7 +131,7 @@ fn a_topic_given_by_name_and_id_is_not_deleted() {
     ];
     assert_eq!(results.collect::<Vec<_>>(), expected);
     assert_eq!(decision.records.len(), 1);
-    // A mention that is refused by itself leaves the other one as it is.
+    // An entry that is already invalid does not conflict with the other one.
     let t = || state(None, topic_id("t"));
     let twice_by_name = decide(&fixture, vec![named("t"), named("t"), t()]);
     assert_eq!(twice_by_name.records.len(), 1);
@@ -141,12 +141,12 @@ fn a_topic_given_by_name_and_id_is_not_deleted() {
 }
 
 #[test]
-fn nothing_tells_of_a_topic_that_may_not_be_seen() {
+fn response_does_not_reveal_unauthorized_topics() {
     let fixture = cluster();
     let refused = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
     let answer = |state| only_owned(&decide(&fixture, vec![state]));
     let of = |name: Option<&str>, id, code| (name.map(str::to_owned), id, code);
-    // By name it makes no difference whether there is one.
+    // By name, the result is the same whether or not the topic exists.
     assert_eq!(
         answer(named("hidden")),
         of(Some("hidden"), Uuid::ZERO, refused)
@@ -155,13 +155,13 @@ fn nothing_tells_of_a_topic_that_may_not_be_seen() {
         answer(named("hidden-no")),
         of(Some("hidden-no"), Uuid::ZERO, refused)
     );
-    // By id, its name is not told.
+    // By id, the name is not revealed.
     let hidden = topic_id("hidden");
     assert_eq!(answer(state(None, hidden)), of(None, hidden, refused));
     let kept = topic_id("kept");
     assert_eq!(answer(state(None, kept)), of(Some("kept"), kept, refused));
     assert_eq!(answer(named("kept")), of(Some("kept"), Uuid::ZERO, refused));
-    // An id beside a hidden name does not tell that the two belong together.
+    // Listing both does not reveal that the id belongs to the hidden name.
     let both = decide(&fixture, vec![named("hidden"), state(None, hidden)]);
     let codes = both
         .response

@@ -15,15 +15,15 @@ fn ask(fixture: &Fixture, resource_type_filter: i8, is_enabled: bool) -> Describ
         permission_type: 1,
         ..Default::default()
     };
-    let asked = DescribeAcls {
+    let requested = DescribeAcls {
         request: &request,
         is_enabled,
     };
-    asked.answer(&fixture.view())
+    requested.answer(&fixture.view())
 }
 
 #[test]
-fn acls_come_resource_by_resource() {
+fn acls_are_grouped_by_resource() {
     let mut fixture = Fixture::new(0);
     let resources = [("u", "User:a"), ("t", "User:b"), ("u", "User:c")];
     for (number, (name, principal)) in (1u8..).zip(resources) {

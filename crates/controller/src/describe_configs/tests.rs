@@ -24,11 +24,11 @@ fn describe_with(
         include_synonyms: true,
         ..Default::default()
     };
-    let asked = DescribeConfigs {
+    let requested = DescribeConfigs {
         request: &request,
         may_describe: &|_, name| name != "hidden",
     };
-    asked.answer(&fixture.view()).results.remove(0)
+    requested.answer(&fixture.view()).results.remove(0)
 }
 
 fn describe(fixture: &Fixture, kind: i8, name: &str) -> DescribeConfigsResult {
@@ -72,7 +72,7 @@ fn cluster() -> Fixture {
 }
 
 #[test]
-fn a_topic_has_its_own_and_what_it_inherits() {
+fn topic_lists_overrides_and_inherited_values() {
     let result = describe(&cluster(), TOPIC, "t");
     assert_eq!(
         of(&result, "cleanup.policy"),
@@ -82,7 +82,7 @@ fn a_topic_has_its_own_and_what_it_inherits() {
     assert_eq!(of(&result, "segment.ms"), Some((Some("70000"), 3)));
     assert_eq!(of(&result, "segment.bytes"), Some((Some("2000000"), 4)));
     assert_eq!(of(&result, "flush.messages").unwrap().1, 5);
-    // A key of another release is there, and nobody knows whether it is secret.
+    // An unknown key is listed without its value, which might be sensitive.
     assert_eq!(of(&result, "message.format.version"), Some((None, 1)));
     assert_eq!(of(&result, "internal.segment.bytes"), None);
     assert_eq!(
@@ -102,7 +102,7 @@ fn a_topic_has_its_own_and_what_it_inherits() {
 }
 
 #[test]
-fn the_own_node_has_every_key_and_no_secret() {
+fn local_node_lists_every_key_and_hides_secrets() {
     let result = describe(&cluster(), NODE, "100");
     assert!(result.configs.len() > 340);
     assert_eq!(of(&result, "message.max.bytes"), Some((Some("70000"), 2)));
@@ -148,7 +148,7 @@ fn groups_and_subscriptions_have_defaults() {
 }
 
 #[test]
-fn only_keys_that_are_asked_for_are_told() {
+fn only_requested_keys_are_returned() {
     let fixture = cluster();
     let wanted = describe_with(&fixture, TOPIC, "t", Some(&["flush.ms", "no.such.key"]));
     assert_eq!(wanted.configs.len(), 1);
@@ -160,7 +160,7 @@ fn only_keys_that_are_asked_for_are_told() {
 }
 
 #[test]
-fn resources_that_cannot_be_are_refused() {
+fn invalid_resources_are_rejected() {
     let fixture = cluster();
     for (kind, name, expected) in [
         (TOPIC, "u", ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),

@@ -5,7 +5,7 @@ use super::*;
 use crate::testing::Fixture;
 
 #[test]
-fn users_are_told_once_and_by_what_they_have() {
+fn each_user_is_listed_once_with_its_credentials() {
     let mut fixture = Fixture::new(0);
     for (name, mechanism) in [("b", 1), ("a", 2), ("a", 1)] {
         fixture.apply(UserScramCredentialRecord {

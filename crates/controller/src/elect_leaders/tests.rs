@@ -72,7 +72,7 @@ fn led_by(leader: i32) -> PartitionChangeRecord {
     }
 }
 
-/// Nobody in sync, these eligible, these last known.
+/// A change to a leaderless state with an empty ISR and the given ELR and last known ELR.
 fn leaderless(elr: &[i32], last_known: &[i32]) -> PartitionChangeRecord {
     PartitionChangeRecord {
         leader: -1,
@@ -98,7 +98,7 @@ fn the_preferred_leader_is_elected_where_it_is_in_sync() {
         (change.how, change.why),
         (How::InSync, Why::PreferredRequested)
     );
-    fixture.carry_out(&decision);
+    fixture.apply_decision(&decision);
     assert_eq!(fixture.partition("t", 1).leader(), BrokerId(1));
     assert_eq!(fixture.partition("t", 1).isr().len(), 3);
 }
@@ -133,7 +133,7 @@ fn a_preferred_election_may_give_a_leaderless_partition_another_leader() {
     let decision = decide(&fixture, PREFERRED, Some(&[("t", &[0])]));
     assert_eq!(answers(&decision), [answer("t", &[(0, ErrorCode::NONE)])]);
     assert_eq!(decision.leader_changes[0].how, How::Eligible);
-    fixture.carry_out(&decision);
+    fixture.apply_decision(&decision);
     let partition = fixture.partition("t", 0);
     assert_eq!(
         (partition.leader(), partition.isr().len()),
@@ -180,7 +180,7 @@ fn an_unclean_election_is_for_partitions_without_a_leader() {
             .iter()
             .all(|change| change.why == Why::UncleanRequested)
     );
-    fixture.carry_out(&decision);
+    fixture.apply_decision(&decision);
     assert_eq!(fixture.partition("t", 1).leader(), BrokerId(2));
 }
 
@@ -215,7 +215,7 @@ fn empty_lists_get_empty_results() {
 }
 
 #[test]
-fn what_is_unknown_does_not_hold_up_the_rest() {
+fn unknown_partition_does_not_block_the_others() {
     let mut fixture = Fixture::new(2);
     fixture.topic("t", &[&[1, 2]]);
     fixture.change("t", 0, led_by(2));
@@ -233,7 +233,7 @@ fn what_is_unknown_does_not_hold_up_the_rest() {
 }
 
 #[test]
-fn what_is_named_twice_is_invalid() {
+fn duplicate_topic_or_partition_is_invalid() {
     let mut fixture = Fixture::new(2);
     fixture.topic("t", &[&[1, 2]]);
     fixture.topic("u", &[&[1, 2], &[1, 2]]);
@@ -254,7 +254,7 @@ fn what_is_named_twice_is_invalid() {
     assert_eq!(decision.records.len(), 1);
 }
 
-/// A request that is refused as a whole, in each version, with a list and without.
+/// Checks a request-level error in every version, with and without a partition list.
 fn refused(change: fn(&mut ElectLeadersRequest), authorized: bool, code: ErrorCode) {
     let mut fixture = Fixture::new(2);
     fixture.topic("t", &[&[1, 2]]);
@@ -263,12 +263,12 @@ fn refused(change: fn(&mut ElectLeadersRequest), authorized: bool, code: ErrorCo
         for list in [Some(&[("t", &[0][..]), ("no", &[1, 1][..])][..]), None] {
             let mut request = request(PREFERRED, list);
             change(&mut request);
-            let asked = ElectLeaders {
+            let requested = ElectLeaders {
                 version,
                 authorized,
                 ..ask(&request)
             };
-            let decision = asked.decide(&fixture.view(), Now::default());
+            let decision = requested.decide(&fixture.view(), Now::default());
             let top_level = if version == 0 { 0 } else { code.0 };
             assert_eq!(decision.response.error_code, top_level);
             let expected = match list {
@@ -286,7 +286,7 @@ fn refused(change: fn(&mut ElectLeadersRequest), authorized: bool, code: ErrorCo
 }
 
 #[test]
-fn who_may_not_alter_the_cluster_is_refused_before_anything_else() {
+fn authorization_is_checked_first() {
     let everything_wrong = |request: &mut ElectLeadersRequest| {
         request.election_type = 9;
         request.timeout_ms = -1;
@@ -299,7 +299,7 @@ fn who_may_not_alter_the_cluster_is_refused_before_anything_else() {
 }
 
 #[test]
-fn a_deadline_that_has_passed_is_a_time_out() {
+fn expired_request_times_out() {
     refused(
         |request| request.timeout_ms = 0,
         true,
@@ -330,12 +330,12 @@ fn an_unknown_election_type_is_invalid() {
     }
     // Version 0 has no election type.
     let request = request(9, Some(&[]));
-    let asked = ElectLeaders {
+    let requested = ElectLeaders {
         version: 0,
         ..ask(&request)
     };
     assert_eq!(
-        asked.decide(&fixture.view(), Now::default()).response,
+        requested.decide(&fixture.view(), Now::default()).response,
         Default::default()
     );
 }
@@ -350,6 +350,6 @@ fn there_is_no_limit_of_ten_thousand() {
     }
     let decision = decide(&fixture, PREFERRED, None);
     assert_eq!(decision.records.len(), 10_001);
-    fixture.carry_out(&decision);
+    fixture.apply_decision(&decision);
     assert_eq!(decide(&fixture, PREFERRED, None).records.len(), 0);
 }

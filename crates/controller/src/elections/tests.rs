@@ -1,4 +1,4 @@
-//! The election against the rules written down as a table, in every small state.
+//! Checks elections in every small state against a decision table.
 
 use super::*;
 
@@ -24,8 +24,7 @@ struct State {
     elr_enabled: bool,
 }
 
-/// Who leads by the table: the rows in their order, each with those it names; the first who is allowed
-/// in the first row that has one.
+/// The expected leader: the first acceptable candidate in the first table row that has one.
 fn by_the_table(state: &State, kind: ElectionKind) -> (i32, How) {
     let has_everything = if state.isr == 0 { state.elr } else { state.isr };
     let valid = has_everything & state.live;
@@ -128,7 +127,7 @@ fn check(state: &State, decided: &mut [u32; 6]) {
             context()
         );
         decided[how as usize] += 1;
-        // What follows from how the leader came to lead.
+        // The resulting state depends on how the leader was selected.
         let alone = [BrokerId(leader)];
         let isr_after: &[BrokerId] = match how {
             How::Kept | How::InSync | How::Nobody => &isr,

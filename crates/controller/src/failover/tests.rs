@@ -16,7 +16,7 @@ fn broker(fixture: &Fixture, id: i32) -> Broker {
 
 fn fenced(fixture: &mut Fixture, id: i32, why: Why) -> Decision<()> {
     let decision = fence(&fixture.view(), &broker(fixture, id), why);
-    fixture.carry_out(&decision);
+    fixture.apply_decision(&decision);
     assert!(broker(fixture, id).fenced);
     decision
 }
@@ -24,7 +24,7 @@ fn fenced(fixture: &mut Fixture, id: i32, why: Why) -> Decision<()> {
 fn unfenced(fixture: &mut Fixture, id: i32) -> Decision<()> {
     let mut decision = Decision::answer(());
     unfence(&fixture.view(), &broker(fixture, id), &mut decision);
-    fixture.carry_out(&decision);
+    fixture.apply_decision(&decision);
     decision
 }
 
@@ -49,7 +49,7 @@ fn isr(isr: &[i32]) -> PartitionChangeRecord {
 }
 
 #[test]
-fn others_lead_what_a_fenced_broker_led() {
+fn fencing_moves_leadership_to_other_replicas() {
     let mut fixture = Fixture::new(3);
     fixture.topic("t", &[&[1, 2, 3], &[2, 1, 3], &[2, 3]]);
     let decision = fenced(&mut fixture, 1, Why::SessionTimedOut);
@@ -84,7 +84,7 @@ fn the_last_in_sync_replica_comes_back_as_the_leader() {
 }
 
 #[test]
-fn an_unfenced_broker_leads_nothing_that_it_may_lack_records_of() {
+fn unfenced_out_of_sync_broker_is_not_elected() {
     let mut fixture = Fixture::new(2);
     fixture.topic("t", &[&[1, 2]]);
     fixture.change("t", 0, isr(&[1]));
@@ -100,7 +100,7 @@ fn with_unclean_elections_a_live_replica_leads_at_once() {
     let mut fixture = Fixture::new(2);
     fixture.topic("t", &[&[1, 2]]);
     fixture.config(2, "t", "unclean.leader.election.enable", "true");
-    // Without ELR, there is nobody but the last in-sync replica who has everything.
+    // Without ELR, only the last ISR member is known to have every record.
     fixture.change("t", 0, isr(&[1]));
     let decision = fenced(&mut fixture, 1, Why::SessionTimedOut);
     assert_eq!(decision.leader_changes[0].how, How::Unclean);
@@ -108,12 +108,12 @@ fn with_unclean_elections_a_live_replica_leads_at_once() {
 }
 
 #[test]
-fn a_lost_connection_never_costs_records() {
+fn connection_loss_never_causes_an_unclean_election() {
     let mut fixture = Fixture::new(3);
     fixture.topic("t", &[&[1, 2], &[1, 3]]);
     fixture.config(2, "t", "unclean.leader.election.enable", "true");
     fixture.change("t", 0, isr(&[1]));
-    // What has another replica in sync is led by it at once; what has none waits.
+    // A partition with another ISR member fails over immediately; the other stays leaderless.
     let decision = fenced(&mut fixture, 1, Why::ConnectionLost);
     assert_eq!(state(&fixture, 0), (-1, vec![], vec![1], vec![1]));
     assert_eq!(state(&fixture, 1), (3, vec![3], vec![], vec![]));
@@ -126,19 +126,19 @@ fn a_lost_connection_never_costs_records() {
     let mut back = fixture.clone();
     unfenced(&mut back, 1);
     assert_eq!(state(&back, 0), (1, vec![1], vec![], vec![]));
-    // After the session is over, the topic's own rule holds.
+    // Once the session expires, the topic's unclean election setting applies.
     let decision = elect_leaderless(&fixture.view(), Why::SessionTimedOut);
     assert_eq!(decision.leader_changes[0].how, How::Unclean);
-    fixture.carry_out(&decision);
+    fixture.apply_decision(&decision);
     assert_eq!(state(&fixture, 0).0, 2);
 }
 
 #[test]
-fn an_unregistered_broker_is_in_sync_nowhere() {
+fn unregistered_broker_leaves_every_isr() {
     let mut fixture = Fixture::new(2);
     fixture.topic("t", &[&[1, 2], &[2, 1]]);
     let decision = unregister(&fixture.view(), BrokerId(1)).unwrap();
-    fixture.carry_out(&decision);
+    fixture.apply_decision(&decision);
     assert_eq!(state(&fixture, 0), (2, vec![2], vec![], vec![]));
     assert_eq!(state(&fixture, 1), (2, vec![2], vec![], vec![]));
     assert!(fixture.image.cluster().broker(BrokerId(1)).is_none());
@@ -146,8 +146,8 @@ fn an_unregistered_broker_is_in_sync_nowhere() {
     assert_eq!(again, Err(ErrorCode::BROKER_ID_NOT_REGISTERED));
 }
 
-/// Brokers fail, return and stop in any order: whoever leads is in sync, and no partition is led by
-/// a replica that may lack committed records, since no topic allows it.
+/// Under random failures, restarts and shutdowns with unclean elections disabled, the leader is
+/// always in the ISR and no out-of-sync replica is elected.
 #[test]
 fn no_history_of_failures_elects_outside_the_rules() {
     for seed in 0..200u64 {
@@ -168,7 +168,7 @@ fn no_history_of_failures_elects_outside_the_rules() {
                 (false, 0) => rejoin(&mut fixture, id),
                 (false, _) => fence(&fixture.view(), &broker(&fixture, id), Why::ConnectionLost),
             };
-            fixture.carry_out(&decision);
+            fixture.apply_decision(&decision);
             for change in &decision.leader_changes {
                 assert!(change.how != How::Unclean, "seed {seed}: {change:?}");
             }

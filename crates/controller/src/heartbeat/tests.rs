@@ -8,7 +8,7 @@ use super::*;
 use crate::testing::Fixture;
 use crate::{How, Now};
 
-/// A fixture with sessions, whose heartbeats are carried out.
+/// A fixture with sessions that applies each heartbeat's records.
 struct Cluster {
     fixture: Fixture,
     sessions: Sessions,
@@ -46,7 +46,7 @@ impl Cluster {
             Now::default(),
         );
         let decision = heartbeat(&self.fixture.view(), &self.sessions, &request);
-        self.fixture.carry_out(&decision);
+        self.fixture.apply_decision(&decision);
         self.offset += decision.records.len() as i64;
         if decision.response.handing_over {
             self.sessions.handed_over(BrokerId(id), Offset(self.offset));
@@ -59,7 +59,7 @@ impl Cluster {
     }
 }
 
-/// Caught up, fenced, to shut down.
+/// The response's `is_caught_up`, `is_fenced` and `should_shut_down`.
 fn said(decision: &Decision<HeartbeatReply>) -> (bool, bool, bool) {
     let response = &decision.response.response;
     assert_eq!(response.error_code, 0);
@@ -111,7 +111,7 @@ fn a_stale_epoch_or_an_unknown_broker_is_refused() {
 }
 
 #[test]
-fn a_controlled_shutdown_hands_over_and_waits_until_everybody_knows() {
+fn controlled_shutdown_waits_until_brokers_see_the_new_leaders() {
     let mut cluster = Cluster::new(3);
     cluster.fixture.topic("t", &[&[1, 2], &[2, 1], &[1]]);
     let begun = cluster.beat(shut_down, 1);
@@ -137,7 +137,7 @@ fn a_controlled_shutdown_hands_over_and_waits_until_everybody_knows() {
         0
     );
     assert_eq!(cluster.fixture.partition("t", 2).elr()[..], [BrokerId(1)]);
-    // The others are not there yet.
+    // The other brokers have not all seen the new leaders yet.
     cluster.beat(|request| request.current_metadata_offset = 100, 2);
     cluster.beat(|_| (), 3);
     assert_eq!(said(&cluster.beat(shut_down, 1)), (true, false, false));
@@ -145,7 +145,7 @@ fn a_controlled_shutdown_hands_over_and_waits_until_everybody_knows() {
     let done = cluster.beat(shut_down, 1);
     assert_eq!(said(&done), (true, true, true));
     assert!(cluster.broker(1).fenced);
-    // It asks once more on its way out.
+    // A repeated shutdown request writes nothing.
     let gone = cluster.beat(shut_down, 1);
     assert_eq!(said(&gone), (true, true, true));
     assert_eq!(gone.records, []);
@@ -168,10 +168,10 @@ fn a_new_controller_takes_over_a_controlled_shutdown() {
     assert_eq!(said(&cluster.beat(shut_down, 1)), (true, true, true));
 }
 
-/// The records of a handing-over may be more than one batch, and the controller before may have got
-/// no further than the first.
+/// A controlled shutdown can span several batches, of which the previous controller may have
+/// written only the first.
 #[test]
-fn a_new_controller_goes_on_where_the_one_before_stopped() {
+fn new_controller_resumes_a_partial_controlled_shutdown() {
     let mut cluster = Cluster::new(2);
     cluster.fixture.topic("t", &[&[1, 2], &[2, 1]]);
     let broker_epoch = cluster.broker(1).epoch.0;
@@ -187,10 +187,10 @@ fn a_new_controller_goes_on_where_the_one_before_stopped() {
     assert_eq!(cluster.fixture.partition("t", 1).isr()[..], [BrokerId(2)]);
 }
 
-/// Where unclean elections are allowed, a controlled shutdown makes them when it begins, as Apache
-/// Kafka's controller does, and no more of them while the broker waits.
+/// As in Apache Kafka, permitted unclean elections run when a controlled shutdown starts, but not
+/// on later heartbeats.
 #[test]
-fn one_that_waits_to_stop_is_not_replaced_uncleanly() {
+fn pending_shutdown_causes_no_further_unclean_elections() {
     let mut cluster = Cluster::new(3);
     cluster.fixture.topic("t", &[&[1, 2]]);
     cluster
@@ -204,7 +204,7 @@ fn one_that_waits_to_stop_is_not_replaced_uncleanly() {
     cluster.beat(|request| request.want_fence = true, 2);
     cluster.beat(shut_down, 1);
     assert_eq!(cluster.fixture.partition("t", 0).leader(), BrokerId::NONE);
-    // Another is assigned that lacks records.
+    // Add an out-of-sync replica.
     let more = PartitionChangeRecord {
         replicas: Some([1, 2, 3][..].into()),
         directories: Some(vec![klamm_protocol::Uuid::ZERO; 3]),
@@ -226,7 +226,7 @@ fn a_broker_that_leads_nothing_stops_at_once() {
 }
 
 #[test]
-fn a_broker_may_ask_to_be_fenced_and_to_stop_without_handing_over() {
+fn broker_can_request_fencing_and_immediate_shutdown() {
     let mut cluster = Cluster::new(3);
     cluster.fixture.topic("t", &[&[1, 2], &[2, 1]]);
     let fenced = cluster.beat(|request| request.want_fence = true, 1);
@@ -269,7 +269,7 @@ fn a_failed_directory_takes_its_replicas_out_of_sync() {
     assert_eq!(decision.leader_changes[0].how, How::InSync);
     assert_eq!(cluster.broker(1).log_dirs, [good]);
     assert_eq!(cluster.beat(failed, 1).records, []);
-    // The last one stays in the registration: the broker stops by itself.
+    // The last directory stays in the registration; the broker shuts itself down.
     let all = |request: &mut BrokerHeartbeatRequest| {
         request.offline_log_dirs = vec![good, bad];
         request.want_fence = true;
@@ -278,7 +278,7 @@ fn a_failed_directory_takes_its_replicas_out_of_sync() {
     assert_eq!(said(&last), (true, false, false));
     assert_eq!(cluster.fixture.partition("t", 0).leader(), BrokerId(2));
     assert_eq!(cluster.broker(1).log_dirs, [good]);
-    // Nothing is left to leave it: the rest of what it asks for comes next.
+    // The failure is handled, so the next heartbeat can fence the broker.
     assert_eq!(said(&cluster.beat(all, 1)), (true, true, false));
     assert!(cluster.broker(1).fenced);
 }

@@ -50,13 +50,13 @@ fn decide_from(
         resources,
         ..Default::default()
     };
-    let asked = IncrementalAlterConfigs {
+    let requested = IncrementalAlterConfigs {
         request: &request,
         forwarded,
         may_alter: &|_, name| name != "hidden",
         may_act: forwarded,
     };
-    let decision = asked.decide(&fixture.view());
+    let decision = requested.decide(&fixture.view());
     assert!(decision.atomic);
     decision
 }
@@ -81,9 +81,9 @@ fn cluster() -> Fixture {
     fixture
 }
 
-/// Random changes against a map that says what they come to.
+/// Compares random changes with a map as the reference model.
 #[test]
-fn changes_add_up_as_in_a_map() {
+fn random_changes_match_a_map_model() {
     const KEYS: [&str; 3] = [
         "ssl.cipher.suites",
         "sasl.enabled.mechanisms",
@@ -105,7 +105,7 @@ fn changes_add_up_as_in_a_map() {
         );
         let is_list = op < APPEND || key != "no.such.key";
         assert_eq!(decision.response.responses[0].error_code == 0, is_list);
-        fixture.carry_out(&decision);
+        fixture.apply_decision(&decision);
         if !is_list {
             refused += 1;
             continue;
@@ -142,7 +142,7 @@ fn changes_add_up_as_in_a_map() {
 }
 
 #[test]
-fn what_is_set_already_is_written_for_nodes_only() {
+fn unchanged_value_is_rewritten_only_for_nodes() {
     let mut fixture = cluster();
     for (kind, name, key, written) in [
         (TOPIC, "t", "flush.ms", 0),
@@ -151,16 +151,16 @@ fn what_is_set_already_is_written_for_nodes_only() {
     ] {
         let value = if kind == GROUP { "read_committed" } else { "7" };
         for (time, expected) in [(0, 1), (1, written)] {
-            let asked = resource(kind, name, &[(key, SET, Some(value))]);
-            let decision = decide(&fixture, vec![asked]);
+            let requested = resource(kind, name, &[(key, SET, Some(value))]);
+            let decision = decide(&fixture, vec![requested]);
             assert_eq!(decision.records.len(), expected, "{name}, {time}");
-            fixture.carry_out(&decision);
+            fixture.apply_decision(&decision);
         }
     }
 }
 
 #[test]
-fn a_resource_changes_as_a_whole_and_the_others_do_not_care() {
+fn resources_change_atomically_and_independently() {
     let fixture = cluster();
     let decision = decide(
         &fixture,
@@ -194,7 +194,7 @@ fn a_resource_changes_as_a_whole_and_the_others_do_not_care() {
 }
 
 #[test]
-fn resources_that_cannot_be_are_refused() {
+fn invalid_resources_are_rejected() {
     let fixture = cluster();
     let set: &[_] = &[("flush.ms", SET, Some("7"))];
     let refused = |kind, name, expected| {
@@ -223,7 +223,7 @@ fn resources_that_cannot_be_are_refused() {
 }
 
 #[test]
-fn what_is_there_twice_is_answered_once_where_it_could_be_changed() {
+fn duplicate_alterable_resource_gets_one_result() {
     let fixture = cluster();
     let set = &[("k", SET, Some("v"))];
     for (kind, name, answers) in [
@@ -242,7 +242,7 @@ fn what_is_there_twice_is_answered_once_where_it_could_be_changed() {
 }
 
 #[test]
-fn operations_that_cannot_be_are_refused() {
+fn invalid_operations_are_rejected() {
     let fixture = cluster();
     let invalid = ErrorCode::INVALID_REQUEST;
     for (op, value, expected) in [
@@ -253,19 +253,19 @@ fn operations_that_cannot_be_are_refused() {
         (SET, None, ErrorCode::NONE),
         (DELETE, Some("ignored"), ErrorCode::NONE),
     ] {
-        let asked = resource(TOPIC, "t", &[("cleanup.policy", op, value)]);
-        assert_eq!(code(&fixture, asked), expected, "{op}");
+        let requested = resource(TOPIC, "t", &[("cleanup.policy", op, value)]);
+        assert_eq!(code(&fixture, requested), expected, "{op}");
     }
     let long = "7".repeat(40_000);
     for kind in [(TOPIC, "t", "flush.ms"), (NODE, "", "k")] {
         let (kind, name, key) = kind;
-        let asked = resource(kind, name, &[(key, SET, Some(&long))]);
-        assert_eq!(code(&fixture, asked), ErrorCode::INVALID_CONFIG);
+        let requested = resource(kind, name, &[(key, SET, Some(&long))]);
+        assert_eq!(code(&fixture, requested), ErrorCode::INVALID_CONFIG);
     }
 }
 
 #[test]
-fn who_is_eligible_is_so_by_the_old_minimum() {
+fn changing_min_isr_clears_the_elr() {
     let mut fixture = cluster();
     let set: &[_] = &[("min.insync.replicas", SET, Some("2"))];
     let cleared = |fixture: &Fixture, kind, name| {
@@ -292,16 +292,16 @@ fn who_is_eligible_is_so_by_the_old_minimum() {
 #[test]
 fn directories_are_cordoned_by_their_broker() {
     let mut fixture = cluster();
-    let asked = |value| vec![resource(NODE, "1", &[("cordoned.log.dirs", SET, value)])];
+    let requested = |value| vec![resource(NODE, "1", &[("cordoned.log.dirs", SET, value)])];
     let code = |fixture: &Fixture, value, forwarded| {
-        let decision = decide_from(fixture, asked(value), forwarded);
+        let decision = decide_from(fixture, requested(value), forwarded);
         ErrorCode(decision.response.responses[0].error_code)
     };
     let invalid = ErrorCode::INVALID_CONFIG;
     assert_eq!(code(&fixture, Some("/a"), false), invalid);
     assert_eq!(code(&fixture, None, false), ErrorCode::NONE);
-    let decision = decide_from(&fixture, asked(Some("/a, /b")), true);
-    fixture.carry_out(&decision);
+    let decision = decide_from(&fixture, requested(Some("/a, /b")), true);
+    fixture.apply_decision(&decision);
     for (value, expected) in [
         ("/b", ErrorCode::NONE),
         ("", ErrorCode::NONE),
@@ -309,10 +309,10 @@ fn directories_are_cordoned_by_their_broker() {
     ] {
         assert_eq!(code(&fixture, Some(value), false), expected, "{value}");
     }
-    // An empty item is one like others, and a value that is empty has it.
+    // As in Apache Kafka, empty items count, and an empty value contains one empty item.
     assert_eq!(code(&fixture, Some("/b,"), false), invalid);
-    let decision = decide_from(&fixture, asked(Some("")), false);
-    fixture.carry_out(&decision);
+    let decision = decide_from(&fixture, requested(Some("")), false);
+    fixture.apply_decision(&decision);
     for (value, expected) in [(",", ErrorCode::NONE), ("/b,", invalid)] {
         assert_eq!(code(&fixture, Some(value), false), expected, "{value}");
     }

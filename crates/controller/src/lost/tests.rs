@@ -17,7 +17,7 @@ fn sessions(fixture: &Fixture) -> Sessions {
     Sessions::new(session, fixture.image.cluster(), Offset(0), at(0))
 }
 
-/// Broker 1 leads alone, broker 2 is out of sync and might be elected uncleanly; broker 1 is lost.
+/// Broker 1, the only ISR member, is fenced early. Broker 2 could be elected uncleanly.
 fn lost(elr: i16) -> (Fixture, Lost) {
     let mut fixture = Fixture::new(3);
     fixture.feature("eligible.leader.replicas.version", elr);
@@ -34,14 +34,14 @@ fn lost(elr: i16) -> (Fixture, Lost) {
     let mut lost = Lost::default();
     let broker = fixture.image.cluster().broker(BrokerId(1)).unwrap().clone();
     let decision = fence(&fixture.view(), &broker, Why::ConnectionLost);
-    fixture.carry_out(&decision);
+    fixture.apply_decision(&decision);
     lost.add(broker.id, at(9));
     assert_eq!(fixture.partition("orders", 0).leader(), BrokerId::NONE);
     (fixture, lost)
 }
 
 #[test]
-fn nothing_that_happens_elects_uncleanly_while_a_broker_is_awaited() {
+fn early_fencing_defers_unclean_elections() {
     for elr in [0, 1] {
         let (mut fixture, lost) = lost(elr);
         let leader = |fixture: &Fixture| fixture.partition("orders", 0).leader();
@@ -49,7 +49,7 @@ fn nothing_that_happens_elects_uncleanly_while_a_broker_is_awaited() {
         assert_eq!(elect_uncleanly(&view, 10).records, []);
         assert_eq!(rebalance(&view, 10).records, []);
         assert_eq!(elect_leaderless(&view, Why::SessionTimedOut).records, []);
-        // Another broker comes: that makes leaders wherever it can.
+        // Unfencing another broker retries the elections of leaderless partitions.
         fixture.fence(2, true);
         let view = fixture.view().awaiting(&lost);
         let request = BrokerHeartbeatRequest {
@@ -61,17 +61,17 @@ fn nothing_that_happens_elects_uncleanly_while_a_broker_is_awaited() {
         let sessions = sessions(&fixture);
         let decision = heartbeat(&view, &sessions, &request);
         assert!(!decision.response.response.is_fenced);
-        fixture.carry_out(&decision);
+        fixture.apply_decision(&decision);
         assert_eq!(leader(&fixture), BrokerId::NONE);
-        // Without that care it is elected.
+        // Without the deferral, broker 2 is elected.
         let decision = elect_leaderless(&fixture.view(), Why::SessionTimedOut);
-        fixture.carry_out(&decision);
+        fixture.apply_decision(&decision);
         assert_eq!(leader(&fixture), BrokerId(2));
     }
 }
 
 #[test]
-fn a_new_controller_does_not_know_for_how_long_brokers_were_gone() {
+fn new_controller_treats_fenced_brokers_as_early_fenced() {
     let (fixture, _) = lost(1);
     let mut lost = Lost::new(fixture.image.cluster(), at(20));
     let view = fixture.view().awaiting(&lost);
@@ -82,7 +82,7 @@ fn a_new_controller_does_not_know_for_how_long_brokers_were_gone() {
 }
 
 #[test]
-fn partitions_of_others_are_elected_as_ever() {
+fn unrelated_partitions_are_elected_normally() {
     let (mut fixture, lost) = lost(1);
     fixture.topic("bills", &[&[3, 2]]);
     let topic = fixture.image.topics().by_name("bills").unwrap();
@@ -92,7 +92,7 @@ fn partitions_of_others_are_elected_as_ever() {
 }
 
 #[test]
-fn it_ends_with_the_session_or_with_the_brokers_return() {
+fn deferral_ends_on_session_expiry_or_unfencing() {
     let (mut fixture, mut awaited) = lost(1);
     assert_eq!(awaited.next_deadline(), Some(at(9)));
     assert!(!awaited.end_sessions(fixture.image.cluster(), at(8)));
@@ -105,27 +105,27 @@ fn it_ends_with_the_session_or_with_the_brokers_return() {
     fixture.fence(1, false);
     assert!(
         awaited.end_sessions(fixture.image.cluster(), at(1)),
-        "what waited for it may be elected"
+        "deferred elections may now run"
     );
     assert_eq!(awaited.next_deadline(), None);
 
-    // Another run that does not get ready is awaited for no longer than the one before it.
+    // A new incarnation that stays fenced does not extend the deferral.
     awaited.add(broker.id, at(9));
     fixture.register(1, 77, true);
     assert!(!awaited.end_sessions(fixture.image.cluster(), at(8)));
     assert!(awaited.end_sessions(fixture.image.cluster(), at(9)));
 }
 
-/// Broker 1 was the last known leader; a run of it that may have lost data comes into service.
+/// Broker 1, the last known leader, is unfenced after an unclean restart.
 #[test]
-fn who_is_awaited_leads_when_it_comes() {
+fn returning_early_fenced_broker_is_elected() {
     let mut fixture = Fixture::new(3);
     fixture.feature("eligible.leader.replicas.version", 1);
     fixture.topic("orders", &[&[1]]);
     let mut awaited = Lost::default();
     let broker = fixture.image.cluster().broker(BrokerId(1)).unwrap().clone();
     let decision = fence(&fixture.view(), &broker, Why::ConnectionLost);
-    fixture.carry_out(&decision);
+    fixture.apply_decision(&decision);
     awaited.add(broker.id, at(9));
     fixture.change(
         "orders",
@@ -149,6 +149,6 @@ fn who_is_awaited_leads_when_it_comes() {
     let view = fixture.view().awaiting(&awaited);
     let sessions = sessions(&fixture);
     let decision = heartbeat(&view, &sessions, &request);
-    fixture.carry_out(&decision);
+    fixture.apply_decision(&decision);
     assert_eq!(fixture.partition("orders", 0).leader(), BrokerId(1));
 }

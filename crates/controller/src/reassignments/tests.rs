@@ -5,7 +5,7 @@ use klamm_protocol::messages::list_partition_reassignments::ListPartitionReassig
 use super::*;
 use crate::testing::Fixture;
 
-/// The replicas that partitions are to have; `None` cancels.
+/// A request with target replicas per partition; `None` cancels.
 fn request(topic: &str, targets: &[(i32, Option<&[i32]>)]) -> AlterPartitionReassignmentsRequest {
     let partitions = targets
         .iter()
@@ -38,7 +38,7 @@ fn codes(decision: &Decision<AlterPartitionReassignmentsResponse>) -> Vec<ErrorC
 
 fn move_to(fixture: &mut Fixture, target: Option<&[i32]>) -> ErrorCode {
     let decision = alter_partition_reassignments(&fixture.view(), &request("t", &[(0, target)]));
-    fixture.carry_out(&decision);
+    fixture.apply_decision(&decision);
     codes(&decision)[0]
 }
 
@@ -83,9 +83,9 @@ fn a_reassignment_begins_with_all_replicas_old_and_new() {
         1,
     );
     assert_eq!(state(&fixture), moving);
-    // The leader epoch stays: nobody is removed yet.
+    // No replica is removed yet, so the leader epoch is unchanged.
     assert_eq!(fixture.partition("t", 0).leader_epoch().0, 0);
-    // Asked again, nothing changes.
+    // Repeating the request is a no-op.
     let again =
         alter_partition_reassignments(&fixture.view(), &request("t", &[(0, Some(&[5, 4, 2]))]));
     assert_eq!(
@@ -95,9 +95,9 @@ fn a_reassignment_begins_with_all_replicas_old_and_new() {
 }
 
 #[test]
-fn what_needs_no_new_replica_ends_at_once() {
+fn reassignment_without_new_replicas_completes_immediately() {
     let mut fixture = cluster();
-    // Another order is another preferred leader, and no other leader.
+    // Reordering changes the preferred leader but not the current one.
     assert_eq!(move_to(&mut fixture, Some(&[3, 1, 2])), ErrorCode::NONE);
     assert_eq!(
         state(&fixture),
@@ -121,14 +121,14 @@ fn another_target_replaces_the_first() {
         1,
     );
     assert_eq!(state(&fixture), moving);
-    // What is wanted back is not removed.
+    // A replica that the new target includes again is no longer being removed.
     move_to(&mut fixture, Some(&[1, 2, 3, 4]));
     let moving = (vec![1, 2, 3, 4, 5], vec![4], vec![5], vec![1, 2, 3], 1);
     assert_eq!(state(&fixture), moving);
 }
 
 #[test]
-fn a_cancelled_reassignment_leaves_what_was() {
+fn cancellation_restores_the_original_replicas() {
     let mut fixture = cluster();
     assert_eq!(
         move_to(&mut fixture, None),
@@ -180,7 +180,7 @@ fn a_leaderless_partition_can_be_cancelled() {
 }
 
 #[test]
-fn what_cannot_be_is_refused_and_does_not_hold_up_the_rest() {
+fn invalid_reassignment_does_not_block_the_others() {
     let fixture = cluster();
     let targets: &[(i32, Option<&[i32]>)] = &[
         (0, Some(&[])),
@@ -200,8 +200,8 @@ fn what_cannot_be_is_refused_and_does_not_hold_up_the_rest() {
     assert_eq!(codes(&decision), expected);
     assert_eq!(decision.records.len(), 1);
     for wrong in [&[1, 1][..], &[7]] {
-        let asked = request("t", &[(0, Some(wrong))]);
-        let decision = alter_partition_reassignments(&fixture.view(), &asked);
+        let requested = request("t", &[(0, Some(wrong))]);
+        let decision = alter_partition_reassignments(&fixture.view(), &requested);
         assert_eq!(codes(&decision), [ErrorCode::INVALID_REPLICA_ASSIGNMENT]);
     }
     let unknown = alter_partition_reassignments(&fixture.view(), &request("no", &[(0, None)]));
@@ -209,21 +209,21 @@ fn what_cannot_be_is_refused_and_does_not_hold_up_the_rest() {
 }
 
 #[test]
-fn the_replication_factor_may_be_held() {
+fn replication_factor_change_can_be_disallowed() {
     let mut fixture = cluster();
     let held = |fixture: &Fixture, target: &[i32]| {
-        let asked = AlterPartitionReassignmentsRequest {
+        let requested = AlterPartitionReassignmentsRequest {
             allow_replication_factor_change: false,
             ..request("t", &[(0, Some(target))])
         };
-        codes(&alter_partition_reassignments(&fixture.view(), &asked))[0]
+        codes(&alter_partition_reassignments(&fixture.view(), &requested))[0]
     };
     assert_eq!(
         held(&fixture, &[4, 5]),
         ErrorCode::INVALID_REPLICATION_FACTOR
     );
     assert_eq!(held(&fixture, &[4, 5, 6]), ErrorCode::NONE);
-    // While it is reassigned, the factor is that of the target.
+    // During a reassignment, the target determines the replication factor.
     move_to(&mut fixture, Some(&[4, 5]));
     assert_eq!(
         held(&fixture, &[4, 5, 6]),
@@ -233,7 +233,7 @@ fn the_replication_factor_may_be_held() {
 }
 
 #[test]
-fn those_under_way_are_listed() {
+fn ongoing_reassignments_are_listed() {
     let mut fixture = cluster();
     fixture.topic("u", &[&[1]]);
     move_to(&mut fixture, Some(&[4, 2, 3]));
@@ -268,7 +268,7 @@ fn those_under_way_are_listed() {
 }
 
 #[test]
-fn nothing_is_said_where_all_is_well() {
+fn success_has_no_error_message() {
     let fixture = cluster();
     let moved = alter_partition_reassignments(&fixture.view(), &request("t", &[]));
     assert_eq!(moved.response.error_message, None);

@@ -66,7 +66,7 @@ fn a_new_broker_is_registered_and_fenced() {
     let mut fixture = Fixture::new(0);
     let decision = decide(&fixture, &request(1, 9)).unwrap();
     assert_eq!(decision.response.response.broker_epoch, 500);
-    fixture.carry_out(&decision);
+    fixture.apply_decision(&decision);
     let broker = fixture.image.cluster().broker(BrokerId(1)).unwrap();
     assert!(broker.fenced);
     assert_eq!(broker.epoch, BrokerEpoch(500));
@@ -75,7 +75,7 @@ fn a_new_broker_is_registered_and_fenced() {
 }
 
 #[test]
-fn the_same_run_keeps_its_epoch_and_state() {
+fn same_incarnation_keeps_its_epoch_and_state() {
     let mut fixture = Fixture::new(1);
     fixture.topic("t", &[&[1]]);
     let again = request(1, 1);
@@ -83,18 +83,18 @@ fn the_same_run_keeps_its_epoch_and_state() {
         .decide(&fixture.view(), &sessions(&fixture), Now::default())
         .unwrap();
     assert_eq!(early.response.response.broker_epoch, 1);
-    fixture.carry_out(&early);
+    fixture.apply_decision(&early);
     assert!(!fixture.image.cluster().broker(BrokerId(1)).unwrap().fenced);
     assert_eq!(fixture.partition("t", 0).leader(), BrokerId(1));
 }
 
 #[test]
-fn another_run_waits_until_the_first_is_gone() {
+fn new_incarnation_waits_until_the_previous_one_is_gone() {
     let fixture = Fixture::new(1);
     let other = request(1, 9);
     let sessions = sessions(&fixture);
-    let decide = |asked: Registration<'_>, seconds| {
-        asked.decide(
+    let decide = |requested: Registration<'_>, seconds| {
+        requested.decide(
             &fixture.view(),
             &sessions,
             Now(Duration::from_secs(seconds)),
@@ -103,7 +103,7 @@ fn another_run_waits_until_the_first_is_gone() {
     let duplicate = Err(RegistrationError::Duplicate(BrokerId(1)));
     assert_eq!(decide(ask(&other), 9), duplicate);
     assert!(decide(ask(&other), 10).is_ok());
-    // Without a connection of the first, there is nothing to wait for.
+    // If the first incarnation is disconnected, registration succeeds immediately.
     let unconnected = Registration {
         earlier: EarlierRun::Gone,
         ..ask(&other)
@@ -112,7 +112,7 @@ fn another_run_waits_until_the_first_is_gone() {
 }
 
 #[test]
-fn another_run_waits_for_a_fenced_one_too() {
+fn new_incarnation_also_waits_for_a_fenced_one() {
     let mut fixture = Fixture::new(0);
     fixture.register(1, 1, true);
     let other = request(1, 9);
@@ -121,7 +121,7 @@ fn another_run_waits_for_a_fenced_one_too() {
         let now = Now(Duration::from_secs(seconds));
         ask(&other).decide(&fixture.view(), sessions, now)
     };
-    assert!(decide(&sessions, 1).is_ok(), "nobody has heard of it");
+    assert!(decide(&sessions, 1).is_ok(), "it has no session");
     let broker = fixture.image.cluster().broker(BrokerId(1)).unwrap();
     sessions.heard(broker, Offset(1), Now(Duration::from_secs(2)));
     let duplicate = Err(RegistrationError::Duplicate(BrokerId(1)));
@@ -130,7 +130,7 @@ fn another_run_waits_for_a_fenced_one_too() {
 }
 
 #[test]
-fn who_has_a_log_directory_of_the_first_run_comes_after_it() {
+fn shared_log_directory_proves_the_previous_incarnation_exited() {
     let fixture = Fixture::new(1);
     let known = fixture.image.cluster().broker(BrokerId(1)).unwrap();
     let (own, other) = (known.log_dirs.clone(), vec![Uuid::from_bytes([0x60; 16])]);
@@ -140,11 +140,11 @@ fn who_has_a_log_directory_of_the_first_run_comes_after_it() {
             log_dirs: log_dirs.to_vec(),
             ..request(1, 9)
         };
-        let asked = Registration {
+        let requested = Registration {
             earlier,
             ..ask(&request)
         };
-        let decided = asked.decide(&fixture.view(), &sessions(&fixture), Now::default());
+        let decided = requested.decide(&fixture.view(), &sessions(&fixture), Now::default());
         decided.map(|decision| decision.response.awaited_until)
     };
     let duplicate = Err(RegistrationError::Duplicate(BrokerId(1)));
@@ -157,9 +157,9 @@ fn who_has_a_log_directory_of_the_first_run_comes_after_it() {
     assert_eq!(decide(connected, &own), duplicate, "it is seen alive");
 }
 
-/// Broker 1 leads alone; broker 2, which is out of sync, would be elected uncleanly.
+/// Broker 1 is the only ISR member. Broker 2 could be elected uncleanly.
 #[test]
-fn a_run_that_comes_before_the_session_ends_costs_no_records() {
+fn registration_before_session_expiry_loses_no_records() {
     for elr in [0, 1] {
         for previous_broker_epoch in [-1, 1] {
             let mut fixture = Fixture::new(2);
@@ -175,29 +175,29 @@ fn a_run_that_comes_before_the_session_ends_costs_no_records() {
                 previous_broker_epoch,
                 ..request(1, 9)
             };
-            let asked = Registration {
+            let requested = Registration {
                 earlier: EarlierRun::Gone,
                 ..ask(&next)
             };
             let sessions = sessions(&fixture);
             let (early, late) = (Now::default(), Now(Duration::from_secs(60)));
-            let decided = asked.decide(&fixture.view(), &sessions, late).unwrap();
+            let decided = requested.decide(&fixture.view(), &sessions, late).unwrap();
             assert_eq!(decided.response.awaited_until, None);
             assert_eq!(decided.leader_changes[0].to, BrokerId(2), "Kafka's rule");
 
-            let decided = asked.decide(&fixture.view(), &sessions, early).unwrap();
-            fixture.carry_out(&decided);
+            let decided = requested.decide(&fixture.view(), &sessions, early).unwrap();
+            fixture.apply_decision(&decided);
             assert_eq!(fixture.partition("t", 0).leader(), BrokerId::NONE);
             let mut lost = crate::Lost::default();
             let session_end = decided.response.awaited_until.unwrap();
             lost.add(BrokerId(1), session_end);
             let view = fixture.view().awaiting(&lost);
             assert_eq!(crate::elect_uncleanly(&view, 10).records, []);
-            // It gets back what it led, whole.
+            // The broker regains its leaderships without data loss.
             let mut comes = Decision::answer(());
             let broker = fixture.image.cluster().broker(BrokerId(1)).unwrap();
             crate::failover::unfence(&view, broker, &mut comes);
-            fixture.carry_out(&comes);
+            fixture.apply_decision(&comes);
             assert_eq!(fixture.partition("t", 0).leader(), BrokerId(1));
         }
     }
@@ -218,27 +218,27 @@ fn with_replicas() -> Fixture {
     fixture
 }
 
-/// Registers the next run of broker 1, whose last one had epoch 1.
+/// Registers a new incarnation of broker 1, whose previous epoch was 1.
 fn come_back(fixture: &mut Fixture, previous_broker_epoch: i64, version: i16) -> Why {
     let next = BrokerRegistrationRequest {
         previous_broker_epoch,
         ..request(1, 9)
     };
-    let asked = Registration {
+    let requested = Registration {
         version,
         ..ask(&next)
     };
     let late = Now(Duration::from_secs(60));
-    let decision = asked
+    let decision = requested
         .decide(&fixture.view(), &sessions(fixture), late)
         .unwrap();
-    fixture.carry_out(&decision);
+    fixture.apply_decision(&decision);
     decision.leader_changes[0].why
 }
 
 #[test]
-fn a_run_after_an_unclean_stop_is_eligible_nowhere() {
-    // In version 2 a broker does not say how it stopped.
+fn unclean_restart_removes_the_broker_from_every_elr() {
+    // Version 2 has no previous broker epoch.
     for (previous_broker_epoch, version) in [(-1, 4), (7, 4), (-1, 3), (-1, 2), (1, 2)] {
         let mut fixture = with_replicas();
         let why = come_back(&mut fixture, previous_broker_epoch, version);
@@ -252,7 +252,7 @@ fn a_run_after_an_unclean_stop_is_eligible_nowhere() {
 }
 
 #[test]
-fn a_run_after_a_clean_stop_stays_eligible() {
+fn clean_restart_keeps_the_broker_in_the_elr() {
     for version in [3, 4] {
         let mut fixture = with_replicas();
         let why = come_back(&mut fixture, 1, version);
@@ -266,7 +266,7 @@ fn a_run_after_a_clean_stop_stays_eligible() {
 }
 
 #[test]
-fn what_does_not_fit_is_refused() {
+fn invalid_registrations_are_rejected() {
     let fixture = Fixture::new(1);
     let code = |change: &dyn Fn(&mut BrokerRegistrationRequest)| {
         let mut request = request(2, 9);
@@ -300,7 +300,7 @@ fn what_does_not_fit_is_refused() {
         code(&|r| r.features[0].min_supported_version = 34),
         unsupported
     );
-    // Without a range, a broker supports level 0; and what is not finalized is at level 0.
+    // A missing range and an unfinalized feature both mean level 0.
     assert_eq!(code(&|r| _ = r.features.remove(1)), unsupported);
     let from_one = |r: &mut BrokerRegistrationRequest| {
         r.features.push(Feature {

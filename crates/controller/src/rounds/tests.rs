@@ -10,7 +10,7 @@ fn leader(fixture: &Fixture, index: i32) -> BrokerId {
 }
 
 #[test]
-fn preferred_leaders_lead_again_round_by_round() {
+fn rebalance_elects_preferred_leaders_in_bounded_rounds() {
     let mut fixture = Fixture::new(3);
     fixture.topic("t", &[&[1, 2], &[1, 2], &[1, 2], &[3, 2], &[2, 1]]);
     for index in 0..4 {
@@ -32,12 +32,12 @@ fn preferred_leaders_lead_again_round_by_round() {
             .iter()
             .all(|change| change.why == Why::Rebalance)
     );
-    fixture.carry_out(&first);
+    fixture.apply_decision(&first);
     let second = rebalance(&fixture.view(), 2);
     assert!(!second.response);
-    fixture.carry_out(&second);
+    fixture.apply_decision(&second);
     let leaders: Vec<_> = (0..5).map(|index| leader(&fixture, index).0).collect();
-    // The preferred leader of one is fenced.
+    // One partition's preferred leader is fenced.
     assert_eq!(leaders, [1, 1, 1, 2, 2]);
     assert_eq!(rebalance(&fixture.view(), 2).records, []);
 }
@@ -64,11 +64,11 @@ fn unclean_elections_are_for_topics_that_allow_them() {
     let decision = elect_uncleanly(&fixture.view(), 1);
     assert!(decision.response);
     assert_eq!(decision.leader_changes[0].how, How::Unclean);
-    fixture.carry_out(&decision);
+    fixture.apply_decision(&decision);
     let rest = elect_uncleanly(&fixture.view(), 1);
     assert!(!rest.response);
-    fixture.carry_out(&rest);
+    fixture.apply_decision(&rest);
     assert_eq!([leader(&fixture, 0), leader(&fixture, 1)], [BrokerId(2); 2]);
-    // Who has a leader keeps it, also one that is fenced and not noticed yet.
+    // A partition that still has a leader is skipped, even if that leader is fenced.
     assert_eq!(leader(&fixture, 2), BrokerId(1));
 }

@@ -12,7 +12,7 @@ fn broker(fixture: &Fixture, id: i32) -> &Broker {
 }
 
 #[test]
-fn a_new_controller_gives_everybody_a_full_session() {
+fn new_controller_gives_unfenced_brokers_a_full_session() {
     let fixture = Fixture::new(3);
     let cluster = fixture.image.cluster();
     let mut sessions = Sessions::new(TIMEOUT, cluster, Offset(0), at(100));
@@ -21,7 +21,7 @@ fn a_new_controller_gives_everybody_a_full_session() {
     let unheard = |id| sessions.unheard_for(broker(&fixture, id), at(107));
     assert_eq!(unheard(1), Some(Duration::from_secs(7)));
     assert_eq!(unheard(2), Some(Duration::from_secs(2)));
-    // One by one, the one that was silent for longest first.
+    // Brokers are reported one at a time, earliest expiry first.
     let stale = |now| sessions.stale(cluster, now).map(|broker| broker.id.0);
     assert_eq!(stale(at(110)), Some(1));
     assert_eq!(
@@ -43,7 +43,7 @@ fn the_deadline_is_when_a_session_has_ended() {
 }
 
 #[test]
-fn a_session_is_of_one_registration() {
+fn session_belongs_to_one_registration() {
     let mut fixture = Fixture::new(1);
     let mut sessions = Sessions::new(TIMEOUT, fixture.image.cluster(), Offset(0), at(0));
     sessions.handed_over(BrokerId(1), Offset(5));
@@ -64,10 +64,10 @@ fn a_broker_is_caught_up_when_it_has_seen_its_registration() {
     let is_caught_up = |sessions: &Sessions, fixture: &Fixture, offset| {
         sessions.is_caught_up(broker(fixture, 1), Offset(offset))
     };
-    // Where the registrations are that were there before nobody knows.
+    // The offsets of registrations from before activation are unknown.
     assert!(!is_caught_up(&sessions, &fixture, 39));
     assert!(is_caught_up(&sessions, &fixture, 40));
-    // What changes for its partitions comes first, and has the epoch's offset.
+    // The partition changes start at the broker epoch's offset and precede the registration record.
     fixture.register(1, 50, true);
     sessions.registered(BrokerId(1), BrokerEpoch(50), Offset(60_000), at(1));
     sessions.heard(broker(&fixture, 1), Offset(50), at(2));
@@ -76,7 +76,7 @@ fn a_broker_is_caught_up_when_it_has_seen_its_registration() {
 }
 
 #[test]
-fn a_broker_may_stop_when_every_active_one_knows() {
+fn shutdown_completes_when_all_active_brokers_have_caught_up() {
     let mut fixture = Fixture::new(3);
     let mut sessions = Sessions::new(TIMEOUT, fixture.image.cluster(), Offset(0), at(0));
     fixture.apply(

@@ -4,7 +4,7 @@ use super::*;
 use crate::testing::Fixture;
 
 #[test]
-fn who_is_registered_is_forgotten_once() {
+fn controller_can_be_unregistered_only_once() {
     let mut fixture = Fixture::new(1);
     for controller_id in [100, 101] {
         fixture.apply(RegisterControllerRecord {
@@ -26,7 +26,7 @@ fn who_is_registered_is_forgotten_once() {
     assert_eq!(old.records, []);
     let decision = ask(&fixture);
     assert_eq!(decision.response.error_code, 0);
-    fixture.carry_out(&decision);
+    fixture.apply_decision(&decision);
     let left: Vec<_> = fixture
         .image
         .cluster()

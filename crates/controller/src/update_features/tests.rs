@@ -29,19 +29,19 @@ fn decide_at(
         validate_only,
         ..Default::default()
     };
-    let asked = UpdateFeatures {
+    let requested = UpdateFeatures {
         request: &request,
         version,
         kraft_version: 1,
     };
-    asked.decide(&fixture.view())
+    requested.decide(&fixture.view())
 }
 
 fn decide(fixture: &Fixture, updates: Vec<FeatureUpdateKey>) -> Decision<UpdateFeaturesResponse> {
     decide_at(fixture, 2, updates, false)
 }
 
-/// What the only update is refused with.
+/// The error message for a single rejected update.
 fn refused(fixture: &Fixture, feature: &str, level: i16, upgrade_type: i8) -> String {
     let decision = decide(fixture, vec![update(feature, level, upgrade_type)]);
     let response = decision.response;
@@ -100,15 +100,15 @@ fn all_features_change_or_none() {
         names(&decision.records),
         ["group.version 1", "metadata.version 33"]
     );
-    fixture.carry_out(&decision);
+    fixture.apply_decision(&decision);
     assert_eq!(fixture.image.features().level(Feature::GROUP_VERSION), 1);
     let again = decide(&fixture, vec![update("group.version", 0, SAFE_DOWNGRADE)]);
-    fixture.carry_out(&again);
+    fixture.apply_decision(&again);
     assert_eq!(fixture.image.features().level(Feature::GROUP_VERSION), 0);
 }
 
 #[test]
-fn old_clients_hear_of_each_feature() {
+fn old_versions_return_per_feature_results() {
     let fixture = cluster(33);
     let ask = |version| {
         let updates = vec![update("group.version", 1, UPGRADE)];
@@ -121,7 +121,7 @@ fn old_clients_hear_of_each_feature() {
 }
 
 #[test]
-fn levels_go_the_way_that_was_asked_for() {
+fn level_change_must_match_the_upgrade_type() {
     let fixture = cluster(33);
     let told = |feature, level, kind, part: &str| {
         let text = refused(&fixture, feature, level, kind);
@@ -150,40 +150,40 @@ fn levels_go_the_way_that_was_asked_for() {
     told("kraft.version", 0, SAFE_DOWNGRADE, "Can't downgrade");
     let same = decide(&fixture, vec![update("kraft.version", 1, UPGRADE)]);
     assert_eq!((same.response.error_code, same.records.len()), (0, 0));
-    // Nothing is lost between these two.
+    // The record format is the same at both levels.
     let decision = decide(&cluster(29), vec![update(MV, 24, SAFE_DOWNGRADE)]);
     assert_eq!(names(&decision.records), ["metadata.version 24"]);
 }
 
 #[test]
 fn kraft_version_is_raised_by_the_quorum() {
-    let asked = |kraft_version, updates: &[(&str, i16)]| {
+    let requested = |kraft_version, updates: &[(&str, i16)]| {
         let updates = updates.iter();
         let updates = updates.map(|(feature, level)| update(feature, *level, UPGRADE));
         let request = UpdateFeaturesRequest {
             feature_updates: updates.collect(),
             ..Default::default()
         };
-        let asked = UpdateFeatures {
+        let requested = UpdateFeatures {
             request: &request,
             version: 2,
             kraft_version,
         };
-        let decision = asked.decide(&cluster(29).view());
+        let decision = requested.decide(&cluster(29).view());
         assert_eq!(decision.response.error_code, 0);
         assert_eq!(names(&decision.records), Vec::<String>::new());
-        asked.kraft_upgrade()
+        requested.kraft_upgrade()
     };
-    assert_eq!(asked(0, &[("kraft.version", 1)]), Some(1));
-    assert_eq!(asked(1, &[("kraft.version", 1)]), None);
-    assert_eq!(asked(0, &[]), None);
-    // The last one counts.
+    assert_eq!(requested(0, &[("kraft.version", 1)]), Some(1));
+    assert_eq!(requested(1, &[("kraft.version", 1)]), None);
+    assert_eq!(requested(0, &[]), None);
+    // If a feature is repeated, the last update wins.
     let twice = [("kraft.version", 1), ("kraft.version", 0)];
-    assert_eq!(asked(0, &twice), None);
+    assert_eq!(requested(0, &twice), None);
 }
 
 #[test]
-fn everybody_has_to_support_a_level() {
+fn every_node_must_support_the_level() {
     let mut fixture = cluster(24);
     fixture.register(2, 2, true);
     let text = refused(&fixture, "group.version", 1, UPGRADE);
@@ -215,7 +215,7 @@ fn everybody_has_to_support_a_level() {
 }
 
 #[test]
-fn with_elr_one_minimum_holds_for_all_nodes() {
+fn enabling_elr_makes_min_isr_cluster_wide() {
     let mut fixture = cluster(22);
     fixture.config.min_insync_replicas = 2;
     for node in ["1", "10", "9"] {
@@ -240,12 +240,12 @@ fn with_elr_one_minimum_holds_for_all_nodes() {
             "metadata.version 23"
         ]
     );
-    fixture.carry_out(&decision);
+    fixture.apply_decision(&decision);
     assert!(fixture.image.features().elr_enabled());
-    // It is safe already.
+    // The configs are already correct, so only the level is written.
     let again = decide(&fixture, vec![update(ELR, 1, UPGRADE)]);
     assert_eq!(names(&again.records), [level]);
     let off = decide(&fixture, vec![update(ELR, 0, SAFE_DOWNGRADE)]);
-    fixture.carry_out(&off);
+    fixture.apply_decision(&off);
     assert!(!fixture.image.features().elr_enabled());
 }

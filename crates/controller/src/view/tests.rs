@@ -5,7 +5,7 @@ const TOPIC: i8 = 2;
 const NODES: i8 = 4;
 
 #[test]
-fn the_closest_setting_holds() {
+fn most_specific_config_wins() {
     let key = "unclean.leader.election.enable";
     let mut fixture = Fixture::new(1);
     fixture.topic("t", &[&[1]]);
@@ -19,7 +19,7 @@ fn the_closest_setting_holds() {
     assert!(allows(&fixture, "t"));
     fixture.config(NODES, "", key, "false");
     assert!(!allows(&fixture, "t"));
-    // The settings of other nodes mean nothing to this one.
+    // Another node's override has no effect.
     fixture.config(NODES, "1", key, "true");
     assert!(!allows(&fixture, "t"));
     fixture.config(NODES, &NODE.to_string(), key, "True");
@@ -30,7 +30,7 @@ fn the_closest_setting_holds() {
 }
 
 #[test]
-fn the_minimum_isr_is_no_more_than_there_are_replicas() {
+fn min_isr_is_capped_at_the_replication_factor() {
     let mut fixture = Fixture::new(3);
     fixture.topic("t", &[&[1, 2]]);
     let min_isr = |fixture: &Fixture| {
@@ -44,10 +44,9 @@ fn the_minimum_isr_is_no_more_than_there_are_replicas() {
     assert_eq!(min_isr(&fixture), 2);
 }
 
-/// Whatever elections come to, they come to by these configs alone: each bears on them at every
-/// level, and no other config does.
+/// Each declared election config takes effect at every level, and no other config does.
 #[test]
-fn elections_read_what_they_say_they_read() {
+fn elections_depend_only_on_the_declared_configs() {
     let seen = |fixture: &Fixture| {
         let topic = fixture.image.topics().by_name("t").unwrap();
         let view = fixture.view();
@@ -118,7 +117,7 @@ fn a_new_replica_goes_to_the_only_directory() {
 }
 
 #[test]
-fn there_is_nothing_to_decide_on_before_the_first_record() {
+fn view_requires_a_metadata_version() {
     let config = ControllerConfig::new(NODE);
     assert!(View::new(&Image::new(), &config).is_none());
 }

@@ -74,7 +74,7 @@ pub(crate) fn topics(context: &mut Context) {
     ];
     let (status, said) = context.peer.tool("TopicCommand", &again).unwrap();
     assert_eq!(status, 1, "{said}");
-    assert!(said.contains("topic made exists"), "{said}");
+    assert!(said.contains("topic made already exists"), "{said}");
     context.tool("TopicCommand", &["--delete", "--topic", "made"]);
     context.tool_until("TopicCommand", &["--list"], |said| {
         said.lines().all(|line| line != "made")

@@ -1,5 +1,5 @@
-//! Every small state of a partition and every smaller or larger ISR, against a plain model of the
-//! rules: what is in sync, eligible and last known afterwards, and which epochs rise.
+//! Checks every ISR change in every small partition state against a reference model of the ISR,
+//! ELR, last known ELR and epoch rules.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +31,7 @@ struct Case<'a> {
     shutdown: Option<i32>,
 }
 
-/// What the partition is to be: leader, ISR, ELR, last known ELR, whether it recovers.
+/// Leader, ISR, ELR, last known ELR, and whether the leader is recovering.
 #[derive(Debug, PartialEq)]
 struct State(i32, BTreeSet<i32>, BTreeSet<i32>, BTreeSet<i32>, bool);
 
@@ -47,7 +47,7 @@ impl State {
     }
 }
 
-/// The state after the change, and whether a leader may have lost records on the way.
+/// The expected state after the change, and whether the election was unclean.
 fn model(case: &Case<'_>, old: &State) -> (State, bool) {
     let State(old_leader, old_isr, old_elr, old_last, _) = old;
     let elr_enabled = case.rules.elr_enabled;
@@ -163,7 +163,7 @@ fn check(case: &Case<'_>, old: &Partition) {
 }
 
 #[test]
-fn every_small_state_changes_by_the_rules() {
+fn every_small_state_matches_the_model() {
     let mut cases = 0;
     for replicas in [&[1][..], &[2, 1], &[2, 1, 3]] {
         for isr in subsets(replicas) {
@@ -189,7 +189,7 @@ fn every_small_state_changes_by_the_rules() {
     assert!(cases > 100_000, "{cases}");
 }
 
-/// Checks every change of a partition. Gives how many there were.
+/// Checks every change to a partition and returns the number of cases.
 fn check_all(record: &PartitionRecord) -> usize {
     let old = from(record);
     let mut cases = 0;
@@ -205,7 +205,7 @@ fn check_all(record: &PartitionRecord) -> usize {
                     };
                     let (isr, live) = (&isr[..], &live[..]);
                     let mut shutdowns = vec![None];
-                    // Who was shut down uncleanly is neither alive nor in sync.
+                    // A broker that shut down uncleanly is neither live nor in sync.
                     let gone = |b: &&i32| !isr.contains(b) && !live.contains(b);
                     shutdowns.extend(record.replicas.iter().find(gone).copied().map(Some));
                     for shutdown in shutdowns {
