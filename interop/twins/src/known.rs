@@ -1,6 +1,5 @@
-//! The differences that are wanted: what "The controller" in ARCHITECTURE.md lists, as far as
-//! histories meet it. What would make the two go different ways is not asked at all; the operations
-//! say so.
+//! Intentional differences that generated histories can reach; see "Controller" in
+//! docs/differences.md. The generator avoids those that cause permanent divergence.
 
 mod factor;
 mod moves;
@@ -36,8 +35,8 @@ pub(crate) const ROWS: [&str; 9] = [
 /// Those of them that not every run of 200 histories meets.
 pub(crate) const RARE: [&str; 2] = [partitions::REMOVED_ELIGIBLE, moves::FIRST_COUNTS];
 
-const FENCED_STOPS: &str = "a fenced broker asks to stop: fenced once more in the log";
-const LAST_DIR: &str = "the last directory of a broker fails: a record that changes nothing";
+const FENCED_STOPS: &str = "a fenced broker requests shutdown: it is fenced again";
+const LAST_DIR: &str = "a broker's last directory fails: a no-op record is written";
 
 /// Takes the differences that are wanted out of both outcomes, and says which there were. The images
 /// are Apache Kafka's before and klamm's after.

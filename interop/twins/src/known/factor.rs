@@ -8,7 +8,7 @@ use super::Excuse;
 use crate::history::Outcome;
 
 pub(super) const FACTOR: &str =
-    "partitions are added where others have more and fewer replicas: how many they need";
+    "partitions are added to a topic with mixed replication factors: arbitrary factor";
 
 /// Leaves out what one side refused and the other did, where each took its own partition for the model.
 pub(super) fn factor(before: &Image, apache: &mut Outcome, klamm: &mut Outcome) -> Vec<Excuse> {

@@ -9,10 +9,10 @@ use serde_json::Value;
 use super::{Excuse, Place, ids, number};
 use crate::history::Outcome;
 
-pub(super) const REPLACED: &str = "a reassignment is replaced by another: what both ask for";
-pub(super) const CANCELLED: &str = "a reassignment is cancelled while nobody is in sync: refused";
+pub(super) const REPLACED: &str = "a reassignment replaces another: their changes are merged";
+pub(super) const CANCELLED: &str = "a reassignment is cancelled with an empty ISR: rejected";
 pub(super) const FIRST_COUNTS: &str =
-    "a reassignment is cancelled uncleanly while nobody is in sync: the first one is";
+    "a reassignment is cancelled uncleanly with an empty ISR: the first replica joins it";
 
 /// Looks at each partition that was asked to move, or to stay.
 pub(super) fn moves(

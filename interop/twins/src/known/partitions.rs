@@ -8,11 +8,11 @@ use super::{Excuse, Place, ids, number, partition_change, partition_change_mut};
 use crate::history::Outcome;
 
 pub(super) const OFFLINE_NAMED: &str =
-    "a broker names an offline directory for a replica: two changes";
+    "a replica is assigned to an offline directory: two change records";
 pub(super) const OFFLINE_COUNTS: &str =
-    "a broker names an offline directory for a replica: it counts as online once more";
+    "a replica is assigned to an offline directory: it is first treated as online";
 pub(super) const REMOVED_ELIGIBLE: &str =
-    "a reassignment ends below the least ISR: the removed are eligible";
+    "a reassignment completes below min ISR: removed replicas join the ELR";
 
 const ELR: &str = "eligibleLeaderReplicas";
 
