@@ -1,6 +1,8 @@
-/// Blanks out comments outside of strings, which Apache Kafka's own schema files have: `// …` to the
-/// end of the line, and `/* … */`. Lines and columns stay as they are, so that JSON errors name the
-/// right place.
+//! Comment stripping for schema files.
+
+/// Blanks out comments outside of strings, which Apache Kafka's own schema files have: `// …` to
+/// the end of the line, and `/* … */`. Lines and columns stay as they are, so that JSON errors name
+/// the right place.
 pub fn without_comments(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut chars = text.chars().peekable();

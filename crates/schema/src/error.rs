@@ -1,3 +1,5 @@
+//! Schema errors.
+
 use std::path::PathBuf;
 
 use thiserror::Error;
@@ -11,26 +13,26 @@ pub enum SchemaError {
     Read {
         /// The file or folder.
         path: PathBuf,
-        /// What the system says.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// A schema file is not what the schema language allows.
+    /// A schema file is invalid.
     #[error("{}: {source}", path.display())]
     File {
         /// The file.
         path: PathBuf,
-        /// What is wrong in it.
+        /// The error in the file.
         source: Box<SchemaError>,
     },
     /// The text is not JSON.
     #[error("not JSON: {0}")]
     Json(#[from] serde_json::Error),
-    /// Something is missing or of the wrong kind.
+    /// A property is missing or invalid.
     #[error("{place}: {problem}")]
     Invalid {
         /// Schema, struct and field, joined by dots.
         place: String,
-        /// What is wrong there.
+        /// A description of the problem.
         problem: String,
     },
 }

@@ -1,9 +1,11 @@
+//! Minimum encoded sizes.
+
 use crate::{Schema, Struct, Type};
 
 impl Schema {
-    /// The least number of bytes that `value` takes on the wire in any version in which it occurs.
+    /// The minimum encoded size of `value` across all versions in which it occurs.
     ///
-    /// A decoder may allocate for as many elements as this says could follow, and no more.
+    /// Decoders use it to bound array allocations by the remaining input.
     pub(crate) fn least_size(&self, value: &Struct) -> usize {
         let versions = self.valid_versions.intersect(value.versions);
         versions
@@ -29,7 +31,7 @@ impl Schema {
     }
 }
 
-/// The least size of a type that is not a struct: lengths take at least a byte, or their whole width.
+/// The minimum encoded size of a non-struct type. A compact length takes at least one byte.
 pub(crate) fn least_of(ty: &Type, compact: bool) -> usize {
     match ty {
         Type::String if !compact => 2,

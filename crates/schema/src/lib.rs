@@ -1,9 +1,9 @@
 //! Kafka's message schemas as data.
 //!
-//! A schema file of Apache Kafka says which fields a message has, in which versions, and how they are
-//! encoded. This crate parses such files ([`Schema::parse`], [`load_dir`] is the only function that
-//! reads files, for build scripts and chores), turns them into Rust ([`rust`]), and has a plain,
-//! schema-walking encoder ([`value`]) that the generated code is tested against.
+//! An Apache Kafka schema file defines a message's fields, their versions and their encoding. This
+//! crate parses schemas ([`Schema::parse`]), generates Rust from them ([`rust`]), and provides a
+//! reference encoder ([`value`]) for testing the generated code. Only [`load_dir`], which is meant
+//! for build scripts and tools, reads files.
 //!
 //! Source of the language: the README of Apache Kafka's message definitions, and what occurs in the
 //! 286 schemas of 4.4.0.

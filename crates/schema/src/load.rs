@@ -1,9 +1,11 @@
+//! Loading schemas from a directory.
+
 use std::fs;
 use std::path::Path;
 
 use crate::{Schema, SchemaError};
 
-/// Reads every `.json` file right below `dir`, in the order of the file names.
+/// Parses every `.json` file directly in `dir`, sorted by file name.
 pub fn load_dir(dir: &Path) -> Result<Vec<Schema>, SchemaError> {
     let read = |source| SchemaError::Read {
         path: dir.to_owned(),

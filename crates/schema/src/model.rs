@@ -1,6 +1,8 @@
+//! The parsed form of a schema.
+
 use crate::Versions;
 
-/// What a schema describes.
+/// The kind of message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Kind {
     /// The body of a request.
@@ -24,7 +26,7 @@ pub enum Kind {
 pub struct Schema {
     /// The API's key; for metadata and coordinator records the record type.
     pub api_key: Option<i16>,
-    /// What it describes.
+    /// The kind of message.
     pub kind: Kind,
     /// The message's name, such as `ElectLeadersRequest`.
     pub name: String,
@@ -45,20 +47,20 @@ pub struct Schema {
 /// A struct: the message itself, or one that its fields are made of.
 #[derive(Clone, Debug)]
 pub struct Struct {
-    /// The schema's name.
+    /// The name in the schema.
     pub name: String,
     /// The versions it occurs in.
     pub versions: Versions,
-    /// Its fields in the order of the wire; tagged ones come last there, by tag.
+    /// The fields in wire order, except that tagged fields are encoded last, sorted by tag.
     pub fields: Vec<Field>,
 }
 
 /// A field.
 #[derive(Clone, Debug)]
 pub struct Field {
-    /// The schema's name.
+    /// The name in the schema.
     pub name: String,
-    /// What the schema file says it means. Empty in the copies that klamm carries.
+    /// The field's description. Empty in the schemas bundled with klamm.
     pub about: String,
     /// Its type.
     pub ty: Type,
@@ -68,17 +70,17 @@ pub struct Field {
     pub nullable_versions: Versions,
     /// The versions in which it is a tagged field.
     pub tagged_versions: Versions,
-    /// Its tag, where it is ever tagged.
+    /// The tag, if the field is tagged in any version.
     pub tag: Option<u32>,
     /// The versions in which its length is compact, where they differ from the message's.
     pub flexible_versions: Option<Versions>,
     /// Whether a value is dropped silently in a version that lacks the field.
     pub ignorable: bool,
-    /// The value where nothing else is said.
+    /// The field's default value.
     pub default: Default,
     /// Whether it is the key, or part of the key, of the map that its struct is an entry of.
     pub map_key: bool,
-    /// What the value stands for, such as `topicName`.
+    /// The entity type, such as `topicName`.
     pub entity_type: Option<String>,
 }
 
@@ -128,7 +130,7 @@ pub enum Type {
 }
 
 impl Type {
-    /// The size on the wire in bytes, where it is the same for every value.
+    /// The encoded size in bytes, if it is fixed.
     pub fn fixed_size(&self) -> Option<usize> {
         match self {
             Self::Bool | Self::Int8 => Some(1),
@@ -140,7 +142,7 @@ impl Type {
         }
     }
 
-    /// The name of the struct that it is, or is an array of.
+    /// The struct name, for a struct or an array of structs.
     pub fn struct_name(&self) -> Option<&str> {
         match self {
             Self::Struct(name) => Some(name),
@@ -151,7 +153,7 @@ impl Type {
 }
 
 impl std::fmt::Display for Type {
-    /// In the schemas' own form.
+    /// Uses the schema syntax.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::Bool => "bool",
@@ -177,7 +179,7 @@ impl std::fmt::Display for Type {
 pub enum Default {
     /// Null.
     Null,
-    /// The type's own: false, zero, empty, a struct of defaults.
+    /// The type's zero value: false, 0, empty, or a struct of defaults.
     Zero,
     /// True.
     True,
@@ -185,7 +187,7 @@ pub enum Default {
     Int(i64),
     /// A number other than 0.
     Float(f64),
-    /// A text that is not empty.
+    /// A non-empty string.
     Text(String),
 }
 
@@ -195,7 +197,7 @@ impl Schema {
         self.structs.iter().find(|candidate| candidate.name == name)
     }
 
-    /// The struct that a type of this schema names. Parsing has made sure that it is there.
+    /// Resolves a struct name, which parsing has already validated.
     pub(crate) fn resolve(&self, name: &str) -> &Struct {
         self.find(name).expect("parsing resolves every struct name")
     }
@@ -208,7 +210,7 @@ impl Schema {
             .contains(version)
     }
 
-    /// The versions that may be offered to others.
+    /// The versions to advertise, which exclude an unstable latest version.
     pub fn stable_versions(&self) -> Versions {
         let Versions { min, max } = self.valid_versions;
         if self.latest_version_unstable {

@@ -1,3 +1,5 @@
+//! Case conversion for schema names.
+
 /// A schema's name in Rust's form for fields and modules: `ThrottleTimeMs` is `throttle_time_ms`.
 pub fn snake_case(name: &str) -> String {
     let chars: Vec<char> = name.chars().collect();

@@ -1,9 +1,12 @@
+//! Schema parsing and validation.
+
 use serde_json::{Map, Value};
 
 use crate::{Default, Field, Kind, Schema, SchemaError, Struct, Type, Versions, without_comments};
 
 impl Schema {
-    /// Parses the text of a schema file. Comments, which Apache Kafka's own files have, are allowed.
+    /// Parses the text of a schema file. Comments, which Apache Kafka's own files have, are
+    /// allowed.
     pub fn parse(text: &str) -> Result<Self, SchemaError> {
         let value: Value = serde_json::from_str(&without_comments(text))?;
         let object = value
@@ -47,10 +50,13 @@ impl Schema {
         Ok(schema)
     }
 
-    /// Makes sure of what the rest of the crate takes for granted.
+    /// Validates the invariants that the rest of the crate relies on.
     fn check(&self) -> Result<(), SchemaError> {
         if self.valid_versions.max == i16::MAX {
-            return Err(SchemaError::invalid(&self.name, "validVersions has no end"));
+            return Err(SchemaError::invalid(
+                &self.name,
+                "validVersions is unbounded",
+            ));
         }
         for owner in std::iter::once(&self.root).chain(&self.structs) {
             for field in &owner.fields {
@@ -60,7 +66,7 @@ impl Schema {
                 {
                     return Err(SchemaError::invalid(
                         place,
-                        format!("no struct is called {name}"),
+                        format!("unknown struct {name}"),
                     ));
                 }
                 if self.contains_itself(field, &mut Vec::new()) {
@@ -72,7 +78,7 @@ impl Schema {
                 if field.tag.is_none() != field.tagged_versions.is_empty() {
                     return Err(SchemaError::invalid(
                         place,
-                        "tag and taggedVersions go together",
+                        "tag and taggedVersions must be set together",
                     ));
                 }
                 if !self
@@ -81,7 +87,7 @@ impl Schema {
                 {
                     return Err(SchemaError::invalid(
                         place,
-                        "is tagged where nothing is flexible",
+                        "is tagged in a non-flexible version",
                     ));
                 }
                 if field.default == Default::Null && !field.is_nullable() {
@@ -133,7 +139,7 @@ impl Parser {
                 format!("struct {name} is defined twice"),
             ));
         }
-        // The place is kept first, so that structs stand in the order in which they occur.
+        // Reserve the slot first, to keep structs in order of appearance.
         let index = self.structs.len();
         self.structs.push(Struct {
             name: name.to_owned(),
@@ -168,7 +174,7 @@ impl Parser {
         if object.contains_key("fields") {
             let struct_name = ty
                 .struct_name()
-                .ok_or_else(|| SchemaError::invalid(&place, "has fields, but is no struct"))?;
+                .ok_or_else(|| SchemaError::invalid(&place, "has fields, but is not a struct"))?;
             self.define(object, struct_name, field_versions, owner)?;
         }
         Ok(Field {
@@ -254,15 +260,15 @@ fn field_type(text: &str, place: &str) -> Result<Type, SchemaError> {
     })
 }
 
-/// Defaults occur as texts (`"-1"`, `"0x7f"`, `"null"`), bare numbers and booleans. JSON's null is no
-/// default at all for Apache Kafka, other than the text `"null"`.
+/// Parses a default: a string (`"-1"`, `"0x7f"`, `"null"`), number or boolean. As in Apache Kafka,
+/// JSON null means no default, unlike the string `"null"`.
 fn default(value: Option<&Value>, ty: &Type, place: &str) -> Result<Default, SchemaError> {
     let text = match value {
         None | Some(Value::Null) => return Ok(Default::Zero),
         Some(Value::String(text)) => text.clone(),
         Some(other) => other.to_string(),
     };
-    let wrong = || SchemaError::invalid(place, format!("default {text:?} is no {ty}"));
+    let wrong = || SchemaError::invalid(place, format!("invalid {ty} default {text:?}"));
     Ok(match (ty, text.as_str()) {
         (_, "") => Default::Zero,
         (Type::String, "null") => Default::Null,
@@ -302,7 +308,7 @@ fn text_of<'a>(
     object
         .get(key)
         .and_then(Value::as_str)
-        .ok_or_else(|| SchemaError::invalid(place, format!("has no text {key:?}")))
+        .ok_or_else(|| SchemaError::invalid(place, format!("has no string property {key:?}")))
 }
 
 fn versions(
@@ -313,7 +319,7 @@ fn versions(
     object
         .get(key)
         .map(|value| {
-            let text = value.as_str().ok_or_else(|| "is not a text".to_owned());
+            let text = value.as_str().ok_or_else(|| "is not a string".to_owned());
             text.and_then(str::parse)
                 .map_err(|problem| SchemaError::invalid(place, format!("{key}: {problem}")))
         })
@@ -340,7 +346,7 @@ fn texts(object: &Map<String, Value>, key: &str, place: &str) -> Result<Vec<Stri
     let Some(value) = object.get(key) else {
         return Ok(Vec::new());
     };
-    let wrong = || SchemaError::invalid(place, format!("{key} is not an array of texts"));
+    let wrong = || SchemaError::invalid(place, format!("{key} is not an array of strings"));
     let values = value.as_array().ok_or_else(wrong)?;
     values
         .iter()
@@ -356,7 +362,7 @@ fn int16(value: &Value, place: &str) -> Result<i16, SchemaError> {
 }
 
 fn tag_of(value: &Value, place: &str) -> Result<u32, SchemaError> {
-    // Apache Kafka's own files have texts and bare numbers.
+    // Apache Kafka's schemas use both strings and numbers.
     let number = match value {
         Value::String(text) => text.parse().ok(),
         number => number

@@ -1,8 +1,8 @@
-//! Schemas turned into Rust, for a build script to write into `OUT_DIR`.
+//! Rust code generation, for a build script to write into `OUT_DIR`.
 //!
-//! The code refers to `crate::wire`, `crate::Message` and the other items of `klamm-protocol`, which
-//! is where it is included. For every struct there are two walks over its fields in the order of
-//! the wire: `write` (which refuses what a version cannot carry) and `read`.
+//! The code is included in `klamm-protocol` and refers to its items, such as `crate::wire` and
+//! `crate::Message`. Each struct gets a `read` and a `write` method that visit its fields in wire
+//! order. `write` rejects values that the version cannot represent.
 
 mod code;
 mod declare;

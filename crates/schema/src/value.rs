@@ -1,8 +1,7 @@
 //! Messages as plain values, encoded by walking the schema.
 //!
-//! This is the slow, obvious way to encode a message. Tests hold the generated code and Apache
-//! Kafka's own encoder to it, and give it random values; it shares nothing with the generated code
-//! but the schema.
+//! This is a simple, slow reference encoder. Tests compare it with the generated code and with
+//! Apache Kafka's encoder on random values. It shares only the schema with the generated code.
 
 mod encode;
 mod json;

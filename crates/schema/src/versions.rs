@@ -1,7 +1,9 @@
+//! Version ranges.
+
 use std::fmt;
 use std::str::FromStr;
 
-/// The versions that something holds in: one range, open at the end or not, or none.
+/// An inclusive version range, which may be open-ended or empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Versions {
     /// The first version.
@@ -23,7 +25,7 @@ impl Versions {
         }
     }
 
-    /// Whether it is no version.
+    /// Whether the range is empty.
     pub fn is_empty(self) -> bool {
         self.max < self.min
     }
@@ -50,7 +52,7 @@ impl Versions {
 }
 
 impl fmt::Display for Versions {
-    /// In the schemas' own form: `none`, `3`, `3+` or `3-5`.
+    /// Uses the schema syntax: `none`, `3`, `3+` or `3-5`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
             versions if versions.is_empty() => f.write_str("none"),
@@ -86,7 +88,7 @@ impl FromStr for Versions {
                 max: number(max)?,
             };
             if versions.is_empty() {
-                return Err(format!("{text:?} ends before it begins"));
+                return Err(format!("version range {text:?} is reversed"));
             }
             Ok(versions)
         } else {

@@ -71,11 +71,11 @@ fn what_cannot_be_is_refused_with_its_place() {
     );
     assert_eq!(
         error(r#"{"name": "A", "type": "Missing", "versions": "0+"}"#),
-        "TestRequest.A: no struct is called Missing"
+        "TestRequest.A: unknown struct Missing"
     );
     assert_eq!(
         error(r#"{"name": "A", "type": "int32", "versions": "0+", "default": "x"}"#),
-        r#"TestRequest.A: default "x" is no int32"#
+        r#"TestRequest.A: invalid int32 default "x""#
     );
     assert_eq!(
         error(r#"{"name": "A", "type": "string", "versions": "0+", "default": "null"}"#),
@@ -83,13 +83,13 @@ fn what_cannot_be_is_refused_with_its_place() {
     );
     assert_eq!(
         error(r#"{"name": "A", "type": "int32", "versions": "0+", "tag": 0}"#),
-        "TestRequest.A: tag and taggedVersions go together"
+        "TestRequest.A: tag and taggedVersions must be set together"
     );
     assert_eq!(
         error(
             r#"{"name": "A", "type": "int32", "versions": "0+", "tag": 0, "taggedVersions": "0+"}"#
         ),
-        "TestRequest.A: is tagged where nothing is flexible"
+        "TestRequest.A: is tagged in a non-flexible version"
     );
     assert_eq!(
         error(r#"{"name": "A", "type": "int32"}"#),

@@ -1,6 +1,8 @@
+//! Source text formatting.
+
 use std::fmt::Write as _;
 
-/// Rust source in the making, indented by its braces.
+/// A Rust source buffer with automatic indentation.
 #[derive(Debug, Default)]
 pub(super) struct Code {
     text: String,
@@ -29,7 +31,7 @@ impl Code {
         }
     }
 
-    /// Adds a block: `head {`, what `body` adds, `}`. Without a condition (`None`) only the body.
+    /// Emits `body`, wrapped in an `if` block if there is a condition.
     pub(super) fn when(&mut self, condition: Option<&str>, body: impl FnOnce(&mut Self)) {
         match condition {
             None => body(self),

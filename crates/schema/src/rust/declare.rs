@@ -1,3 +1,5 @@
+//! Generates struct declarations.
+
 use super::code::Code;
 use super::shape::{Shape, field_name};
 use crate::{Field, Struct};
@@ -65,13 +67,19 @@ fn document(field: &Field) -> String {
         field.name, field.ty, field.versions
     );
     if field.is_nullable() {
-        text.push_str(&format!(", null in {}", field.nullable_versions));
+        text.push_str(&format!(
+            ", nullable in versions {}",
+            field.nullable_versions
+        ));
     }
     if let Some(tag) = field.tag {
-        text.push_str(&format!(", tag {tag} in {}", field.tagged_versions));
+        text.push_str(&format!(
+            ", tag {tag} in versions {}",
+            field.tagged_versions
+        ));
     }
     if field.ignorable {
-        text.push_str(", dropped from versions that lack it");
+        text.push_str(", ignored in other versions");
     }
     text.push('.');
     text

@@ -1,3 +1,5 @@
+//! Assembles the generated modules.
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::code::Code;
@@ -104,7 +106,7 @@ pub fn generate(folders: &BTreeMap<String, Vec<Schema>>) -> Vec<GeneratedFile> {
 fn declare_module(module: &str, file: &str, about: &str, code: &mut Code) {
     code.line(format!("pub mod {} {{", identifier(module)));
     code.line(format!("//! {about}."));
-    // One form does for all messages, though not every message needs all of it.
+    // All messages use one template, parts of which may be unused.
     code.line("#![allow(unused_imports, unused_variables, clippy::all, clippy::pedantic)]");
     code.line(format!(
         "include!(concat!(env!(\"OUT_DIR\"), \"/{file}\"));"
@@ -174,13 +176,13 @@ fn implement(shape: &Shape<'_>, owner: &Struct, code: &mut Code) {
         ));
     } else {
         let least = shape.schema.least_size(owner).max(1);
-        // The promise of the allocation limit: see `Reader`.
+        // Enforce the allocation bound documented on `Reader`.
         code.line(format!(
             "const _: () = assert!(size_of::<{name}>() <= 64 * {name}::LEAST);"
         ));
         code.line("");
         code.line(format!("impl {name} {{"));
-        code.line("/// The least number of bytes that it takes on the wire.");
+        code.line("/// The minimum encoded size in bytes.");
         code.line(format!("const LEAST: usize = {least};"));
     }
     let flexible = shape.flexible(owner);

@@ -1,3 +1,5 @@
+//! Generates decoders.
+
 use super::code::Code;
 use super::run::{Run, RunField, Step, steps};
 use super::shape::{Shape, When, field_name};
@@ -6,7 +8,7 @@ use crate::{Field, Struct, Type};
 
 /// The body of `fn read(&mut self, r: &mut Reader<'_>, version: i16) -> Result<(), DecodeError>`.
 ///
-/// `self` is the default value; what a version lacks stays that.
+/// `self` starts as the default value, and fields absent from the version keep their defaults.
 pub(super) fn read(shape: &Shape<'_>, owner: &Struct, code: &mut Code) {
     for step in steps(shape, owner) {
         match step {
@@ -42,7 +44,7 @@ fn read_run(run: &Run<'_>, code: &mut Code) {
     }
     if !run.is_all_or_none() {
         code.line("} else {");
-        // Where one of the run's fields is missing, those that came with it are too.
+        // Older versions lack the newest fields of the run; handle the others individually.
         for RunField { field, when, .. } in run.fields.iter().filter(|field| field.when != all) {
             conditional(when, code, |code| {
                 code.line(format!(
@@ -106,11 +108,11 @@ struct Reading<'a> {
     /// The field's name in an error.
     what: String,
     compact: String,
-    /// The field in Rust.
+    /// The Rust expression for the field.
     place: String,
 }
 
-/// Where a value goes that is not null.
+/// The destination of a non-null value.
 enum Target {
     /// Into the field.
     Plain,

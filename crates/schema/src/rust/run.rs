@@ -1,31 +1,33 @@
+//! Groups adjacent fixed-size fields.
+
 use super::shape::{Shape, When};
 use crate::{Field, Struct};
 
 /// A step of reading or writing the fields of a struct in order.
 pub(super) enum Step<'a> {
-    /// A field on its own, and when it is there.
+    /// A single field and its version condition.
     One(&'a Field, When),
-    /// Neighbours of fixed size: one check of the bounds does for all.
+    /// Adjacent fixed-size fields that share one bounds check.
     Run(Run<'a>),
 }
 
-/// Neighbours of fixed size, which are all there from some version on.
+/// Adjacent fixed-size fields that are all present from some version onwards.
 #[derive(Default)]
 pub(super) struct Run<'a> {
     /// The fields.
     pub(super) fields: Vec<RunField<'a>>,
-    /// Bytes in all, where all are there.
+    /// The total size in bytes when all fields are present.
     pub(super) size: usize,
-    /// The version from which all are there: the greatest of theirs.
+    /// The first version that has all fields.
     since: i16,
 }
 
 /// A field of a run.
 pub(super) struct RunField<'a> {
     pub(super) field: &'a Field,
-    /// When it is there.
+    /// The condition under which the field is present.
     pub(super) when: When,
-    /// Its position in bytes, where all are there.
+    /// The field's byte position when all fields are present.
     pub(super) at: usize,
 }
 
@@ -37,9 +39,9 @@ impl<'a> Run<'a> {
         self.since = self.since.max(since);
     }
 
-    /// When all fields are there.
+    /// The condition under which all fields are present.
     pub(super) fn all(&self) -> When {
-        // The field that came last says it for all.
+        // The newest field's condition implies the others.
         let last = format!("version >= {}", self.since);
         let last = |field: &&RunField<'_>| field.when.expression() == last;
         self.fields
@@ -48,14 +50,14 @@ impl<'a> Run<'a> {
             .map_or(When::Always, |field| field.when.clone())
     }
 
-    /// Whether there is no version in which some are there and others are not.
+    /// Whether every version has either all of the fields or none.
     pub(super) fn is_all_or_none(&self) -> bool {
         self.fields.iter().all(|field| field.when == self.all())
     }
 }
 
-/// The fields of a struct as steps. Fields that are never there come first, since they interrupt
-/// nothing.
+/// Groups a struct's fields into steps. Fields that are never encoded in sequence come first, so
+/// that they do not split a run.
 pub(super) fn steps<'a>(shape: &Shape<'_>, owner: &'a Struct) -> Vec<Step<'a>> {
     let mut absent = Vec::new();
     let mut steps = Vec::new();
@@ -79,7 +81,7 @@ pub(super) fn steps<'a>(shape: &Shape<'_>, owner: &'a Struct) -> Vec<Step<'a>> {
     absent.into_iter().chain(steps).collect()
 }
 
-/// The run as steps: a run of one is none.
+/// Converts the run to a step. A single field does not form a run.
 fn finish<'a>(run: &mut Run<'a>) -> Option<Step<'a>> {
     let mut run = std::mem::take(run);
     match run.fields.len() {

@@ -1,5 +1,4 @@
-//! What the two walks and the declarations have in common: Rust's names and types for schema
-//! fields, and conditions on the version.
+//! Rust names, types and version conditions, shared by the code generators.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +11,7 @@ pub(super) struct Shape<'a> {
     pub(super) renamed: BTreeMap<String, String>,
 }
 
-/// When something holds, as far as it is known when the code is generated.
+/// A version condition, simplified at generation time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum When {
     Always,
@@ -22,7 +21,7 @@ pub(super) enum When {
 }
 
 impl When {
-    /// Whether `versions` has the current version, of which it is known that it is in `among`.
+    /// The condition that the version is in `versions`, given that it is in `among`.
     pub(super) fn in_versions(versions: Versions, among: Versions) -> Self {
         let both = versions.intersect(among);
         if both.is_empty() {
@@ -77,13 +76,13 @@ impl<'a> Shape<'a> {
             .is_empty()
     }
 
-    /// When a struct has a tagged section.
+    /// The condition under which a struct has a tagged section.
     pub(super) fn flexible(&self, owner: &Struct) -> When {
         When::in_versions(self.schema.flexible_versions, self.versions(owner))
     }
 
-    /// The expression that says whether a field's length is compact: the local `flexible`, or what a
-    /// field says of itself.
+    /// The expression for whether a field's length is compact: the local `flexible`, unless the
+    /// field overrides it.
     pub(super) fn compact(&self, owner: &Struct, field: &Field) -> String {
         match field.flexible_versions {
             None => "flexible".to_owned(),
@@ -93,7 +92,7 @@ impl<'a> Shape<'a> {
         }
     }
 
-    /// When a field is among the fields that are written in order.
+    /// The condition under which a field is present and untagged.
     pub(super) fn plain(&self, owner: &Struct, field: &Field) -> When {
         let versions = self.versions(owner);
         let present = field.versions.intersect(versions);
@@ -105,14 +104,14 @@ impl<'a> Shape<'a> {
         When::in_versions(Versions::new(present.min, tagged.min - 1), versions)
     }
 
-    /// The version from which on a field is on the wire, if it is so up to the last version.
+    /// A field's first version, if it remains present through the latest version.
     pub(super) fn since(&self, owner: &Struct, field: &Field) -> Option<i16> {
         let versions = self.versions(owner);
         let present = field.versions.intersect(versions);
         (!present.is_empty() && present.max == versions.max).then_some(present.min)
     }
 
-    /// When a field is among the tagged fields.
+    /// The condition under which a field is tagged.
     pub(super) fn tagged(&self, owner: &Struct, field: &Field) -> When {
         When::in_versions(
             field.tagged_versions.intersect(field.versions),
@@ -120,12 +119,12 @@ impl<'a> Shape<'a> {
         )
     }
 
-    /// When a field is on the wire in either way.
+    /// The condition under which a field is present, tagged or not.
     pub(super) fn present(&self, owner: &Struct, field: &Field) -> When {
         When::in_versions(field.versions, self.versions(owner))
     }
 
-    /// When a field may be null.
+    /// The condition under which a field is nullable.
     pub(super) fn nullable(&self, owner: &Struct, field: &Field) -> When {
         When::in_versions(
             field.nullable_versions,
@@ -145,7 +144,7 @@ impl<'a> Shape<'a> {
         fields
     }
 
-    /// The Rust type of a schema type, of which `field` is.
+    /// The Rust type for `ty`, which is the type or element type of `field`.
     fn rust_type(&self, field: &Field, ty: &Type) -> String {
         match ty {
             Type::Bool => "bool".to_owned(),
@@ -232,10 +231,10 @@ impl<'a> Shape<'a> {
 /// How many integers a list holds without an allocation.
 fn inline_of(field: &Field) -> usize {
     if field.name.starts_with("Partition") {
-        // Partitions of a topic: as many as make the list 64 bytes large, a line of a cache.
+        // Partition lists: fill one 64-byte cache line.
         14
     } else {
-        // Replica lists: as many as a usual replication factor.
+        // Replica lists: enough for common replication factors.
         4
     }
 }
@@ -245,7 +244,7 @@ pub(super) fn field_name(field: &Field) -> String {
     identifier(&snake_case(&field.name))
 }
 
-/// A name that may be one of Rust's keywords, as an identifier.
+/// Escapes a name if it is a Rust keyword.
 pub(super) fn identifier(name: &str) -> String {
     const KEYWORDS: &[&str] = &[
         "abstract", "as", "async", "await", "become", "box", "break", "const", "continue", "do",

@@ -1,3 +1,5 @@
+//! Generates the API key, error code and codec tables.
+
 use super::code::Code;
 use super::shape::identifier;
 use crate::{Kind, Schema, Versions, snake_case};

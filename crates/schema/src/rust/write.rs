@@ -1,9 +1,11 @@
+//! Generates encoders.
+
 use super::code::Code;
 use super::run::{Run, RunField, Step, steps};
 use super::shape::{Shape, When, field_name};
 use crate::{Field, Struct, Type};
 
-/// The body of `write`, which takes the writer `w` and hands it on.
+/// Emits the body of `write`, which takes and returns the writer `w`.
 pub(super) fn write(shape: &Shape<'_>, owner: &Struct, code: &mut Code) {
     for step in steps(shape, owner) {
         match step {
@@ -27,7 +29,8 @@ pub(super) fn write(shape: &Shape<'_>, owner: &Struct, code: &mut Code) {
     code.line("w");
 }
 
-/// Refuses a value in a version that lacks its field, where it may not be dropped.
+/// Emits a check that rejects a non-default value of a non-ignorable field in versions that lack
+/// it.
 fn refuse_dropped(shape: &Shape<'_>, owner: &Struct, field: &Field, code: &mut Code) {
     let present = shape.present(owner, field);
     if field.ignorable || present == When::Always {
@@ -75,7 +78,7 @@ fn write_run(run: &Run<'_>, code: &mut Code) {
     }
     if !run.is_all_or_none() {
         code.line("} else {");
-        // Where one of the run's fields is missing, those that came with it are too.
+        // Older versions lack the newest fields of the run; handle the others individually.
         for RunField { field, when, .. } in run.fields.iter().filter(|field| field.when != all) {
             conditional(when, code, |code| {
                 code.line(format!(
@@ -269,7 +272,7 @@ fn place(owner: &Struct, field: &Field) -> String {
     format!("{}.{}", owner.name, field.name)
 }
 
-/// The method of reader and writer for a type of fixed size.
+/// The name of the reader and writer method for a fixed-size type.
 pub(super) fn method(ty: &Type) -> &'static str {
     match ty {
         Type::Bool => "bool",

@@ -1,10 +1,12 @@
+//! The reference encoder.
+
 use super::{StructValue, Value};
 use crate::{Field, Schema, Struct, Type};
 
 /// Encodes a message in a version.
 ///
-/// The value must fit the schema: what does not is written as far as it goes, since only tests make
-/// such values, and they compare what comes out.
+/// The value must match the schema. A mismatch is encoded on a best-effort basis and is not
+/// reported.
 pub fn encode(schema: &Schema, version: i16, value: &StructValue) -> Vec<u8> {
     let mut out = Vec::new();
     Encoder { schema, version }.structure(&schema.root, value, &mut out);

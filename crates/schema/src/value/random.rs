@@ -1,10 +1,12 @@
+//! Random message values.
+
 use super::{StructValue, Value};
 use crate::{Default, Field, Schema, Struct, Type};
 
-/// How random values are made.
+/// Options for generating random values.
 #[derive(Clone, Copy, Debug)]
 pub struct RandomOptions {
-    /// The most elements of an array.
+    /// The maximum array length.
     pub max_elements: u64,
     /// Whether structs of flexible versions may carry tagged fields that the schema does not know.
     pub unknown_tags: bool,
@@ -36,7 +38,7 @@ pub fn random(
     .structure(&schema.root)
 }
 
-/// The value of a field of which nothing is said.
+/// The field's default value.
 pub(super) fn default_value(schema: &Schema, field: &Field) -> Value {
     match (&field.default, &field.ty) {
         (Default::Null, _) => Value::Null,

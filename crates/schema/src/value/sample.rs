@@ -1,14 +1,16 @@
+//! Minimal sample messages.
+
 use super::random::default_value;
 use super::{StructValue, Value};
 use crate::{Field, Schema, Struct, Type};
 
-/// The smallest instance of a message: numbers 0, strings and byte arrays empty (also where they may
-/// be null), every array one element, nullable structs present, tagged fields at their default.
+/// The smallest instance of a message: numbers 0, strings and byte arrays empty (also where they
+/// may be null), every array one element, nullable structs present, tagged fields at their default.
 pub fn smallest(schema: &Schema, version: i16) -> StructValue {
     smallest_with_records(schema, version, &[])
 }
 
-/// The same, with these bytes in every records field.
+/// Like [`smallest`], with `records` in every records field.
 pub fn smallest_with_records(schema: &Schema, version: i16, records: &[u8]) -> StructValue {
     Smallest {
         schema,
