@@ -1,4 +1,4 @@
-//! Turns the schemas and tables in this folder into Rust.
+//! Generates Rust code from this crate's schemas and error code table.
 
 use std::collections::BTreeMap;
 use std::error::Error;

@@ -1,12 +1,14 @@
+//! API keys, supported versions and header versions.
+
 use core::fmt;
 
 use crate::VersionRange;
 
-/// The key of an API as it is on the wire. Keys that this release does not know are kept as they are.
+/// An API key. Unknown keys are preserved.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ApiKey(pub i16);
 
-/// An API in one version.
+/// An API key and version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ApiVersion {
     /// The API's key.
@@ -15,7 +17,7 @@ pub struct ApiVersion {
     pub version: i16,
 }
 
-/// What a listener serves.
+/// The type of listener that serves an API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Listener {
     /// Clients and other brokers.
@@ -24,7 +26,7 @@ pub enum Listener {
     Controller,
 }
 
-/// What the schemas say of an API.
+/// An API's properties from its schemas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Known {
     name: &'static str,
@@ -42,12 +44,13 @@ impl ApiKey {
         KNOWN.get(usize::try_from(self.0).ok()?)
     }
 
-    /// Every API of Apache Kafka 4.4.0 in the order of the keys, also those without a valid version.
+    /// Every API of Apache Kafka 4.4.0 in the order of the keys, also those without a valid
+    /// version.
     pub fn all() -> impl Iterator<Item = Self> {
         (0i16..).map(Self).take(KNOWN.len())
     }
 
-    /// The API with this name, such as `ElectLeaders`, in any case.
+    /// Looks up an API by case-insensitive name, such as `ElectLeaders`.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::all().find(|key| {
             key.name()
@@ -60,12 +63,12 @@ impl ApiKey {
         self.known().map(|known| known.name)
     }
 
-    /// The versions of its requests and responses that are coded here.
+    /// The versions that can be encoded and decoded.
     pub fn coded_versions(self) -> VersionRange {
         self.known().map_or(VersionRange::NONE, |known| known.coded)
     }
 
-    /// The versions that may be offered: without an unstable latest one.
+    /// The versions to advertise, which exclude an unstable latest version.
     pub fn stable_versions(self) -> VersionRange {
         self.known()
             .map_or(VersionRange::NONE, |known| known.stable)
@@ -83,7 +86,7 @@ impl ApiKey {
 
     /// The version of the response header that goes with a version of the response.
     pub fn response_header_version(self, version: i16) -> i16 {
-        // A client reads the response to ApiVersions before it knows what the server speaks (KIP-511).
+        // A client must parse the ApiVersions response before version negotiation (KIP-511).
         i16::from(self != Self::API_VERSIONS && self.is_flexible(version))
     }
 

@@ -1,9 +1,11 @@
+//! Type-erased message codecs.
+
 use bytes::Bytes;
 use thiserror::Error;
 
 use crate::{DecodeError, EncodeError, Message, VersionRange, data, decode, encode, messages};
 
-/// What a message is for.
+/// The kind of message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum MessageKind {
     /// The body of a request.
@@ -22,29 +24,29 @@ pub enum MessageKind {
     CoordinatorValue,
 }
 
-/// A message whose type is known only when the program runs.
+/// A type-erased codec for one message type.
 ///
-/// [`codecs`] lists them all, `messages::CODECS` and each module of `data` their own: for tests,
-/// fuzzing and tools that go over every message.
+/// Intended for tests, fuzzers and tools that iterate over all messages. [`codecs`] lists all
+/// codecs; `messages::CODECS` and each `data` module list their own.
 #[derive(Clone, Copy, Debug)]
 pub struct Codec {
     /// The schema's name, such as `ElectLeadersRequest`.
     pub name: &'static str,
-    /// What it is for.
+    /// The kind of message.
     pub kind: MessageKind,
     /// The API's key; for metadata and coordinator records the record type.
     pub api_key: Option<i16>,
-    /// Every version that is coded.
+    /// The versions that can be encoded and decoded.
     pub versions: VersionRange,
     /// The versions with compact lengths and tagged fields.
     pub flexible: VersionRange,
     recode: fn(&Bytes, i16, i16) -> Result<Transcoded, TranscodeError>,
 }
 
-/// What became of bytes that were decoded and encoded again.
+/// The result of decoding and re-encoding a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transcoded {
-    /// The value, encoded again in the same version.
+    /// The re-encoded message.
     pub bytes: Bytes,
     /// How many bytes were left after the value.
     pub left: usize,
@@ -53,10 +55,10 @@ pub struct Transcoded {
 /// Why bytes could not be decoded and encoded again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum TranscodeError {
-    /// They could not be decoded.
+    /// Decoding failed.
     #[error("cannot decode: {0}")]
     Decode(#[from] DecodeError),
-    /// What they decode to cannot be encoded.
+    /// Re-encoding failed.
     #[error("cannot encode: {0}")]
     Encode(#[from] EncodeError),
 }
@@ -79,13 +81,14 @@ impl Codec {
         self.recode(bytes, version, version)
     }
 
-    /// Decodes bytes in a version and encodes the value in another, which may not be able to carry it.
+    /// Decodes in version `from` and encodes in version `to`. Fails if `to` cannot represent the
+    /// value.
     pub fn recode(&self, bytes: &Bytes, from: i16, to: i16) -> Result<Transcoded, TranscodeError> {
         (self.recode)(bytes, from, to)
     }
 }
 
-/// Every message, in an order that does not change while the schemas do not.
+/// The codecs of all messages, in an order that is stable for a given set of schemas.
 pub fn codecs() -> impl Iterator<Item = &'static Codec> {
     let folders = data::FOLDERS.iter().copied();
     core::iter::once(messages::CODECS).chain(folders).flatten()

@@ -1,13 +1,15 @@
+//! Kafka error codes.
+
 use core::fmt;
 
-/// An error code as it is on the wire. Codes that this release does not name are kept as they are.
+/// A Kafka error code. Unknown codes are preserved.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ErrorCode(pub i16);
 
 // Constants for every code, and the table of names: generated from `facts/errors.tsv`.
 include!(concat!(env!("OUT_DIR"), "/error_codes.rs"));
 
-/// What is known of an error code.
+/// An error code's name and properties.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Known {
     code: i16,
@@ -39,7 +41,7 @@ impl ErrorCode {
         self.known().is_some_and(|known| known.retriable)
     }
 
-    /// Whether the client's metadata is out of date, so that it should ask for it again first.
+    /// Whether the client should refresh its metadata before retrying.
     pub fn is_invalid_metadata(self) -> bool {
         self.known().is_some_and(|known| known.invalid_metadata)
     }

@@ -1,7 +1,7 @@
-//! Requests and responses as they cross a connection: an int32 length, a header, a body.
+//! Request and response framing: an int32 length, a header and a body.
 //!
-//! The length does not count itself. Reading the length off a socket, and refusing one over the
-//! limit, is the transport's; functions here take a frame without its length.
+//! The length excludes itself. The transport reads it and enforces the size limit; the decoding
+//! functions take a frame without it.
 
 use bytes::Bytes;
 
@@ -51,10 +51,11 @@ pub fn encode_response<R: Request>(
     )
 }
 
-/// The same for a response of which some records are elsewhere, such as in a file.
+/// Like [`encode_response`], but leaves gaps for records that are sent separately, such as from a
+/// file.
 ///
-/// `elsewhere` has an entry for each field of records that is not null, in the order of the wire: how
-/// many bytes its records have, where they are elsewhere.
+/// `elsewhere` has one entry per non-null records field, in wire order. `Some(len)` ignores the
+/// field's value and leaves a gap of `len` bytes; `None` encodes the value.
 pub fn encode_response_around<R: Request>(
     correlation_id: i32,
     version: i16,

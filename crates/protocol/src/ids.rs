@@ -1,3 +1,5 @@
+//! Newtypes for ids, epochs and offsets.
+
 use alloc::string::String;
 use core::fmt;
 use core::str::FromStr;
@@ -33,11 +35,11 @@ newtype!(
     PartitionIndex(i32)
 );
 newtype!(
-    /// How often a partition's leader was decided; every decision adds one.
+    /// A partition's leader epoch, incremented by each leader election.
     LeaderEpoch(i32)
 );
 newtype!(
-    /// How often a partition's state changed.
+    /// A partition's epoch, incremented by each change to its state.
     PartitionEpoch(i32)
 );
 newtype!(
@@ -46,10 +48,10 @@ newtype!(
 );
 
 impl BrokerId {
-    /// No node: what `leader_id` says of a partition without a leader.
+    /// No node: the `leader_id` of a leaderless partition.
     pub const NONE: Self = Self(-1);
 
-    /// The id, unless it stands for no node.
+    /// The id, or `None` if it is negative.
     pub fn known(self) -> Option<Self> {
         (self.0 >= 0).then_some(self)
     }
@@ -104,9 +106,9 @@ impl fmt::Debug for Uuid {
     }
 }
 
-/// A text is not an id in Kafka's form.
+/// A string is not a UUID in Kafka's base64 format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("an id is 22 characters of A-Z, a-z, 0-9, - and _")]
+#[error("an id must be 22 characters of A-Z, a-z, 0-9, - and _")]
 pub struct ParseUuidError;
 
 impl FromStr for Uuid {

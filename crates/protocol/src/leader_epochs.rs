@@ -1,3 +1,5 @@
+//! The leader epoch cache.
+
 use alloc::vec::Vec;
 
 use crate::{LeaderEpoch, Offset};
@@ -11,16 +13,16 @@ pub struct EpochEntry {
     pub start: Offset,
 }
 
-/// Which leader epochs a log has, and where each begins (KIP-101, KIP-279).
+/// The leader epoch cache: a log's epochs and their start offsets (KIP-101, KIP-279).
 ///
-/// Both numbers grow from entry to entry.
+/// Epochs and start offsets both increase monotonically.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaderEpochs {
     entries: Vec<EpochEntry>,
 }
 
 impl LeaderEpochs {
-    /// Takes over entries as they were read from a file; such that do not fit are dropped.
+    /// Builds the cache from checkpoint entries, dropping inconsistent ones.
     pub fn from_entries(entries: impl IntoIterator<Item = EpochEntry>) -> Self {
         let mut epochs = Self::default();
         for entry in entries {
@@ -29,12 +31,12 @@ impl LeaderEpochs {
         epochs
     }
 
-    /// All of them, oldest first.
+    /// All entries, oldest first.
     pub fn entries(&self) -> &[EpochEntry] {
         &self.entries
     }
 
-    /// The newest one.
+    /// The latest entry.
     pub fn last(&self) -> Option<EpochEntry> {
         self.entries.last().copied()
     }
@@ -45,9 +47,9 @@ impl LeaderEpochs {
         Some(self.entries[after.checked_sub(1)?].epoch)
     }
 
-    /// The largest epoch of the log up to `epoch`, and the offset after its last record: what
-    /// OffsetsForLeaderEpoch answers, and what a follower truncates to. An epoch before the log's
-    /// first ends where that begins. `None` for an epoch that is yet to come, and for -1, which is none.
+    /// Returns the largest epoch at or below `epoch` and its end offset, for OffsetForLeaderEpoch
+    /// and follower truncation. An epoch older than the first entry ends at that entry's start
+    /// offset. Returns `None` for a negative epoch or one newer than the latest entry.
     pub fn end_of(&self, epoch: LeaderEpoch, log_end: Offset) -> Option<EpochEnd> {
         let is_there = |last: &EpochEntry| 0 <= epoch.0 && epoch <= last.epoch;
         let last = self.last().filter(is_there)?;
@@ -63,8 +65,8 @@ impl LeaderEpochs {
         })
     }
 
-    /// Takes note that an epoch begins at an offset, and says whether that was new. Entries that
-    /// contradict it are dropped: they come from records that are not there any more.
+    /// Records an epoch's start offset and returns whether the cache changed. Conflicting entries
+    /// describe truncated records and are dropped.
     pub fn assign(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {
         if epoch.0 < 0 || start.0 < 0 {
             return false;
@@ -85,14 +87,14 @@ impl LeaderEpochs {
         true
     }
 
-    /// Forgets the epochs of offsets from `end` on, and says whether there were any.
+    /// Removes the epochs that start at or after `end`. Returns whether any were removed.
     pub fn truncate(&mut self, end: Offset) -> bool {
         let before = self.entries.len();
         self.entries.retain(|entry| entry.start < end);
         self.entries.len() != before
     }
 
-    /// Forgets the epochs of offsets before `start`, and says whether anything changed.
+    /// Trims the cache to a new log start offset. Returns whether it changed.
     pub fn delete_before(&mut self, start: Offset) -> bool {
         let after = self.entries.partition_point(|entry| entry.start <= start);
         let Some(first) = after.checked_sub(1) else {
@@ -105,7 +107,7 @@ impl LeaderEpochs {
     }
 }
 
-/// Where an epoch ends.
+/// A leader epoch and its end offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEnd {
     /// The epoch.

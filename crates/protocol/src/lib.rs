@@ -1,16 +1,23 @@
 //! The Kafka protocol of Apache Kafka 4.4.0: every message, record batches, frames and error codes.
 //!
-//! This crate is pure: bytes in, values out. It opens no socket or file, reads no clock and, without
-//! the `compression` feature, needs no `std`.
+//! This crate is pure: bytes in, values out. It opens no socket or file, reads no clock and,
+//! without the `compression` feature, needs no `std`.
 //!
-//! - [`messages`]: a module for each API with its request and response, generated from the schemas
-//!   in `crates/protocol/schemas` when the crate is built.
-//! - [`data`]: the records and key/value pairs that Kafka keeps in its own logs.
-//! - [`records`]: record batches (v2, compressed or not) and the older message sets.
-//! - [`frame`]: requests and responses with their headers and length prefix.
-//! - `schemas`: the schemas' texts, with the feature of that name.
-//! - [`LeaderEpochs`]: which leader epochs a log has, for whoever keeps or compares logs.
-//! - [`wire`]: the reader and writer everything above is made of, with the limits on hostile input.
+//! - [`messages`]: one module per API with its request and response, generated at build time from
+//!   `crates/protocol/schemas`.
+//! - [`data`]: the record types of Kafka's internal logs.
+//! - [`records`]: record batches (v2) and legacy message sets.
+//! - [`frame`]: headers and length prefixes.
+//! - `schemas`: the schema sources, with the `schemas` feature.
+//! - [`LeaderEpochs`]: the leader epoch cache.
+//! - [`wire`]: the primitive reader and writer, with limits for untrusted input.
+//!
+//! Encoding takes one pass and, for most messages, one allocation. Byte arrays and records of 1 KiB
+//! or more become separate segments for a vectored write instead of being copied. Decoding fills in
+//! a default value in place, and byte arrays and records share the frame's buffer.
+//!
+//! The generated code is tested against an independent encoder, `klamm_schema::value`, and both are
+//! tested against Apache Kafka's serializers.
 
 #![no_std]
 
@@ -37,7 +44,7 @@ pub mod messages {
 }
 
 pub mod data {
-    //! What Kafka keeps in its logs and snapshots, a module for each schema folder.
+    //! The record types of Kafka's internal logs and snapshots, one module per schema folder.
     include!(concat!(env!("OUT_DIR"), "/data.rs"));
 }
 

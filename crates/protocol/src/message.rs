@@ -1,3 +1,5 @@
+//! Message traits, encoding and decoding.
+
 use core::fmt;
 
 use bytes::Bytes;
@@ -5,12 +7,12 @@ use bytes::Bytes;
 use crate::wire::{DecodeError, EncodeError, Reader, Segments, Writer};
 use crate::{ApiKey, ApiVersion};
 
-/// The versions of a message, from the first to the last, both included.
+/// An inclusive range of message versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct VersionRange {
     /// The first version.
     pub min: i16,
-    /// The last version; less than `min` where there is none.
+    /// The last version; less than `min` if the range is empty.
     pub max: i16,
 }
 
@@ -59,34 +61,34 @@ impl fmt::Display for VersionRange {
     }
 }
 
-/// A message of a schema: a request, a response, a header, or what Kafka keeps in its logs.
+/// A schema-defined message: a request, response, header or internal log record.
 pub trait Message: Clone + Default + fmt::Debug + PartialEq + Send + Sync + 'static {
     /// The schema's name, such as `ElectLeadersRequest`.
     const NAME: &'static str;
-    /// Every version that is coded, an unstable latest one included.
+    /// All supported versions, including an unstable latest version.
     const VERSIONS: VersionRange;
     /// The versions with compact lengths and tagged fields (KIP-482).
     const FLEXIBLE: VersionRange;
 
-    /// Writes this value in a version, and refuses what the version cannot carry. Long byte arrays and
-    /// records are shared. The version is one of [`Message::VERSIONS`]; [`encode`] checks that.
+    /// Writes this value, recording an error if `version` cannot represent it. Long byte arrays and
+    /// records are not copied. `version` must be in [`Message::VERSIONS`], which [`encode`] checks.
     fn write<'w, 'm>(&'m self, version: i16, writer: Writer<'w, 'm>) -> Writer<'w, 'm>;
 
-    /// Reads into this value, which is the default still; bytes after it stay in the reader.
-    /// The version is one of [`Message::VERSIONS`]; [`decode`] checks that.
+    /// Reads into `self`, which must hold the default value. Trailing bytes stay in the reader.
+    /// `version` must be in [`Message::VERSIONS`], which [`decode`] checks.
     fn read(&mut self, reader: &mut Reader<'_>, version: i16) -> Result<(), DecodeError>;
 }
 
-/// A request, which names its API and the response that belongs to it.
+/// A request message, with its API key and response type.
 pub trait Request: Message {
     /// The API's key.
     const KEY: ApiKey;
-    /// The versions that may be offered: [`Message::VERSIONS`] without an unstable latest one.
+    /// The versions to advertise: [`Message::VERSIONS`] without an unstable latest version.
     const STABLE: VersionRange;
     /// The response, which is always in the request's version.
     type Response: Message;
 
-    /// This API in a version, for headers and messages.
+    /// Pairs this API's key with `version`.
     fn api_version(version: i16) -> ApiVersion {
         ApiVersion {
             key: Self::KEY,
@@ -97,7 +99,7 @@ pub trait Request: Message {
 
 /// A value, and how many bytes were left after it.
 ///
-/// Apache Kafka ignores bytes after a body, so a server does; a test calls them an error.
+/// Servers ignore trailing bytes, as Apache Kafka does. Tests treat them as an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Decoded<T> {
     /// The value.
@@ -116,7 +118,7 @@ pub fn encode_segments<M: Message>(message: &M, version: i16) -> Result<Segments
     Segments::write(|writer| write_checked(message, version, writer))
 }
 
-/// Writes a message, or refuses a version that it does not have.
+/// Writes a message, or records an error if the version is unsupported.
 pub fn write_checked<'w, 'm, M: Message>(
     message: &'m M,
     version: i16,

@@ -1,3 +1,5 @@
+//! A string type with inline storage.
+
 use alloc::string::String;
 use core::borrow::Borrow;
 use core::cmp::Ordering;
@@ -9,11 +11,11 @@ use core::str::Utf8Error;
 use bytes::Bytes;
 use bytestring::ByteString;
 
-/// An immutable UTF-8 string that holds up to [`SmallString::INLINE_MAX`] bytes itself.
+/// An immutable UTF-8 string that stores up to [`SmallString::INLINE_MAX`] bytes inline.
 ///
-/// Kafka's strings are names more than anything else: of topics, hosts, groups, configs. As views on
-/// the frame each would raise and lower the frame's reference count, and one name that is kept would
-/// keep the whole frame. Longer strings are views all the same, since a copy costs more there.
+/// Most Kafka strings are short names of topics, hosts, groups or configs. Storing them inline
+/// avoids reference counting and keeps a retained name from pinning its whole frame. Longer strings
+/// share the frame's buffer, because copying them costs more.
 #[derive(Clone)]
 pub struct SmallString(Repr);
 
@@ -23,7 +25,7 @@ enum Repr {
     Shared(ByteString),
 }
 
-/// The first `len` of `bytes`, which are UTF-8. What comes after them is of no meaning.
+/// Inline storage. The first `len` bytes are valid UTF-8; the rest are unspecified.
 #[derive(Clone, Copy)]
 struct Inline {
     len: u8,
@@ -49,17 +51,17 @@ impl Inline {
         &self.bytes[..usize::from(self.len)]
     }
 
-    /// UTF-8 is checked again, since `unsafe` is forbidden: a few nanoseconds for a short string.
-    /// What has no need of a `str` asks for the bytes.
+    /// Revalidates UTF-8, because `unsafe` is forbidden. This costs a few nanoseconds; prefer
+    /// `as_bytes` if a `str` is not needed.
     #[inline]
     fn as_str(&self) -> &str {
-        str::from_utf8(self.as_bytes()).expect("was UTF-8 when it was made")
+        str::from_utf8(self.as_bytes()).expect("validated on construction")
     }
 }
 
 impl SmallString {
-    /// The longest string that is held without an allocation or a view, in bytes: as many as make
-    /// the type five words large, which then has room for the tag of an `Option`, too.
+    /// The maximum inline length in bytes, chosen so that both this type and an `Option` of it take
+    /// five words.
     pub const INLINE_MAX: usize = 38;
 
     /// The empty string.
@@ -72,8 +74,9 @@ impl SmallString {
         Self(Repr::Shared(ByteString::from_static(text)))
     }
 
-    /// Becomes the string at the start of `rest`, of `len` bytes, which is at most
-    /// [`SmallString::INLINE_MAX`]. Says no where it is not UTF-8 or `rest` is shorter.
+    /// Sets the string to the first `len` bytes of `rest`. `len` must not exceed
+    /// [`SmallString::INLINE_MAX`]. Returns `false` if `rest` is too short or the bytes are not
+    /// UTF-8.
     #[inline(always)]
     pub(crate) fn set_short(&mut self, rest: &[u8], len: usize) -> bool {
         let Some(text) = rest.get(..len) else {
@@ -86,7 +89,7 @@ impl SmallString {
             Repr::Inline(inline) => inline,
             Repr::Shared(_) => return self.replace_by_short(text),
         };
-        // A copy of known length is a few instructions; it may take what follows along.
+        // A fixed-size copy is faster, and the extra bytes are harmless.
         match rest.first_chunk() {
             Some(bytes) => inline.bytes = *bytes,
             None => inline.bytes[..len].copy_from_slice(text),
@@ -101,8 +104,8 @@ impl SmallString {
         true
     }
 
-    /// The string where it lies, and how long it is, if it is held in the value. What comes after it
-    /// is of no meaning.
+    /// The inline buffer and string length, if stored inline. Bytes past the length are
+    /// unspecified.
     #[inline(always)]
     pub(crate) fn inline_chunk(&self) -> Option<(&[u8; Self::INLINE_MAX], usize)> {
         match &self.0 {
@@ -142,8 +145,8 @@ impl SmallString {
     }
 }
 
-/// Whether all bytes are ASCII. Meant for short strings: the first and the last bytes, which may
-/// overlap, are looked at as one integer each.
+/// Whether a short string is ASCII. Tests its prefix and suffix, which may overlap, as one integer
+/// each.
 #[inline(always)]
 fn is_short_ascii(text: &[u8]) -> bool {
     macro_rules! ends {
@@ -239,7 +242,7 @@ impl Ord for SmallString {
 }
 
 impl Hash for SmallString {
-    /// The hash of `str`: a map with such keys may be asked for a `str`.
+    /// Hashes like `str`, so that maps can be queried with a `str`.
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.as_str().hash(state);
     }

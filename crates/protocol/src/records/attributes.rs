@@ -1,3 +1,5 @@
+//! Batch attributes.
+
 use core::fmt;
 
 use super::RecordsError;
@@ -5,7 +7,7 @@ use super::RecordsError;
 /// How a batch's records are compressed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Compression {
-    /// Not at all.
+    /// No compression.
     #[default]
     None,
     /// gzip, RFC 1952.
@@ -19,7 +21,7 @@ pub enum Compression {
 }
 
 impl Compression {
-    /// Every kind, in the order of the codes.
+    /// All compression types, ordered by code.
     pub const ALL: [Self; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
 
     /// The code in the lowest three bits of the attributes.
@@ -27,7 +29,7 @@ impl Compression {
         self as u8
     }
 
-    /// The kind with a code.
+    /// Looks up a compression type by code.
     pub fn from_code(code: u8) -> Option<Self> {
         Self::ALL.get(usize::from(code)).copied()
     }
@@ -50,7 +52,7 @@ impl fmt::Display for Compression {
     }
 }
 
-/// What the timestamps of records say (KIP-32).
+/// The timestamp type: create time or log append time (KIP-32).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum TimestampType {
     /// When the producer created each record.
@@ -68,7 +70,7 @@ const DELETE_HORIZON: i16 = 1 << 6;
 
 /// The attributes of a batch: compression in three bits, then flags.
 ///
-/// Bits without a meaning are kept.
+/// Unknown bits are preserved.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Attributes(i16);
 
@@ -83,13 +85,13 @@ impl Attributes {
         self.0
     }
 
-    /// How the records are compressed, unless the code has no meaning.
+    /// The compression type, or an error if its code is unknown.
     pub fn compression(self) -> Result<Compression, RecordsError> {
         let code = (self.0 & COMPRESSION) as u8;
         Compression::from_code(code).ok_or(RecordsError::UnknownCompression(code))
     }
 
-    /// What the timestamps say.
+    /// The timestamp type: create time or log append time (KIP-32).
     pub const fn timestamp_type(self) -> TimestampType {
         if self.has(LOG_APPEND_TIME) {
             TimestampType::LogAppendTime
@@ -108,17 +110,18 @@ impl Attributes {
         self.has(CONTROL)
     }
 
-    /// Whether the base timestamp is the time at which tombstones may go (KIP-534).
+    /// Whether the base timestamp is the delete horizon, after which tombstones may be removed
+    /// (KIP-534).
     pub const fn has_delete_horizon(self) -> bool {
         self.has(DELETE_HORIZON)
     }
 
-    /// The same with another compression.
+    /// Sets the compression type.
     pub const fn with_compression(self, compression: Compression) -> Self {
         Self(self.0 & !COMPRESSION | compression.code() as i16)
     }
 
-    /// The same with another type of timestamps.
+    /// Sets the timestamp type.
     pub const fn with_timestamp_type(self, timestamp_type: TimestampType) -> Self {
         self.with(
             LOG_APPEND_TIME,
@@ -126,17 +129,17 @@ impl Attributes {
         )
     }
 
-    /// The same, in a transaction or not.
+    /// Sets the transactional flag.
     pub const fn with_transactional(self, transactional: bool) -> Self {
         self.with(TRANSACTIONAL, transactional)
     }
 
-    /// The same, with control records or not.
+    /// Sets the control batch flag.
     pub const fn with_control(self, control: bool) -> Self {
         self.with(CONTROL, control)
     }
 
-    /// The same, with a delete horizon or not.
+    /// Sets the delete horizon flag.
     pub const fn with_delete_horizon(self, delete_horizon: bool) -> Self {
         self.with(DELETE_HORIZON, delete_horizon)
     }

@@ -1,3 +1,5 @@
+//! Record batches in format v2.
+
 use bytes::Bytes;
 
 use super::record::Records;
@@ -7,7 +9,7 @@ use super::{
 };
 use crate::{LeaderEpoch, Offset};
 
-/// A batch of magic 2, as a view on the bytes it came in.
+/// A v2 record batch, which shares the buffer it was read from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordBatch {
     header: BatchHeader,
@@ -15,7 +17,7 @@ pub struct RecordBatch {
 }
 
 impl RecordBatch {
-    /// Reads the header of bytes that are exactly one batch.
+    /// Parses the header of a buffer that must contain exactly one batch.
     pub fn parse(bytes: Bytes) -> Result<Self, RecordsError> {
         let frame = batches::frame(&bytes, 0)?;
         match frame.whole {
@@ -35,7 +37,7 @@ impl RecordBatch {
         }
     }
 
-    /// Takes over one whole batch, whose length and magic were checked.
+    /// Wraps a complete batch whose length and magic have been validated.
     pub(super) fn new(bytes: Bytes) -> Self {
         let header = bytes.first_chunk().map(BatchHeader::from_bytes);
         Self {
@@ -44,7 +46,7 @@ impl RecordBatch {
         }
     }
 
-    /// The fields in front of the records.
+    /// The batch header.
     pub fn header(&self) -> &BatchHeader {
         &self.header
     }
@@ -59,12 +61,12 @@ impl RecordBatch {
         self.bytes
     }
 
-    /// The records as they are in the batch: compressed, if they are.
+    /// The raw, possibly compressed, bytes after the header.
     pub fn body(&self) -> Bytes {
         self.bytes.slice(BatchHeader::LEN..)
     }
 
-    /// Compares the CRC-32C with the bytes.
+    /// Verifies the CRC-32C.
     pub fn verify_crc(&self) -> Result<(), RecordsError> {
         let computed = crc32c::crc32c(&self.bytes[BatchHeader::CRC_COVERS_FROM..]);
         let BatchHeader {
@@ -83,7 +85,8 @@ impl RecordBatch {
         }
     }
 
-    /// The records. Uncompressed ones are views on the batch's own bytes, others on one new buffer.
+    /// Returns the records. Uncompressed records share the batch's buffer; compressed ones are
+    /// decompressed into a new buffer.
     pub fn records(&self, limit: DecompressLimit) -> Result<Records, RecordsError> {
         let body = match self.header.compression()? {
             Compression::None => self.body(),
@@ -97,8 +100,8 @@ impl RecordBatch {
         Records::of_batch(self.header, body)
     }
 
-    /// The batch that remains when compaction removes all records, with its offset range and what
-    /// is known of its producer, so that sequence numbers are not forgotten.
+    /// Returns an empty batch with the same offset range and producer fields, as compaction leaves
+    /// to preserve sequence numbers.
     pub fn without_records(&self) -> Self {
         let mut header = self.header;
         header.batch_length = (BatchHeader::LEN - BatchHeader::LENGTH_COUNTS_FROM) as i32;
@@ -115,7 +118,8 @@ impl RecordBatch {
         }
     }
 
-    /// The header with a stamp, to be written in front of [`RecordBatch::body`] without a copy.
+    /// Encodes the header with `stamp` applied. Write it before [`RecordBatch::body`] to avoid
+    /// copying the records.
     pub fn stamped_header(&self, stamp: &Stamp) -> [u8; BatchHeader::LEN] {
         let mut header = self.header;
         if !stamp.apply(&mut header) {
@@ -127,7 +131,7 @@ impl RecordBatch {
         header.to_bytes()
     }
 
-    /// The batch with a stamp: in place if nothing else holds its bytes, else a copy.
+    /// Applies `stamp`, in place if the buffer is not shared and to a copy otherwise.
     pub fn restamped(self, stamp: &Stamp) -> Self {
         let header = self.stamped_header(stamp);
         let bytes = match self.bytes.try_into_mut() {
@@ -141,7 +145,7 @@ impl RecordBatch {
     }
 }
 
-/// What a leader sets in a batch when it appends it; `None` keeps what the batch has.
+/// The header fields that a leader sets on append. `None` leaves a field unchanged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stamp {
     /// The first record's offset.
@@ -154,7 +158,7 @@ pub struct Stamp {
 }
 
 impl Stamp {
-    /// Sets the fields, and says whether the CRC covers one that changed.
+    /// Sets the fields and returns whether the CRC must be recomputed.
     fn apply(&self, header: &mut BatchHeader) -> bool {
         header.base_offset = self.base_offset.unwrap_or(header.base_offset);
         header.partition_leader_epoch = self

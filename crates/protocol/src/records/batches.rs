@@ -1,3 +1,5 @@
+//! Iteration over batches of any format.
+
 use core::iter::FusedIterator;
 
 use bytes::Bytes;
@@ -13,9 +15,9 @@ const MAGIC_END: usize = 17;
 
 /// Reads the batches in a records field or in a log segment's bytes, one by one.
 ///
-/// A Fetch response may end in the middle of a batch. That is no error: the iteration ends, and
-/// [`Batches::incomplete_tail`] tells what is left. The first error ends the iteration too, since
-/// nothing shows where the next batch would start.
+/// A Fetch response may end with a partial batch. Iteration then stops without an error, and
+/// [`Batches::incomplete_tail`] describes the remainder. Iteration also stops after the first
+/// error, because the next batch boundary is unknown.
 #[derive(Clone, Debug)]
 pub struct Batches {
     bytes: Bytes,
@@ -35,12 +37,12 @@ impl Batches {
         }
     }
 
-    /// Where the next batch starts, in bytes: how many bytes whole batches have taken so far.
+    /// The byte position of the next batch.
     pub fn position(&self) -> usize {
         self.position
     }
 
-    /// The start of a batch at the end of the bytes, once the iteration came to it.
+    /// The trailing partial batch, once iteration has reached it.
     pub fn incomplete_tail(&self) -> Option<IncompleteTail> {
         self.tail
     }
@@ -88,14 +90,14 @@ impl Iterator for Batches {
 
 impl FusedIterator for Batches {}
 
-/// The start of a batch whose rest is missing.
+/// A partial batch at the end of a buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IncompleteTail {
     /// Where it starts, in bytes.
     pub position: usize,
-    /// How many bytes of it are there.
+    /// The number of bytes available.
     pub len: usize,
-    /// How many it would have, if the part that is there says so.
+    /// The full batch size, if enough of the header is available.
     pub needed: Option<usize>,
 }
 
@@ -104,7 +106,7 @@ pub struct IncompleteTail {
 pub enum Batch {
     /// Magic 2: what every supported version of Kafka writes.
     V2(RecordBatch),
-    /// Magic 0 or 1: a message, with others inside perhaps.
+    /// Magic 0 or 1: a single message or a compressed wrapper message.
     Legacy(LegacyBatch),
 }
 
@@ -125,8 +127,8 @@ impl Batch {
         }
     }
 
-    /// The last offset. The first one of a compressed message of an older format is only known from
-    /// its records.
+    /// The last offset. The first offset of a compressed legacy message is known only after
+    /// decompression.
     pub fn last_offset(&self) -> Offset {
         match self {
             Self::V2(batch) => batch.header().last_offset(),
@@ -142,7 +144,7 @@ impl Batch {
         }
     }
 
-    /// How the records are compressed, unless the code has no meaning.
+    /// The compression type, or an error if its code is unknown.
     pub fn compression(&self) -> Result<Compression, RecordsError> {
         match self {
             Self::V2(batch) => batch.header().compression(),
@@ -155,7 +157,7 @@ impl Batch {
         matches!(self, Self::V2(batch) if batch.header().attributes.is_control())
     }
 
-    /// Compares the checksum with the bytes.
+    /// Verifies the checksum.
     pub fn verify_crc(&self) -> Result<(), RecordsError> {
         match self {
             Self::V2(batch) => batch.verify_crc(),
@@ -172,9 +174,9 @@ impl Batch {
     }
 }
 
-/// What the first bytes of a batch say.
+/// A batch's magic and size.
 pub(super) struct Frame {
-    /// The format, as far as `whole` is known.
+    /// The magic byte; valid only if `whole` is `Some`.
     pub(super) magic: i8,
     /// The batch's size in bytes, at least its header's; `None` if there are too few bytes to tell.
     pub(super) whole: Option<usize>,

@@ -1,3 +1,5 @@
+//! Record batch encoding.
+
 use alloc::vec::Vec;
 
 use super::{
@@ -13,7 +15,8 @@ use crate::{LeaderEpoch, Offset};
 pub struct BatchOptions {
     /// The base offset: 0 in what a producer sends.
     pub base_offset: Offset,
-    /// The last offset, if it is to be later than the last record's, as compaction keeps it.
+    /// Overrides the last offset, so that compaction can preserve it after removing the last
+    /// record.
     pub last_offset: Option<Offset>,
     /// The epoch of the leader that appends the batch; -1 in what a producer sends.
     pub partition_leader_epoch: LeaderEpoch,
@@ -29,7 +32,7 @@ pub struct BatchOptions {
     pub transactional: bool,
     /// Whether the records are control records.
     pub control: bool,
-    /// The time of the append in milliseconds, if it is to hold for all records.
+    /// The log append time in milliseconds, which overrides all record timestamps.
     pub append_time: Option<i64>,
     /// When compaction may remove tombstones and markers, in milliseconds (KIP-534).
     pub delete_horizon: Option<i64>,
@@ -55,8 +58,8 @@ impl Default for BatchOptions {
 }
 
 impl BatchOptions {
-    /// The options of a batch that is to replace another: same fields, same offset range, same
-    /// compression at its default level.
+    /// Options that reproduce an existing batch's header fields and offset range. Compression uses
+    /// the default level.
     pub fn like(header: &BatchHeader) -> Result<Self, RecordsError> {
         Ok(Self {
             base_offset: header.base_offset,
@@ -74,14 +77,14 @@ impl BatchOptions {
     }
 }
 
-/// What a new record carries. Its offset is the next one of the batch.
+/// A record to append to a batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NewRecord<'a> {
-    /// Milliseconds since 1970.
+    /// Milliseconds since the Unix epoch.
     pub timestamp: i64,
     /// The key.
     pub key: Option<&'a [u8]>,
-    /// The value; none makes a tombstone.
+    /// The value, or `None` for a tombstone.
     pub value: Option<&'a [u8]>,
     /// The headers.
     pub headers: &'a [Header<'a>],
@@ -89,8 +92,8 @@ pub struct NewRecord<'a> {
 
 /// Builds a batch of magic 2.
 ///
-/// Records are appended to the buffer that becomes the batch, unless it is compressed: then
-/// [`BatchBuilder::finish`] makes one more.
+/// Records are written directly into the batch's buffer. With compression, [`BatchBuilder::finish`]
+/// allocates a second buffer.
 #[derive(Clone, Debug)]
 pub struct BatchBuilder {
     options: BatchOptions,
@@ -112,7 +115,7 @@ impl BatchBuilder {
         Self::with_capacity(options, 0)
     }
 
-    /// A builder with room for records of `len` bytes. A full guess saves every reallocation.
+    /// Creates a builder with capacity for `len` bytes of records.
     pub fn with_capacity(options: BatchOptions, len: usize) -> Self {
         let mut buf = Vec::with_capacity(BatchHeader::LEN + len);
         buf.resize(BatchHeader::LEN, 0);
@@ -181,8 +184,7 @@ impl BatchBuilder {
         )
     }
 
-    /// Appends a control record, to a batch whose options say that it has such. `value` is the
-    /// message that belongs to the kind, encoded as Kafka's log has it.
+    /// Appends a control record to a control batch. `value` is the encoded message for `kind`.
     pub fn append_control(
         &mut self,
         kind: ControlType,
@@ -281,7 +283,8 @@ impl BatchBuilder {
     }
 
     fn base_timestamp_for(&self, timestamp: i64) -> i64 {
-        // The first record sets what the others are relative to, unless a delete horizon is there.
+        // The base timestamp is the delete horizon if there is one, and otherwise the first
+        // record's timestamp.
         match self.count == 0 && self.options.delete_horizon.is_none() {
             true => timestamp,
             false => self.base_timestamp,
@@ -339,7 +342,7 @@ fn bad_offset(options: &BatchOptions, offset: Offset, last: i32) -> BuildError {
     }
 }
 
-/// Headers to write: new ones, or a record's as they are.
+/// Headers to write: either new, or already encoded in an existing record.
 enum HeadersIn<'a> {
     New(&'a [Header<'a>]),
     Read(Headers<'a>),
@@ -361,7 +364,7 @@ impl HeadersIn<'_> {
             }),
             Self::Read(headers) => headers.raw().len(),
         };
-        // A count that is cut off here has headers too long for any batch.
+        // If this cast truncates, the headers exceed the batch size limit anyway.
         len.saturating_add(varint_len(self.count() as i32))
     }
 
@@ -379,7 +382,7 @@ impl HeadersIn<'_> {
     }
 }
 
-/// A length and what it counts.
+/// The size of `len` bytes with their varint length prefix.
 fn prefixed_len(len: usize) -> usize {
     len.saturating_add(varint_len(i32::try_from(len).unwrap_or(i32::MAX)))
 }

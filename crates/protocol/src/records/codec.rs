@@ -1,4 +1,4 @@
-//! The codecs, each from a slice to a growing buffer that an explicit limit bounds.
+//! Compression codecs. Decompression is bounded by an explicit output limit.
 
 #[cfg(feature = "compression")]
 mod gzip;
@@ -20,8 +20,8 @@ use super::{BuildError, Compression, RecordsError};
 pub struct DecompressLimit(pub usize);
 
 impl DecompressLimit {
-    /// 64 MiB: more than a whole Fetch response of Apache Kafka's default size
-    /// (`fetch.max.bytes`, 50 MiB), so an honest batch of any usual setting fits.
+    /// 64 MiB, which exceeds Apache Kafka's default `fetch.max.bytes` of 50 MiB and so covers
+    /// common configurations.
     pub const DEFAULT: Self = Self(64 << 20);
 }
 
@@ -31,14 +31,14 @@ impl Default for DecompressLimit {
     }
 }
 
-/// A compression with its level.
+/// A compression type and level.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Codec {
     /// The compression.
     pub compression: Compression,
-    /// gzip's 1 to 9, or a level of zstd from [`Codec::ZSTD_LEVELS`]; the codec's default if none.
-    /// Snappy has no levels. LZ4's 1 to 17 are accepted, as in Kafka's config, and change nothing:
-    /// every level reads the same, and the encoder here is the fast one.
+    /// The level, or `None` for the codec's default: 1 to 9 for gzip, [`Codec::ZSTD_LEVELS`] for
+    /// zstd. Snappy has no levels. LZ4 accepts 1 to 17, as in Kafka, but always uses the fast
+    /// encoder.
     pub level: Option<i32>,
 }
 
@@ -62,7 +62,7 @@ impl Codec {
         }
     }
 
-    /// Refuses a level that the compression does not have.
+    /// Validates the compression level.
     pub(super) fn check(self) -> Result<(), BuildError> {
         let Some(level) = self.level else {
             return Ok(());
@@ -88,12 +88,12 @@ impl From<Compression> for Codec {
     }
 }
 
-/// Why a codec gave up.
+/// A decompression failure.
 #[cfg(feature = "compression")]
 enum Fault {
-    /// The output would pass the limit.
+    /// The output would exceed the limit.
     Limit,
-    /// The input is broken.
+    /// The compressed data is corrupt.
     Broken(String),
 }
 
@@ -102,8 +102,8 @@ fn broken(reason: impl ToString) -> Fault {
     Fault::Broken(reason.to_string())
 }
 
-/// Decompresses all of `input`. `magic` is the format of the batch or message around it: what counts
-/// as a valid LZ4 header depends on it.
+/// Decompresses all of `input`. `magic` is the format of the batch or message around it: what
+/// counts as a valid LZ4 header depends on it.
 ///
 /// Memory: at most twice the limit while the output grows, and below 64 KiB for
 /// the codec itself (zstd's C code keeps about 160 KiB of tables of its own).
@@ -121,7 +121,7 @@ pub(super) fn decompress(
     #[cfg(feature = "compression")]
     {
         let result = match compression {
-            // Callers view uncompressed records where they are.
+            // Callers normally read uncompressed records in place.
             Compression::None => Ok(input.to_vec()),
             Compression::Gzip => gzip::decompress(input, limit.0),
             Compression::Snappy => snappy::decompress(input, limit.0),
@@ -138,7 +138,7 @@ pub(super) fn decompress(
                 reason,
             },
         })?;
-        // Views on the output may live long; they should not hold a guess that was far too large.
+        // The output may be long-lived, so release excess capacity.
         if output.capacity() / 2 > output.len() {
             output.shrink_to_fit();
         }
@@ -171,14 +171,14 @@ pub(super) fn compress(codec: Codec, input: &[u8], head: usize) -> Result<Vec<u8
             compression,
             reason,
         })?;
-        // Codecs ask for room for the worst case, several times of what they need.
+        // Codecs reserve for the worst case, often several times the actual size.
         out.shrink_to_fit();
         Ok(out)
     }
 }
 
-/// Makes room for `more` bytes, of which the caller knows that they keep to the limit. The buffer
-/// doubles, but not past the limit, so that an old and a new one together are twice that at most.
+/// Reserves `more` bytes, which must fit within the limit. Capacity doubles up to the limit, so
+/// peak memory during reallocation is at most twice the limit.
 #[cfg(feature = "compression")]
 fn grow(output: &mut Vec<u8>, more: usize, limit: usize) {
     if output.capacity() - output.len() < more {

@@ -1,11 +1,14 @@
+//! Control record keys.
+
 use core::fmt;
 
 use super::RecordsError;
 
-/// What a control record says, from its key.
+/// The type of a control record, stored in its key.
 ///
-/// The records of [`ControlType::Abort`] and [`ControlType::Commit`] belong to a transaction (KIP-98)
-/// and their value is an `EndTxnMarker`; the others belong to KRaft (KIP-595, KIP-630, KIP-853).
+/// The records of [`ControlType::Abort`] and [`ControlType::Commit`] belong to a transaction
+/// (KIP-98) and their value is an `EndTxnMarker`; the others belong to KRaft (KIP-595, KIP-630,
+/// KIP-853).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ControlType {
@@ -28,7 +31,7 @@ pub enum ControlType {
 }
 
 impl ControlType {
-    /// The number in the key.
+    /// The numeric type code.
     pub const fn code(self) -> i16 {
         match self {
             Self::Abort => 0,
@@ -42,7 +45,7 @@ impl ControlType {
         }
     }
 
-    /// The type with a number.
+    /// Converts a numeric type code.
     pub const fn from_code(code: i16) -> Self {
         match code {
             0 => Self::Abort,
@@ -78,7 +81,7 @@ impl fmt::Display for ControlType {
 pub struct ControlKey {
     /// The key's version, 0 or more. A version above 0 is read like 0, as Apache Kafka reads it.
     pub version: i16,
-    /// What the record says.
+    /// The type of a control record, stored in its key.
     pub kind: ControlType,
 }
 

@@ -1,3 +1,5 @@
+//! Errors from reading and building batches.
+
 use alloc::string::String;
 
 use thiserror::Error;
@@ -6,68 +8,68 @@ use super::Compression;
 use crate::Offset;
 use crate::wire::DecodeError;
 
-/// Why records could not be read. Whoever wrote them is to blame, except for
-/// [`RecordsError::NotBuiltIn`] (this build) and [`RecordsError::Limit`] (the reader's own limit).
+/// An error reading records. All variants indicate invalid data, except
+/// [`RecordsError::NotBuiltIn`] and [`RecordsError::Limit`].
 ///
-/// `at` in an error of a batch counts from the start of the records field; in an error of a record
-/// it counts from the first record of its batch, after decompression. Both are bytes.
+/// `at` is a byte position: within the records field for batch errors, and within the decompressed
+/// batch body for record errors.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum RecordsError {
     /// A batch's length field is less than its own header needs.
-    #[error("batch at byte {at} says that {said} bytes follow its length, at least {least} must")]
+    #[error("batch at byte {at} has length {said}, below the minimum of {least}")]
     BatchLength {
         /// Where the batch starts.
         at: usize,
         /// Its length field: bytes after that field.
         said: i32,
-        /// The least that the field can be.
+        /// The minimum valid length.
         least: usize,
     },
-    /// A batch of a format that does not exist.
-    #[error("batch at byte {at} has magic {magic}, which is none of 0, 1 and 2")]
+    /// The magic byte is unknown.
+    #[error("batch at byte {at} has magic {magic}, expected 0, 1 or 2")]
     Magic {
         /// Where the batch starts.
         at: usize,
         /// The magic byte.
         magic: i8,
     },
-    /// Bytes that should be one whole batch are more or less than that.
-    #[error("one batch of {needed} bytes was expected in {len} bytes")]
+    /// The buffer does not contain exactly one batch.
+    #[error("expected one batch of {needed} bytes, found {len} bytes")]
     NotOneBatch {
-        /// What the batch's length field and header need.
+        /// The expected size in bytes.
         needed: usize,
-        /// How many bytes there are.
+        /// The number of bytes available.
         len: usize,
     },
-    /// The checksum does not fit the bytes: they were changed after they were written.
-    #[error("batch at offset {offset} carries CRC {said:#010x}, its bytes have {computed:#010x}")]
+    /// The stored checksum does not match the data.
+    #[error("batch at offset {offset} has stored CRC {said:#010x}, computed {computed:#010x}")]
     Crc {
         /// The batch's base offset, or the offset of a message of an older format.
         offset: Offset,
         /// The checksum in the batch.
         said: u32,
-        /// The checksum of its bytes.
+        /// The computed checksum.
         computed: u32,
     },
-    /// A compression code without a meaning.
-    #[error("compression code {0} does not exist")]
+    /// The compression code is unknown.
+    #[error("unknown compression code {0}")]
     UnknownCompression(u8),
     /// This build has no codecs: the feature `compression` is off.
-    #[error("records are compressed with {0}, which this build leaves out (feature `compression`)")]
+    #[error("records are compressed with {0}, which requires the `compression` feature")]
     NotBuiltIn(Compression),
-    /// The compressed bytes are broken.
+    /// The compressed data is corrupt.
     #[error("records are not valid {compression}: {reason}")]
     Decompress {
-        /// What the batch says it is compressed with.
+        /// The batch's compression type.
         compression: Compression,
-        /// What the codec says.
+        /// The codec's error message.
         reason: String,
     },
-    /// The records become larger than the reader allows.
+    /// The decompressed size exceeds the limit.
     #[error("records decompress from {compression} to more than the limit of {limit} bytes")]
     Limit {
-        /// What the batch is compressed with.
+        /// The batch's compression type.
         compression: Compression,
         /// The limit, in bytes.
         limit: usize,
@@ -81,29 +83,29 @@ pub enum RecordsError {
         len: usize,
     },
     /// A record's field is broken or goes past the end of the batch.
-    #[error("record {index} of the batch is broken at byte {at}: {fault}")]
+    #[error("record {index} of the batch is malformed at byte {at}: {fault}")]
     Record {
-        /// The record's place in the batch, from 0.
+        /// The zero-based index of the record in its batch.
         index: u32,
         /// Where reading stopped.
         at: usize,
-        /// What is wrong there.
+        /// The decoding error.
         #[source]
         fault: DecodeError,
     },
-    /// A record took another number of bytes than its length says.
-    #[error("record {index} of the batch, at byte {at}, says {said} bytes and takes {taken}")]
+    /// A record's size differs from its length field.
+    #[error("record {index} of the batch, at byte {at}, declares {said} bytes but has {taken}")]
     RecordLength {
-        /// The record's place in the batch, from 0.
+        /// The zero-based index of the record in its batch.
         index: u32,
         /// Where the record starts.
         at: usize,
-        /// The bytes after its length field, as that field says.
+        /// The declared size in bytes.
         said: i32,
-        /// The bytes that its fields take.
+        /// The actual size in bytes.
         taken: usize,
     },
-    /// There are bytes after the last record that the batch's count announces.
+    /// There are trailing bytes after the declared number of records.
     #[error("{left} bytes follow the last of {count} records")]
     BytesAfterRecords {
         /// The batch's record count.
@@ -120,20 +122,20 @@ pub enum RecordsError {
     /// A message inside of a compressed message is compressed itself.
     #[error("message {index} inside of a compressed message is compressed itself")]
     NestedCompression {
-        /// The inner message's place, from 0.
+        /// The zero-based index of the inner message.
         index: u32,
     },
-    /// A message inside of a compressed message has another format than that.
+    /// An inner message's magic differs from its wrapper's.
     #[error("message {index} inside of a compressed message has magic {inner}, not {outer}")]
     InnerMagic {
-        /// The inner message's place, from 0.
+        /// The zero-based index of the inner message.
         index: u32,
         /// Its magic byte.
         inner: i8,
-        /// The compressed message's.
+        /// The wrapper's magic byte.
         outer: i8,
     },
-    /// The relative offsets in a compressed message of magic 1 reach past its own.
+    /// The last relative offset in a v1 wrapper message exceeds the wrapper's offset.
     #[error("compressed message has offset {outer}, less than its last relative offset {last}")]
     InnerOffset {
         /// The compressed message's offset.
@@ -149,32 +151,32 @@ pub enum RecordsError {
     ControlKeyVersion(i16),
 }
 
-/// Why a batch could not be built. The caller is to blame.
+/// An error building a record batch.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum BuildError {
     /// An offset that is not after the one before, or too far from the base offset.
     #[error("offset {offset} cannot follow {previous} in a batch with base offset {base}")]
     Offset {
-        /// The offset that does not fit.
+        /// The invalid offset.
         offset: Offset,
         /// The last offset so far; one before the base offset in an empty batch.
         previous: i64,
         /// The batch's base offset.
         base: Offset,
     },
-    /// A batch, or a record, longer than a length field can say.
-    #[error("a batch of {0} bytes is more than its length field can say")]
+    /// A batch or record is too large for its length field.
+    #[error("a batch of {0} bytes is too large for its length field")]
     TooLong(usize),
-    /// A batch without records of which no offset range is known.
+    /// The batch has neither records nor an explicit last offset.
     #[error("a batch without records needs a last offset")]
     Empty,
-    /// A compression level that the codec does not have.
-    #[error("{compression} has no level {level}")]
+    /// The codec does not support this compression level.
+    #[error("invalid {compression} compression level {level}")]
     Level {
         /// The codec.
         compression: Compression,
-        /// The level asked for.
+        /// The requested level.
         level: i32,
     },
     /// This build has no codecs: the feature `compression` is off.
@@ -185,10 +187,10 @@ pub enum BuildError {
     Compress {
         /// The codec.
         compression: Compression,
-        /// What it says.
+        /// The codec's error message.
         reason: String,
     },
-    /// A control record among others, or another record in a control batch.
+    /// Control records and data records were mixed in one batch.
     #[error("control records and other records cannot share a batch")]
     ControlMix,
 }

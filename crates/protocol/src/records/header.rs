@@ -1,18 +1,20 @@
+//! The v2 batch header.
+
 use super::{Attributes, Compression, RecordsError, TimestampType};
 use crate::{LeaderEpoch, Offset};
 
-/// The timestamp, in milliseconds, that stands for none.
+/// The sentinel for a missing timestamp.
 pub const NO_TIMESTAMP: i64 = -1;
-/// The producer id that stands for none.
+/// The sentinel for a missing producer id.
 pub const NO_PRODUCER_ID: i64 = -1;
-/// The producer epoch that stands for none.
+/// The sentinel for a missing producer epoch.
 pub const NO_PRODUCER_EPOCH: i16 = -1;
-/// The sequence number that stands for none.
+/// The sentinel for a missing sequence number.
 pub const NO_SEQUENCE: i32 = -1;
 
 /// The fixed fields in front of the records of a batch with magic 2 (KIP-98).
 ///
-/// Timestamps are in milliseconds since 1970.
+/// Timestamps are in milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchHeader {
     /// The offset that the offset deltas of the records count from.
@@ -44,12 +46,12 @@ pub struct BatchHeader {
 impl BatchHeader {
     /// The header's length, in bytes.
     pub const LEN: usize = 61;
-    /// Where the bytes start that the CRC covers.
+    /// The position of the first byte covered by a batch's CRC.
     pub(super) const CRC_COVERS_FROM: usize = 21;
-    /// Where the bytes start that [`BatchHeader::batch_length`] counts.
+    /// The position of the first byte counted by a batch's length field.
     pub(super) const LENGTH_COUNTS_FROM: usize = 12;
 
-    /// Reads the fields. Every value is taken as it is; the magic byte is not looked at.
+    /// Decodes the header without validating any field, including the magic byte.
     pub fn from_bytes(bytes: &[u8; Self::LEN]) -> Self {
         Self {
             base_offset: Offset(i64::from_be_bytes(part(bytes, 0))),
@@ -86,17 +88,17 @@ impl BatchHeader {
         bytes
     }
 
-    /// How the records are compressed, unless the code has no meaning.
+    /// The compression type, or an error if its code is unknown.
     pub fn compression(&self) -> Result<Compression, RecordsError> {
         self.attributes.compression()
     }
 
-    /// What the timestamps say.
+    /// The timestamp type: create time or log append time (KIP-32).
     pub fn timestamp_type(&self) -> TimestampType {
         self.attributes.timestamp_type()
     }
 
-    /// The timestamp of every record, where it is the time of the append.
+    /// The append time, if the timestamp type is `LogAppendTime`.
     pub fn append_time(&self) -> Option<i64> {
         (self.timestamp_type() == TimestampType::LogAppendTime).then_some(self.max_timestamp)
     }
@@ -108,8 +110,8 @@ impl BatchHeader {
             .then_some(self.base_timestamp)
     }
 
-    /// The last offset of the batch, of a record that is gone perhaps. A hostile batch's wraps
-    /// around, as it does in Apache Kafka.
+    /// The last offset, whose record may have been compacted away. Wraps on overflow, as in Apache
+    /// Kafka.
     pub fn last_offset(&self) -> Offset {
         Offset(
             self.base_offset
@@ -118,13 +120,13 @@ impl BatchHeader {
         )
     }
 
-    /// The sequence number of the last record, if the producer counts.
+    /// The last record's sequence number, if the batch has sequence numbers.
     pub fn last_sequence(&self) -> Option<i32> {
         self.sequence(self.last_offset_delta)
     }
 
-    /// The sequence number of the record with an offset delta, if the producer counts.
-    /// After [`i32::MAX`] comes 0.
+    /// The sequence number at an offset delta, if the batch has sequence numbers. Wraps from
+    /// [`i32::MAX`] to 0.
     pub fn sequence(&self, offset_delta: i32) -> Option<i32> {
         if self.base_sequence < 0 {
             return None;
@@ -133,7 +135,7 @@ impl BatchHeader {
     }
 }
 
-/// `N` bytes of the header; both are constants where this is inlined, so nothing is checked then.
+/// Copies `N` header bytes at `at`. Inlining removes the bounds check.
 #[inline(always)]
 fn part<const N: usize>(bytes: &[u8; BatchHeader::LEN], at: usize) -> [u8; N] {
     let mut part = [0; N];

@@ -10,9 +10,9 @@ use crate::wire::{DecodeError, Reader};
 
 /// Offset and length in front of every message.
 const PREFIX_LEN: usize = 12;
-/// CRC, magic, attributes and the lengths of key and value.
+/// The minimum v0 message size: CRC, magic, attributes, key length and value length.
 pub(super) const V0_MIN_LEN: usize = 14;
-/// The same with a timestamp.
+/// The minimum v1 message size, which adds a timestamp.
 pub(super) const V1_MIN_LEN: usize = 22;
 
 /// A message of magic 0 or 1: one record, or several compressed in its value.
@@ -27,7 +27,7 @@ pub struct LegacyBatch {
 }
 
 impl LegacyBatch {
-    /// Takes over one whole message with its prefix, whose length and magic were checked.
+    /// Wraps a complete message, including its prefix, whose length and magic have been validated.
     pub(super) fn new(bytes: Bytes) -> Self {
         Self::read(bytes).expect("the length was checked")
     }
@@ -74,24 +74,23 @@ impl LegacyBatch {
         self.crc
     }
 
-    /// How the messages inside are compressed; [`Compression::None`] where it is a record itself.
+    /// The compression of the inner messages, or [`Compression::None`] for a plain message.
     pub fn compression(&self) -> Result<Compression, RecordsError> {
         self.attributes.compression()
     }
 
-    /// What the timestamp says; none in format 0.
+    /// The timestamp type; `None` in format 0.
     pub fn timestamp_type(&self) -> Option<TimestampType> {
         (self.magic > 0).then(|| self.attributes.timestamp_type())
     }
 
-    /// The timestamp in milliseconds since 1970, the largest of those inside if it is compressed;
-    /// [`NO_TIMESTAMP`] in format 0.
+    /// The timestamp in milliseconds since the Unix epoch, the largest of those inside if it is
+    /// compressed; [`NO_TIMESTAMP`] in format 0.
     pub fn timestamp(&self) -> i64 {
         self.timestamp
     }
 
-    /// Compares the CRC-32 with the bytes. The messages inside of a compressed one have their own,
-    /// which are compared when they are read.
+    /// Verifies the CRC-32. The checksums of inner messages are verified when they are read.
     pub fn verify_crc(&self) -> Result<(), RecordsError> {
         verify(self.offset, self.crc, &self.bytes[PREFIX_LEN..])
     }
@@ -126,8 +125,8 @@ impl LegacyBatch {
         ))
     }
 
-    /// What to add to the offsets inside. In format 0 they are absolute. In format 1 they are
-    /// relative, and the outer offset belongs to the last one.
+    /// The base for inner offsets. They are absolute in format 0. In format 1 they are relative,
+    /// and the wrapper has the last message's offset.
     fn inner_base(&self, body: &Bytes) -> Result<i64, RecordsError> {
         let mut last = None;
         let mut reader = Reader::new(body);
@@ -154,11 +153,11 @@ impl LegacyBatch {
     }
 }
 
-/// How to read the messages in a run of bytes.
+/// The context for decoding a message set.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Set {
     magic: i8,
-    /// Set if they were in a compressed message.
+    /// The wrapper's fields, if the messages were compressed.
     outer: Option<Outer>,
 }
 
@@ -252,8 +251,8 @@ impl Set {
     }
 }
 
-/// Reads the offset and the length in front of a message. `None` at the end, and where the rest is
-/// no whole message: Apache Kafka's readers stop there without an error as well.
+/// Reads a message's offset and length. Returns `None` at the end or at a partial message, where
+/// Apache Kafka also stops without an error.
 fn prefix(reader: &mut Reader<'_>) -> Result<Option<(i64, usize)>, RecordsError> {
     let at = reader.position();
     let (Ok(offset), Ok(said)) = (reader.i64(), reader.i32()) else {

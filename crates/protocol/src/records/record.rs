@@ -1,3 +1,5 @@
+//! Zero-copy record decoding.
+
 use core::iter::FusedIterator;
 
 use bytes::Bytes;
@@ -6,7 +8,7 @@ use super::{BatchHeader, RecordsError, legacy};
 use crate::Offset;
 use crate::wire::{DecodeError, Reader};
 
-/// The least that a record takes: length, attributes, two deltas, two lengths and a header count.
+/// The minimum record size: length, attributes, two deltas, two lengths and a header count.
 const RECORD_MIN_LEN: usize = 7;
 
 /// The records of one batch, decompressed but not yet read: [`Records::iter`] reads them one by one
@@ -46,7 +48,7 @@ impl Records {
         }
     }
 
-    /// How many records the batch says it has; `None` in the older formats, which do not say it.
+    /// The record count from the batch header; `None` in legacy formats.
     pub fn declared_count(&self) -> Option<usize> {
         match self.layout {
             Layout::Batch { count, .. } => Some(count as usize),
@@ -69,8 +71,8 @@ impl Records {
         }
     }
 
-    /// A view, without a copy, on a part of [`Records::body`], such as a header's value. Bytes from
-    /// elsewhere are copied.
+    /// Returns a zero-copy handle to a subslice of [`Records::body`], such as a header value. Any
+    /// other slice is copied.
     pub fn share(&self, part: &[u8]) -> Bytes {
         share(&self.body, part)
     }
@@ -103,13 +105,13 @@ impl<'a> Record<'a> {
         self.offset
     }
 
-    /// When the record was created, or appended where its batch says so, in milliseconds since 1970.
+    /// The create time or log append time, in milliseconds since the Unix epoch.
     /// [`NO_TIMESTAMP`](super::NO_TIMESTAMP) in format 0.
     pub fn timestamp(&self) -> i64 {
         self.timestamp
     }
 
-    /// The sequence number that its producer gave it, if that counts.
+    /// The sequence number, if the producer is idempotent.
     pub fn sequence(&self) -> Option<i32> {
         self.sequence
     }
@@ -119,7 +121,7 @@ impl<'a> Record<'a> {
         self.key
     }
 
-    /// The value; none in a tombstone.
+    /// The value, or `None` for a tombstone.
     pub fn value(&self) -> Option<&'a [u8]> {
         self.value
     }
@@ -140,7 +142,7 @@ impl<'a> Record<'a> {
     }
 }
 
-/// The headers of one record, checked already.
+/// The validated headers of one record.
 #[derive(Clone, Copy, Debug)]
 pub struct Headers<'a> {
     body: &'a Bytes,
@@ -159,12 +161,12 @@ impl<'a> Headers<'a> {
         }
     }
 
-    /// How many there are.
+    /// The number of headers.
     pub fn len(&self) -> usize {
         self.count as usize
     }
 
-    /// Whether there are none.
+    /// Whether there are no headers.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
@@ -212,7 +214,7 @@ impl<'a> Iterator for HeadersIter<'a> {
 
     fn next(&mut self) -> Option<Header<'a>> {
         self.left = self.left.checked_sub(1)?;
-        // They were read once when their record was: there is no error left to find.
+        // The headers were validated with their record, so this cannot fail.
         header(&mut self.reader, self.body).ok()
     }
 
@@ -226,7 +228,7 @@ impl ExactSizeIterator for HeadersIter<'_> {}
 /// One header of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header<'a> {
-    /// The key: text by contract, but brokers do not check that, so it may be any bytes.
+    /// The key. It should be UTF-8, but brokers do not enforce that.
     pub key: &'a [u8],
     /// The value.
     pub value: Option<&'a [u8]>,
@@ -241,7 +243,7 @@ impl<'a> Header<'a> {
         }
     }
 
-    /// The key, if it is the text that it should be.
+    /// The key, if it is valid UTF-8.
     pub fn key_str(&self) -> Option<&'a str> {
         core::str::from_utf8(self.key).ok()
     }
@@ -376,7 +378,7 @@ fn header<'a>(reader: &mut Reader<'a>, body: &'a Bytes) -> Result<Header<'a>, De
     })
 }
 
-/// Bytes after a varint length. Apache Kafka takes every negative length for null.
+/// Reads varint-prefixed bytes. As in Apache Kafka, any negative length means null.
 #[inline]
 fn nullable<'a>(reader: &mut Reader<'a>, body: &'a Bytes) -> Result<Option<&'a [u8]>, DecodeError> {
     let Ok(len) = usize::try_from(reader.varint()?) else {

@@ -1,6 +1,8 @@
+//! Encoding and decoding errors.
+
 use thiserror::Error;
 
-/// Why bytes could not be read as what they were said to be. The peer is to blame.
+/// An error decoding malformed or unsupported input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum DecodeError {
@@ -17,21 +19,21 @@ pub enum DecodeError {
     ImpossibleCount {
         /// The claimed number of elements.
         count: usize,
-        /// The least an element takes on the wire, in bytes.
+        /// The minimum encoded size of an element in bytes.
         element: usize,
         /// Bytes left that no enclosing array has claimed.
         left: usize,
     },
-    /// A length or count below -1, or -1 where there is no null.
+    /// A length or count is below -1, or is -1 where null is not allowed.
     #[error("length {0} is negative")]
     NegativeLength(i64),
     /// Null where the field is not nullable in this version.
-    #[error("field {0} is null, which it may not be in this version")]
+    #[error("field {0} must not be null in this version")]
     Null(&'static str),
-    /// A varint goes on past its longest form or its range.
+    /// A varint is too long or out of range.
     #[error("varint is longer than {0} bytes or out of range")]
     VarintTooLong(u8),
-    /// A string is longer than an int16 can say, which Apache Kafka refuses in compact form, too.
+    /// A string exceeds 32767 bytes, a limit that Apache Kafka also applies to compact strings.
     #[error("string has {0} bytes, more than 32767")]
     StringTooLong(usize),
     /// A string is not UTF-8.
@@ -45,14 +47,14 @@ pub enum DecodeError {
         /// The tag before it.
         previous: u32,
     },
-    /// A known tagged field took another number of bytes than its size said.
-    #[error("tag {tag} says {said} bytes and takes {taken}")]
+    /// A known tagged field's size differs from its declared size.
+    #[error("tag {tag} declares {said} bytes but has {taken}")]
     TagSize {
         /// The tag.
         tag: u32,
-        /// The size before the field, in bytes.
+        /// The declared size in bytes.
         said: usize,
-        /// The bytes that the field took.
+        /// The actual size in bytes.
         taken: usize,
     },
     /// The message has no such version.
@@ -60,12 +62,12 @@ pub enum DecodeError {
     UnsupportedVersion {
         /// The message's name.
         message: &'static str,
-        /// The version asked for.
+        /// The requested version.
         version: i16,
     },
 }
 
-/// Why a value cannot be written in a version. The caller is to blame.
+/// A value cannot be encoded in the requested version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum EncodeError {
@@ -74,27 +76,27 @@ pub enum EncodeError {
     UnsupportedVersion {
         /// The message's name.
         message: &'static str,
-        /// The version asked for.
+        /// The requested version.
         version: i16,
     },
-    /// A field that may not be dropped is set to other than its default in a version that lacks it.
+    /// A non-ignorable field has a non-default value in a version that lacks it.
     #[error("version {version} cannot carry a value in {field}")]
     FieldNotInVersion {
         /// The field, as `Struct.Field` with the schema's names.
         field: &'static str,
-        /// The version asked for.
+        /// The requested version.
         version: i16,
     },
     /// Null in a version where the field is not nullable.
-    #[error("field {field} may not be null in version {version}")]
+    #[error("field {field} must not be null in version {version}")]
     Null {
         /// The field, as `Struct.Field` with the schema's names.
         field: &'static str,
-        /// The version asked for.
+        /// The requested version.
         version: i16,
     },
-    /// A string, byte array, array or frame is longer than its length prefix can say.
-    #[error("{what} is {len} long, more than the limit of {limit}")]
+    /// A string, byte array, array or frame is too long for its length prefix.
+    #[error("{what} has length {len}, more than the limit of {limit}")]
     TooLong {
         /// The field, as `Struct.Field` with the schema's names, or `frame`.
         what: &'static str,
@@ -103,12 +105,12 @@ pub enum EncodeError {
         /// The limit.
         limit: usize,
     },
-    /// It was said of other fields than those that are written whether their records are elsewhere.
-    #[error("{said} fields are said to have records, here or elsewhere, and {fields} do")]
+    /// The number of `elsewhere` entries differs from the number of records fields written.
+    #[error("expected {said} records fields, but the message has {fields}")]
     Elsewhere {
-        /// Of how many fields it was said.
+        /// The number of entries supplied.
         said: usize,
-        /// How many fields of records are written.
+        /// The number of records fields written.
         fields: usize,
     },
     /// An unknown tagged field carries a tag that is out of order or that this version knows.

@@ -1,14 +1,16 @@
+//! Groups of fixed-size fields.
+
 use crate::Uuid;
 
-/// Neighbouring fields of fixed size, `N` bytes in all, which are read or written at once.
+/// Adjacent fixed-size fields, `N` bytes in total, that are read or written together.
 ///
-/// One check of the bounds is then enough for all of them. Each method takes the field's position in
-/// bytes; generated code knows it, so that nothing is left to check when the program runs.
+/// They share one bounds check. Each method takes a byte position, which is a constant in generated
+/// code and needs no runtime check.
 #[derive(Clone, Copy, Debug)]
 pub struct Fixed<const N: usize>([u8; N]);
 
 impl<const N: usize> Fixed<N> {
-    /// Fields that are set one by one.
+    /// All zeros, ready for the setters.
     pub const ZERO: Self = Self([0; N]);
 
     #[inline(always)]

@@ -1,25 +1,26 @@
+//! Frames with gaps for zero-copy record transfer.
+
 use alloc::vec::Vec;
 
 use super::segments::framed;
 use super::sink::Sink;
 use super::{EncodeError, Segments, Writer};
 
-/// A message of which some records are elsewhere, such as in a file: what is in memory, and in between
-/// gaps for what is not.
+/// An encoded message with gaps for external records, which are sent separately, such as from a
+/// file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Gapped {
-    /// What comes before each gap, which may be nothing, and how many bytes the gap is for.
+    /// For each gap, the possibly empty data before it and the gap's size in bytes.
     pub gaps: Vec<(Segments, usize)>,
-    /// What comes after the last gap, which may be nothing.
+    /// The possibly empty data after the last gap.
     pub last: Segments,
 }
 
 impl Gapped {
-    /// What `write` writes, with its length as an int32 before it.
+    /// Collects the output of `write`, with an int32 length prefix.
     ///
-    /// `elsewhere` has an entry for each field of records that is written and is not null, in the order
-    /// of the wire: how many bytes its records have, where they are elsewhere. The field's own value is
-    /// not looked at then.
+    /// `elsewhere` has one entry per non-null records field, in wire order. `Some(len)` ignores the
+    /// field's value and leaves a gap of `len` bytes; `None` encodes the value.
     pub fn write_framed<'m>(
         elsewhere: &'m [Option<usize>],
         write: impl for<'w> FnOnce(Writer<'w, 'm>) -> Writer<'w, 'm>,
@@ -63,20 +64,20 @@ impl Gapped {
     }
 }
 
-/// What of a message in the making is elsewhere.
+/// Tracks the gaps for external records during encoding.
 #[derive(Debug, Default)]
 pub(super) struct Elsewhere<'m> {
     lens: &'m [Option<usize>],
-    /// How many fields of records were written.
+    /// The number of records fields written.
     fields: usize,
     gaps: Vec<Gap>,
 }
 
 #[derive(Debug)]
 struct Gap {
-    /// Where it is in what was written.
+    /// The gap's position in the output buffer.
     position: usize,
-    /// How many shared bytes come before it.
+    /// The number of shared buffers before the gap.
     shared: usize,
     len: usize,
 }
@@ -89,7 +90,7 @@ impl<'m> Elsewhere<'m> {
         }
     }
 
-    /// How long the next records are, if they are elsewhere.
+    /// The size of the next records field, if its records are external.
     pub(super) fn next(&mut self) -> Option<usize> {
         let len = self.lens.get(self.fields).copied().flatten();
         self.fields += 1;

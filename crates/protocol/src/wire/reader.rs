@@ -1,3 +1,5 @@
+//! Decoding of primitive types.
+
 use bytes::Bytes;
 
 use super::{DecodeError, Fixed, STRING_MAX};
@@ -7,15 +9,15 @@ mod arrays;
 
 /// Reads primitive types from the front of a frame.
 ///
-/// Byte arrays and long strings come out as views on the frame. An array allocates only after
-/// `Reader::begin_array` has promised its elements bytes of the frame that nothing else was
-/// promised; so all allocations of one decode together are bounded by the frame's length times the
-/// largest ratio of an element's size in memory to its least size on the wire.
+/// Byte arrays and long strings share the frame's buffer. Before an array allocates, it reserves
+/// its elements' minimum encoded size from the frame's unreserved bytes. Total allocation is
+/// therefore bounded by the frame length times the largest ratio of in-memory size to minimum
+/// encoded size. Generated code asserts at compile time that this ratio is at most 64.
 #[derive(Debug)]
 pub struct Reader<'a> {
     frame: &'a Bytes,
     rest: &'a [u8],
-    /// Bytes of `rest` that elements of arrays begun, but not yet read, need at the least.
+    /// The bytes of `rest` reserved for array elements that have not been read yet.
     promised: usize,
 }
 
@@ -59,7 +61,7 @@ impl<'a> Reader<'a> {
         Ok(Fixed::from_bytes(self.take()?))
     }
 
-    /// Passes over a byte if it is 0, and says whether it was.
+    /// Skips the next byte if it is 0. Returns whether it did.
     #[inline(always)]
     pub(super) fn skip_zero(&mut self) -> bool {
         match self.rest {
@@ -207,7 +209,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Passes over `len` bytes.
+    /// Skips `len` bytes.
     #[inline]
     pub fn skip(&mut self, len: usize) -> Result<(), DecodeError> {
         match self.rest.split_at_checked(len) {
@@ -219,7 +221,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads a string's length: `None` for null. `compact` lengths are n+1 as a varint, others int16.
+    /// Reads a string's length: `None` for null. `compact` lengths are n+1 as a varint, others
+    /// int16.
     #[inline(always)]
     pub fn string_len(&mut self, compact: bool) -> Result<Option<usize>, DecodeError> {
         if compact {

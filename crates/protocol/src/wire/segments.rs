@@ -1,3 +1,5 @@
+//! Encoded messages for vectored writes.
+
 use alloc::vec::Vec;
 
 use bytes::Bytes;
@@ -8,14 +10,14 @@ use super::{EncodeError, Writer};
 /// A message as a list of buffers, to be written one after the other.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Segments {
-    /// What was written, without the shared bytes.
+    /// The encoded bytes, excluding shared buffers.
     pub(super) buf: Bytes,
-    /// Shared bytes, each with the position in `buf` that it goes before, in order.
+    /// Shared buffers in order, each with its insertion position in `buf`.
     pub(super) shared: Vec<(usize, Bytes)>,
 }
 
 impl Segments {
-    /// What `write` writes.
+    /// Collects the output of `write`.
     pub fn write<'m>(
         write: impl for<'w> FnOnce(Writer<'w, 'm>) -> Writer<'w, 'm>,
     ) -> Result<Self, EncodeError> {
@@ -24,7 +26,7 @@ impl Segments {
         Self::finish(&mut sink, at)
     }
 
-    /// What `write` writes, with its length as an int32 before it.
+    /// Collects the output of `write`, with an int32 length prefix.
     pub fn write_framed<'m>(
         write: impl for<'w> FnOnce(Writer<'w, 'm>) -> Writer<'w, 'm>,
     ) -> Result<Self, EncodeError> {
@@ -44,7 +46,7 @@ impl Segments {
         })
     }
 
-    /// What `write` writes, as one buffer.
+    /// Collects the output of `write` into one buffer.
     #[inline(always)]
     pub(crate) fn write_joined<'m>(
         write: impl for<'w> FnOnce(Writer<'w, 'm>) -> Writer<'w, 'm>,
@@ -75,7 +77,7 @@ impl Segments {
         }
     }
 
-    /// One buffer: the only one as it is, several copied together.
+    /// Concatenates the segments. A single segment is not copied.
     pub fn into_bytes(self) -> Bytes {
         if self.shared.is_empty() {
             return self.buf;
@@ -88,7 +90,8 @@ impl Segments {
     }
 }
 
-/// Writes what `write` writes, with its length as an int32 before it: how much of it is in the block.
+/// Writes an int32 length prefix and the output of `write`. Returns the position in the sink's
+/// block.
 #[inline(always)]
 pub(super) fn framed<'m>(
     sink: &mut Sink<'m>,
@@ -109,7 +112,7 @@ pub(super) fn framed<'m>(
     at
 }
 
-/// One buffer of `buf` and what goes in between.
+/// Merges `buf` and the shared buffers into one buffer.
 #[inline(never)]
 fn joined(buf: &[u8], shares: &[(usize, &Bytes)]) -> Bytes {
     let shared: usize = shares.iter().map(|(_, bytes)| bytes.len()).sum();
@@ -137,9 +140,9 @@ impl<'a> IntoIterator for &'a Segments {
 #[derive(Clone, Debug)]
 pub struct SegmentsIter<'a> {
     buf: &'a [u8],
-    /// How much of `buf` came out.
+    /// The number of bytes of `buf` already yielded.
     taken: usize,
-    /// What did not come out yet.
+    /// The shared buffers not yet yielded.
     shared: &'a [(usize, Bytes)],
 }
 

@@ -1,3 +1,5 @@
+//! Output buffering for the writer.
+
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::mem::take;
@@ -7,33 +9,32 @@ use bytes::Bytes;
 use super::gapped::Elsewhere;
 use super::{EncodeError, Writer};
 
-/// Length of a sink's block: most messages fit. It is on the stack and made anew for each message.
+/// The size of a sink's stack-allocated block, which holds most messages.
 pub(super) const BLOCK: usize = 512;
 
-/// The most that is reserved on a guess, in bytes.
+/// The maximum speculative reservation in bytes.
 const EXPECT_MAX: usize = 1 << 20;
 
-/// Where a [`Writer`] writes: a message in the making.
+/// The output buffer of a [`Writer`].
 ///
-/// What is written goes into a block of fixed length first, which is emptied into a buffer when it is
-/// full. Every position in the block is checked against a constant, no memory is set to zero only
-/// to be written over, and nobody needs to know the message's length before.
+/// Bytes go into a fixed-size block, which is flushed to a heap buffer when full. Bounds checks
+/// compare against a constant, the buffer is never zeroed, and no sizing pass is needed.
 #[derive(Debug)]
 pub struct Sink<'m> {
     pub(super) block: [u8; BLOCK],
-    /// What came before the bytes in the block.
+    /// The bytes already flushed from the block.
     buf: Vec<u8>,
     error: Option<EncodeError>,
-    /// The least length at which bytes are shared now.
+    /// The current size threshold for sharing instead of copying.
     share_min: usize,
     /// Byte arrays and records that are not copied, each with its position in the buffer.
     shares: Vec<(usize, &'m Bytes)>,
-    /// Which records are elsewhere, where a message has such.
+    /// The gaps for external records, if any.
     elsewhere: Option<Box<Elsewhere<'m>>>,
 }
 
 impl<'m> Sink<'m> {
-    /// The least length at which bytes are shared: below it a copy is cheaper than a segment.
+    /// The minimum size of a shared buffer. Smaller buffers are cheaper to copy.
     pub const SHARE_MIN: usize = 1024;
 
     #[inline(always)]
@@ -48,7 +49,7 @@ impl<'m> Sink<'m> {
         }
     }
 
-    /// A sink for a message of which some records are elsewhere.
+    /// Creates a sink that leaves gaps for external records.
     pub(super) fn around(lens: &'m [Option<usize>]) -> Self {
         Self {
             elsewhere: Some(Box::new(Elsewhere::new(lens))),
@@ -61,14 +62,15 @@ impl<'m> Sink<'m> {
         Writer::new(self)
     }
 
-    /// Keeps why the message cannot be encoded. Writing goes on, without a branch for it.
+    /// Records an encoding error, unless there already is one. Writing continues, so callers need
+    /// no error branch.
     #[cold]
     #[inline(never)]
     pub(super) fn refuse(&mut self, error: EncodeError) {
         self.error.get_or_insert(error);
     }
 
-    /// The first thing that was refused.
+    /// Returns the first recorded error.
     pub(super) fn check(&self) -> Result<(), EncodeError> {
         match self.error {
             Some(error) => Err(error),
@@ -90,12 +92,12 @@ impl<'m> Sink<'m> {
     pub(super) fn expect(&mut self, at: usize, len: usize) {
         let len = at + len.min(EXPECT_MAX);
         if len > BLOCK {
-            // Elements are of much the same length, not of the same.
+            // Add slack, because elements vary in size.
             self.buf.reserve(len + len / 8);
         }
     }
 
-    /// Writes bytes after the first `at` of the block, which is empty then.
+    /// Flushes the first `at` bytes of the block, then appends `bytes` to the buffer.
     #[cold]
     #[inline(never)]
     pub(super) fn append(&mut self, at: usize, bytes: &[u8]) {
@@ -109,7 +111,7 @@ impl<'m> Sink<'m> {
         self.buf.len()
     }
 
-    /// Makes the byte at `start` a gap of `gap` bytes; everything is in the buffer.
+    /// Widens the byte at `start` to `gap` bytes. The block must have been flushed.
     pub(super) fn widen(&mut self, start: usize, gap: usize) -> &mut [u8] {
         let end = self.buf.len();
         self.buf.resize(end + gap - 1, 0);
@@ -123,30 +125,30 @@ impl<'m> Sink<'m> {
         len >= self.share_min
     }
 
-    /// Takes bytes over that go after the first `at` in the block.
+    /// Inserts a shared buffer at position `at` of the block.
     #[inline(never)]
     pub(super) fn share(&mut self, at: usize, bytes: &'m Bytes) {
         if self.shares.len() == self.shares.capacity() {
-            // Who shares more than a few shares many: a batch for each partition.
+            // Grow quickly: such messages typically share one batch per partition.
             self.shares.reserve(8 * self.shares.len().max(2));
         }
         self.shares.push((self.buf.len() + at, bytes));
     }
 
-    /// Whether some records may be elsewhere.
+    /// Whether the message may have external records.
     #[inline(always)]
     pub(super) fn has_elsewhere(&self) -> bool {
         self.elsewhere.is_some()
     }
 
-    /// How long the next records are that are written, if they are elsewhere.
+    /// The size of the next records field, if its records are external.
     pub(super) fn next_elsewhere(&mut self) -> Option<usize> {
-        // As nothing is shared in a tagged field, nothing of it is elsewhere.
+        // Tagged fields contain neither shared buffers nor gaps.
         let is_tagged = self.share_min == usize::MAX;
         self.elsewhere.as_mut().filter(|_| !is_tagged)?.next()
     }
 
-    /// Leaves a gap after the first `at` in the block.
+    /// Leaves a gap of `len` bytes at position `at` of the block.
     pub(super) fn leave(&mut self, at: usize, len: usize) {
         let (position, shared) = (self.buf.len() + at, self.shares.len());
         if let Some(elsewhere) = &mut self.elsewhere {
@@ -154,26 +156,26 @@ impl<'m> Sink<'m> {
         }
     }
 
-    /// What was said to be elsewhere, and where that goes.
+    /// Takes the recorded gaps.
     pub(super) fn take_elsewhere(&mut self) -> Elsewhere<'m> {
         self.elsewhere
             .take()
             .map_or_else(Elsewhere::default, |it| *it)
     }
 
-    /// Sets from which length on bytes are shared, and says what held before.
+    /// Sets the sharing threshold and returns the previous one.
     pub(super) fn set_share_min(&mut self, len: usize) -> usize {
         core::mem::replace(&mut self.share_min, len)
     }
 
-    /// The length with everything that is shared or elsewhere, where `at` bytes are in the block.
+    /// The total length, including shared buffers, gaps and `at` bytes in the block.
     pub(super) fn len(&self, at: usize) -> usize {
         let shared = self.shares.iter().map(|(_, bytes)| bytes.len());
         let elsewhere = self.elsewhere.as_ref().map_or(0, |it| it.len());
         self.buf.len() + at + shared.sum::<usize>() + elsewhere
     }
 
-    /// Writes over the first bytes.
+    /// Overwrites the first four bytes.
     pub(super) fn set_start(&mut self, bytes: [u8; 4]) {
         let start = match self.buf.first_chunk_mut() {
             Some(start) => Some(start),
@@ -184,7 +186,7 @@ impl<'m> Sink<'m> {
         }
     }
 
-    /// What was written, of which the last `at` bytes are in the block, and what is shared.
+    /// Returns the encoded bytes, including `at` bytes from the block, and the shared buffers.
     #[inline(always)]
     pub(super) fn finish(&mut self, at: usize) -> (Bytes, Vec<(usize, &'m Bytes)>) {
         let bytes = if self.buf.is_empty() {
@@ -200,7 +202,7 @@ impl<'m> Sink<'m> {
         let end = &self.block[..at];
         let len = self.buf.len() + at;
         if len <= 4 * BLOCK {
-            // A short copy costs less than giving back what the buffer has too much.
+            // A short copy is cheaper than shrinking the buffer.
             let mut bytes = Vec::with_capacity(len);
             bytes.extend_from_slice(&self.buf);
             bytes.extend_from_slice(end);

@@ -1,3 +1,5 @@
+//! Tagged fields (KIP-482).
+
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
@@ -6,7 +8,7 @@ use bytes::Bytes;
 
 use super::{DecodeError, EncodeError, Reader, Writer};
 
-/// A tagged field that this version of the schema does not know, kept as it came (KIP-482).
+/// An unknown tagged field, preserved as raw bytes (KIP-482).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaggedField {
     /// The tag.
@@ -17,14 +19,14 @@ pub struct TaggedField {
 
 /// The unknown tagged fields of one struct, in ascending order of their tags.
 ///
-/// They survive decoding and encoding, and take one pointer where there are none.
+/// They are preserved across decoding and encoding. An empty set is the size of one pointer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TaggedFields(
     #[expect(clippy::box_collection, reason = "one word")] Option<Box<Vec<TaggedField>>>,
 );
 
 impl TaggedFields {
-    /// Nothing.
+    /// No tagged fields.
     pub const EMPTY: Self = Self(None);
 
     /// The fields, in the order in which they are written.
@@ -33,13 +35,13 @@ impl TaggedFields {
         self.0.as_ref().map_or(&[], |fields| fields.as_slice())
     }
 
-    /// Whether there are none.
+    /// Whether there are no fields.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
     }
 
-    /// How many there are.
+    /// The number of fields.
     #[inline]
     pub fn len(&self) -> usize {
         self.as_slice().len()
@@ -58,8 +60,8 @@ impl TaggedFields {
         Self::read_known(reader, |_, _| Ok(false))
     }
 
-    /// Reads a tagged section. `known` reads the field of a tag it knows and says so; the field must
-    /// then take the bytes that its size says.
+    /// Reads a tagged section. For a tag it recognizes, `known` must consume exactly the declared
+    /// size and return `true`.
     #[inline(always)]
     pub fn read_known<'a>(
         reader: &mut Reader<'a>,
@@ -116,8 +118,8 @@ impl TaggedFields {
         Ok(unknown)
     }
 
-    /// Refuses fields out of order and those of which `known` says that this version of the schema
-    /// knows them: those have a field of their own.
+    /// Records an encoding error if a tag is out of order or, according to `known`, is defined in
+    /// this version of the schema.
     #[inline(always)]
     pub fn check(&self, known: impl Fn(u32) -> bool, writer: &mut Writer<'_, '_>) {
         if let Some(tag) = self.misplaced(known) {
@@ -157,8 +159,8 @@ impl TaggedFields {
         self.write_some(0..=u32::MAX, writer)
     }
 
-    /// Writes the fields with tags in `tags`, without the section's count: between two known fields
-    /// those with a tag between theirs.
+    /// Writes the fields whose tags are in `tags`, without the section count, to interleave them
+    /// with known fields.
     #[inline(always)]
     pub fn write<'w, 'm>(
         &self,

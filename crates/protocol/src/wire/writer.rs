@@ -1,3 +1,5 @@
+//! Encoding of primitive types.
+
 use bytes::Bytes;
 
 use super::sink::{BLOCK, Sink};
@@ -10,12 +12,12 @@ const LEN_MAX: usize = i32::MAX as usize - 1;
 
 /// Writes primitive types, one after the other, into a [`Sink`].
 ///
-/// It is handed on by value: where the block goes on is then kept in a register, and no store waits
-/// for the one before it.
+/// The writer is passed by value, which keeps its position in a register and avoids dependencies
+/// between stores.
 #[derive(Debug)]
 pub struct Writer<'w, 'm> {
     sink: &'w mut Sink<'m>,
-    /// How much of the sink's block is written.
+    /// The write position in the sink's block.
     at: usize,
 }
 
@@ -26,13 +28,13 @@ impl<'w, 'm> Writer<'w, 'm> {
         Self { sink, at: 0 }
     }
 
-    /// How much of the sink's block is written.
+    /// The write position in the sink's block.
     #[inline(always)]
     pub(super) fn at(self) -> usize {
         self.at
     }
 
-    /// How much was written in all, without what is shared.
+    /// The number of bytes written, excluding shared buffers.
     #[inline(always)]
     pub fn position(&self) -> usize {
         self.sink.flushed() + self.at
@@ -55,15 +57,16 @@ impl<'w, 'm> Writer<'w, 'm> {
         self.at += N;
     }
 
-    /// Makes room for `count` elements like the one that was written since `start`, so that the buffer
-    /// need not be moved as it grows. It is a guess, and only what is likely is reserved.
+    /// Reserves an estimated capacity for `count` elements of the size written since `start`, to
+    /// avoid reallocation. The estimate is capped at 1 MiB.
     #[inline(never)]
     pub fn expect(&mut self, count: usize, start: usize) {
         let len = (self.position() - start).saturating_mul(count);
         self.sink.expect(self.at, len);
     }
 
-    /// Keeps why the message cannot be encoded, if nothing was refused before. Writing goes on.
+    /// Records an encoding error, unless there already is one. Writing continues, so callers need
+    /// no error branch.
     #[inline(always)]
     pub fn refuse(&mut self, error: EncodeError) {
         self.sink.refuse(error);
@@ -166,8 +169,7 @@ impl<'w, 'm> Writer<'w, 'm> {
         } else {
             self.i16(len as i16);
         }
-        // A copy of known length is a few instructions. What comes after the string is written
-        // over by what comes next.
+        // A fixed-size copy is faster. The next write overwrites the extra bytes.
         self.sink.block[self.at..self.at + chunk.len()].copy_from_slice(chunk);
         self.at += len;
     }
@@ -183,7 +185,7 @@ impl<'w, 'm> Writer<'w, 'm> {
         } else {
             self.i16(len as i16);
         }
-        // The first and the last bytes, which may overlap: copies of known length are a few stores.
+        // Copy a fixed-size prefix and suffix, which may overlap. This takes only a few stores.
         const HALF: usize = 32;
         match (text.first_chunk::<HALF>(), text.last_chunk::<HALF>()) {
             (Some(first), Some(last)) if len <= 2 * HALF => {
@@ -219,7 +221,7 @@ impl<'w, 'm> Writer<'w, 'm> {
         }
     }
 
-    /// Writes records with their length, as [`Writer::bytes`] does; those that are elsewhere leave a gap.
+    /// Like [`Writer::bytes`], but leaves a gap for external records.
     #[inline(always)]
     pub fn records(&mut self, what: &'static str, compact: bool, value: &'m Bytes) {
         if self.sink.has_elsewhere() {
@@ -302,8 +304,8 @@ impl<'w, 'm> Writer<'w, 'm> {
     /// Writes an array of 32-bit integers with its count. `what` names the field in the error.
     #[inline(always)]
     pub fn i32_array(&mut self, what: &'static str, compact: bool, values: &[i32]) {
-        // A replica list is short. Its count and values are put together first and written at once:
-        // a copy of known length is a store or two, one of any length a call.
+        // Replica lists are short. Write the count and values with one fixed-size copy, which
+        // avoids a `memcpy` call.
         match *values {
             _ if !compact => self.long_i32_array(what, false, values),
             [] => self.put([1]),
@@ -332,7 +334,7 @@ impl<'w, 'm> Writer<'w, 'm> {
     }
 }
 
-/// Writes integers after the first `at` bytes of the block, and says how many it has then.
+/// Writes integers at position `at` of the block and returns the new position.
 #[inline(never)]
 fn many_i32s(sink: &mut Sink<'_>, mut at: usize, values: &[i32]) -> usize {
     for values in values.chunks(BLOCK / 8) {
@@ -340,7 +342,7 @@ fn many_i32s(sink: &mut Sink<'_>, mut at: usize, values: &[i32]) -> usize {
             sink.flush(at);
             at = 0;
         }
-        // Two at a time are one integer.
+        // Write each pair as one 64-bit integer.
         let (pairs, last) = values.as_chunks::<2>();
         let into = &mut sink.block[at..at + BLOCK / 2];
         for (into, [first, second]) in into.as_chunks_mut::<8>().0.iter_mut().zip(pairs) {
@@ -355,7 +357,7 @@ fn many_i32s(sink: &mut Sink<'_>, mut at: usize, values: &[i32]) -> usize {
     at
 }
 
-/// Writes an unsigned varint after the first `at` bytes of the block, and says how many it has then.
+/// Writes an unsigned varint at position `at` of the block and returns the new position.
 #[inline(never)]
 fn long_varint(sink: &mut Sink<'_>, mut at: usize, value: u32) -> usize {
     if at > BLOCK - 5 {
@@ -365,7 +367,7 @@ fn long_varint(sink: &mut Sink<'_>, mut at: usize, value: u32) -> usize {
     at + put_varint(&mut sink.block[at..], value)
 }
 
-/// Writes an unsigned varint at the start of `into`, and says how long it is.
+/// Writes an unsigned varint at the start of `into` and returns its length.
 #[inline]
 fn put_varint(into: &mut [u8], mut value: u32) -> usize {
     let len = unsigned_varint_len(value);

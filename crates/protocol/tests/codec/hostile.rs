@@ -78,7 +78,7 @@ fn errors_say_what_is_wrong() {
     );
     assert_eq!(
         error::<ElectLeadersResponse>(&[0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff], 0),
-        "field ElectLeadersResponse.ReplicaElectionResults is null, which it may not be in this version"
+        "field ElectLeadersResponse.ReplicaElectionResults must not be null in this version"
     );
     assert_eq!(
         error::<ElectLeadersRequest>(&[0, 0, 0], 2),

@@ -161,7 +161,7 @@ fn a_string_over_the_limit_is_refused() {
         let error = encode(&long, version).unwrap_err().to_string();
         assert_eq!(
             error,
-            "MetadataRequestTopic.Name is 32768 long, more than the limit of 32767"
+            "MetadataRequestTopic.Name has length 32768, more than the limit of 32767"
         );
     }
 }

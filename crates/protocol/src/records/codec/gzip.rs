@@ -1,3 +1,5 @@
+//! Gzip compression.
+
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use std::io::{Read, Write};
@@ -9,7 +11,7 @@ use super::{Fault, broken, buffer, grow};
 
 /// Reads one or more members, as Java's `GZIPInputStream` does.
 pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, Fault> {
-    // One byte past the limit tells "too much" from "just enough".
+    // Read one extra byte to detect output that exceeds the limit.
     let most = limit.saturating_add(1);
     let mut input = input;
     let mut output = Vec::new();
@@ -40,8 +42,8 @@ pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, Fault> {
     }
 }
 
-/// Refuses a member whose header claims a longer extra field than there are bytes: the decoder
-/// allocates what is claimed, up to 64 KiB, before it looks.
+/// Rejects a gzip member whose extra field is longer than the input, because the decoder allocates
+/// the declared size (up to 64 KiB) before reading it.
 fn check_extra_field(member: &[u8]) -> Result<(), Fault> {
     const FLAGS_AT: usize = 3;
     const HAS_EXTRA: u8 = 4;

@@ -24,9 +24,9 @@ const CONTENT_SIZE: u8 = 0x08;
 const DICTIONARY: u8 = 0x01;
 /// Set in a block's length when its bytes are not compressed.
 const UNCOMPRESSED: u32 = 1 << 31;
-/// How far back a block may refer.
+/// The maximum back-reference distance.
 const WINDOW_LEN: usize = 64 << 10;
-/// A length byte of 255 is the densest that a block can be.
+/// The maximum compression ratio: one length byte encodes at most 255 bytes.
 const MAX_RATIO: usize = 255;
 
 /// What Apache Kafka writes: version 1, independent blocks, no checksums; blocks of at most 64 KiB;
@@ -46,7 +46,7 @@ pub(super) fn decompress(
 ) -> Result<Vec<u8>, Fault> {
     let mut input = Input(input);
     if input.take(4)? != MAGIC {
-        return Err(broken("no LZ4 frame starts here"));
+        return Err(broken("invalid LZ4 frame magic"));
     }
     let descriptor = input.0;
     let [flags, block_descriptor] = input.array()?;
@@ -58,10 +58,10 @@ pub(super) fn decompress(
     }
     let block_max = match block_descriptor >> 4 & 7 {
         code @ 4..=7 => 1usize << (2 * u32::from(code) + 8),
-        _ => return Err(broken("the LZ4 block size does not exist")),
+        _ => return Err(broken("invalid LZ4 block size")),
     };
     if flags & CONTENT_SIZE != 0 {
-        // A claim that nothing depends on.
+        // Skip the declared content size, which is not needed.
         input.take(8)?;
     }
     let descriptor = &descriptor[..descriptor.len() - input.0.len()];

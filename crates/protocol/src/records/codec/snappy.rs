@@ -1,3 +1,5 @@
+//! Snappy compression.
+
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
@@ -5,14 +7,14 @@ use snap::raw::{Decoder, Encoder, decompress_len, max_compress_len};
 
 use super::{Fault, broken, buffer, grow};
 
-/// What every stream of snappy-java starts with; Apache's Java client writes those, several other
-/// clients one raw block.
+/// The snappy-java stream magic. The Java client writes such streams; several other clients write
+/// one raw block.
 const MAGIC: [u8; 8] = *b"\x82SNAPPY\0";
 /// The magic, then the version and the oldest version that can read it, both 1.
 const STREAM_HEADER: [u8; 16] = *b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
-/// The most that snappy-java puts in a block, before compression.
+/// The maximum uncompressed block size of snappy-java.
 const BLOCK_LEN: usize = 32 << 10;
-/// Snappy's densest element makes 64 bytes of 3.
+/// The maximum compression ratio: a 3-byte element expands to at most 64 bytes.
 const MAX_RATIO: usize = 22;
 
 pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, Fault> {
@@ -22,18 +24,19 @@ pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, Fault> {
         return Ok(output);
     };
     while !rest.is_empty() {
-        // Streams that were joined have a header between blocks. Its start is no possible length.
+        // Concatenated streams have a header between blocks. Its first bytes are never a valid
+        // block length.
         if let Some(after) = after_stream_header(rest) {
             rest = after;
             continue;
         }
         let (len, after) = rest
             .split_first_chunk::<4>()
-            .ok_or_else(|| broken("cut length"))?;
+            .ok_or_else(|| broken("truncated block length"))?;
         let len = u32::from_be_bytes(*len) as usize;
         let (compressed, after) = after
             .split_at_checked(len)
-            .ok_or_else(|| broken("a block goes past the end"))?;
+            .ok_or_else(|| broken("truncated block"))?;
         block(compressed, &mut output, limit)?;
         rest = after;
     }
@@ -41,16 +44,16 @@ pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, Fault> {
 }
 
 fn after_stream_header(input: &[u8]) -> Option<&[u8]> {
-    // The versions are not looked at: only one was ever written, and snappy-java reads on too.
+    // Ignore the version fields, as only one version exists.
     (input.starts_with(&MAGIC) && input.len() >= STREAM_HEADER.len())
         .then(|| &input[STREAM_HEADER.len()..])
 }
 
 fn block(compressed: &[u8], output: &mut Vec<u8>, limit: usize) -> Result<(), Fault> {
     let claimed = decompress_len(compressed).map_err(broken)?;
-    // The claim is checked before it is believed: memory grows with what was sent, not with it.
+    // Validate the declared size, so that allocation is bounded by the input size.
     if claimed > compressed.len().saturating_mul(MAX_RATIO) {
-        return Err(broken("a block claims more than it can hold"));
+        return Err(broken("invalid uncompressed block size"));
     }
     let start = output.len();
     if claimed > limit - start {

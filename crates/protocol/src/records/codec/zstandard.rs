@@ -1,3 +1,5 @@
+//! Zstandard compression.
+
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use std::cell::Cell;
@@ -8,17 +10,17 @@ use zstd::zstd_safe::{CCtx, DCtx, compress_bound, get_error_name, get_frame_cont
 
 use super::{Fault, broken, buffer};
 
-/// A size that a frame states is believed up to this many times its own length.
-const BELIEVED_RATIO: usize = 64;
-/// What is allocated for any frame at the least, in bytes.
-const LEAST_ROOM: usize = 4 << 10;
+/// A frame's declared size is trusted up to this multiple of its compressed size.
+const MAX_TRUSTED_RATIO: usize = 64;
+/// The minimum output allocation in bytes.
+const MIN_CAPACITY: usize = 4 << 10;
 
 /// A compression context that has grown beyond this many bytes (at the highest levels) is not kept.
 const KEPT_ENCODER_LEN: usize = 4 << 20;
 
 std::thread_local! {
-    // Making a context takes twice as long as using it on a batch of the usual size. Each thread
-    // keeps one; nothing of a batch stays in it.
+    // Contexts are cached per thread, because creating one takes twice as long as processing a
+    // typical batch. No state carries over between batches.
     static DECODER: Cell<Option<DCtx<'static>>> = const { Cell::new(None) };
     static ENCODER: Cell<Option<CCtx<'static>>> = const { Cell::new(None) };
 }
@@ -33,12 +35,12 @@ std::thread_local! {
 pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, Fault> {
     let most = input
         .len()
-        .saturating_mul(BELIEVED_RATIO)
-        .saturating_add(LEAST_ROOM);
+        .saturating_mul(MAX_TRUSTED_RATIO)
+        .saturating_add(MIN_CAPACITY);
     let guess = match get_frame_content_size(input) {
         Ok(Some(size)) => usize::try_from(size).unwrap_or(usize::MAX).min(most),
         // Apache's Java client streams, so its frames do not state their size.
-        _ => input.len().saturating_mul(8).saturating_add(LEAST_ROOM),
+        _ => input.len().saturating_mul(8).saturating_add(MIN_CAPACITY),
     };
     let context = DECODER.take().or_else(DCtx::try_create);
     let mut context = context.ok_or_else(|| broken("out of memory"))?;
@@ -67,7 +69,7 @@ fn decompress_guessing(
             return Err(Fault::Limit);
         }
         output = Vec::new();
-        room = room.saturating_mul(4).max(LEAST_ROOM).min(limit);
+        room = room.saturating_mul(4).max(MIN_CAPACITY).min(limit);
     }
     // The allocator may have given more room than was asked for.
     if output.len() > limit {

@@ -1,3 +1,5 @@
+//! Array decoding with bounded allocation.
+
 use alloc::vec::Vec;
 
 use smallvec::{Array, SmallVec};
@@ -6,8 +8,8 @@ use super::{Reader, truncated};
 use crate::wire::DecodeError;
 
 impl Reader<'_> {
-    /// Reads `count` elements that take at least `least` bytes each. `read` reads one into its
-    /// default value, where it lies: elements are too large to be handed on.
+    /// Reads `count` elements of at least `least` bytes each. `read` fills in each default element
+    /// in place, which avoids moving large structs.
     #[inline]
     pub fn array<T: Default>(
         &mut self,
@@ -29,8 +31,8 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Claims room for `count` elements that take at least `least` bytes each, so that the caller
-    /// may allocate for all of them. `Reader::begin_element` gives the claim of one back.
+    /// Reserves `least` input bytes for each of `count` elements, so that the caller can safely
+    /// allocate them. `Reader::begin_element` releases one reservation.
     #[inline]
     pub(in crate::wire) fn begin_array(
         &mut self,
@@ -51,7 +53,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Gives back what `Reader::begin_array` claimed for an element that is read next.
+    /// Releases the reservation for the element about to be read.
     #[inline]
     pub(in crate::wire) fn begin_element(&mut self, least: usize) {
         self.promised = self.promised.saturating_sub(least);
@@ -73,7 +75,8 @@ impl Reader<'_> {
         };
         let before = core::mem::replace(&mut self.rest, rest);
         if count <= N {
-            // As many as are inline, wanted or not: then there is nothing to count.
+            // Decode the full inline capacity regardless of `count`, to avoid a variable-length
+            // loop.
             let values = match before.as_chunks::<4>().0.first_chunk::<N>() {
                 Some(all) => all.map(i32::from_be_bytes),
                 None => last_i32s(head.as_chunks::<4>().0),
