@@ -1,14 +1,14 @@
-//! Kafka's checkpoint files: a version, a count, and so many lines.
+//! Kafka's checkpoint file format: a version line, an entry count, then one line per entry.
 
 use crate::error::LogError;
 use crate::storage::Dir;
 
-/// The most that a checkpoint file may have: a million partitions with names of 249 characters fit.
+/// Maximum checkpoint file size: enough for a million partitions with 249-character topic names.
 const MAX_LEN: usize = 512 * 1024 * 1024;
 const VERSION: &str = "0";
 
-/// Reads a checkpoint file; none at all is an empty one, as is one without a byte, which Apache
-/// Kafka makes before it has anything to write.
+/// Reads a checkpoint file. A missing file has no entries, and neither has a zero-length file,
+/// which Apache Kafka creates before its first checkpoint.
 pub(crate) fn read<T>(
     dir: &dyn Dir,
     name: &str,
@@ -29,33 +29,36 @@ fn parse<T>(text: &str, entry: impl Fn(&str) -> Option<T>) -> Result<Vec<T>, Str
         return Ok(Vec::new());
     }
     let mut lines = (1..).zip(text.lines());
-    let mut line = |what: &str| lines.next().ok_or_else(|| format!("it ends before {what}"));
+    let mut line = |what: &str| {
+        lines
+            .next()
+            .ok_or_else(|| format!("unexpected end of file before {what}"))
+    };
     let (_, version) = line("the version in line 1")?;
     if version.trim() != VERSION {
         return Err(format!(
-            "its version is {version:?}, klamm reads version {VERSION}"
+            "unsupported version {version:?}, expected {VERSION}"
         ));
     }
     let (_, count) = line("the count in line 2")?;
     let count: usize = count
         .trim()
         .parse()
-        .map_err(|_| format!("line 2 should be a count and is {count:?}"))?;
+        .map_err(|_| format!("invalid entry count in line 2: {count:?}"))?;
     let mut entries = Vec::new();
     for (number, line) in lines.filter(|(_, line)| !line.is_empty()) {
-        let read = entry(line).ok_or_else(|| format!("line {number} is no entry: {line:?}"))?;
+        let read =
+            entry(line).ok_or_else(|| format!("invalid entry in line {number}: {line:?}"))?;
         entries.push(read);
     }
     if entries.len() != count {
         let found = entries.len();
-        return Err(format!(
-            "it should have {count} entries, as line 2 says, and has {found}"
-        ));
+        return Err(format!("expected {count} entries (line 2), found {found}"));
     }
     Ok(entries)
 }
 
-/// Replaces a checkpoint file as a whole.
+/// Atomically replaces a checkpoint file.
 pub(crate) fn write(
     dir: &dyn Dir,
     name: &str,

@@ -1,3 +1,5 @@
+//! Log errors and batch defects.
+
 use std::io;
 use std::path::PathBuf;
 
@@ -5,25 +7,25 @@ use klamm_protocol::records::RecordsError;
 use klamm_protocol::{EpochEntry, LeaderEpoch, Offset};
 use thiserror::Error;
 
-/// Why a log could not do what it was asked for.
+/// An error from a log operation.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum LogError {
-    /// The disk, or its file system.
+    /// A disk or file system error.
     #[error("cannot {action} {}: {source}", file.display())]
     Io {
-        /// What was tried, as a verb.
+        /// The failed operation, as a verb.
         action: &'static str,
         /// The file or directory.
         file: PathBuf,
-        /// What the operating system says.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// Bytes of the log that are not what was written, and not just a torn end.
+    /// The log is corrupt in a way that a torn write cannot explain.
     #[error(
         "{} is corrupt at byte {position}, offset {offset}: {damage}; {after}. Nothing was changed. \
          Restore this directory from another replica or a backup; where no other copy exists, \
-         cutting the file at that byte loses every record from that offset on",
+         truncating the file at that byte loses every record from that offset on",
         file.display()
     )]
     Corrupt {
@@ -33,68 +35,68 @@ pub enum LogError {
         position: u64,
         /// The offset that is expected there.
         offset: Offset,
-        /// What is wrong with it.
+        /// The defect in the batch.
         damage: Damage,
-        /// Why it is not a torn end.
+        /// The evidence that rules out a torn write.
         after: After,
     },
-    /// No batch is left of a log that had some.
+    /// The log is empty although it previously contained batches.
     #[error(
-        "{}: the log is empty, and its leader-epoch-checkpoint says that leader epoch {} began at \
-         offset {}: what was there is lost. Nothing was changed. Restore the directory from a \
-         backup; a new cluster, without anything of this one, begins with empty log directories \
-         that klamm format has formatted",
+        "{}: the log is empty, but its leader-epoch-checkpoint shows that leader epoch {} began at \
+         offset {}: records have been lost. Nothing was changed. Restore the directory from a \
+         backup; to discard all data and start a new cluster, empty the log directories \
+         and run klamm format",
         dir.display(), lost.epoch, lost.start
     )]
     Emptied {
         /// The log's directory.
         dir: PathBuf,
-        /// The last leader epoch that the file has.
+        /// The last entry of the leader epoch checkpoint.
         lost: EpochEntry,
     },
-    /// A file that klamm cannot read, with what is to be done about it.
+    /// A file is malformed or has an unsupported format.
     #[error("{}: {problem}", file.display())]
     Unreadable {
         /// The file.
         file: PathBuf,
-        /// What is wrong, and the next step.
+        /// The problem and the suggested fix.
         problem: String,
     },
-    /// An offset that the log does not have, or does not have any more.
-    #[error("offset {offset} is not between the log's start {start} and its end {end}")]
+    /// The offset is outside the log's range.
+    #[error("offset {offset} is out of range (log start offset {start}, log end offset {end})")]
     OffsetOutOfRange {
-        /// The offset asked for.
+        /// The requested offset.
         offset: Offset,
-        /// The first offset of the log.
+        /// The log start offset.
         start: Offset,
-        /// The offset that the next record gets.
+        /// The log end offset: the offset of the next record to append.
         end: Offset,
     },
-    /// Bytes to append that are no batches.
+    /// The data to append is not a valid sequence of record batches.
     #[error("cannot append: {0}")]
     Records(#[from] RecordsError),
-    /// Batches to append that do not continue the log.
+    /// The offsets or leader epochs of the batches to append do not continue the log.
     #[error("cannot append: {0}")]
     Refused(Damage),
-    /// Bytes to append that end within a batch.
-    #[error("cannot append {len} bytes of which the last {left} are no whole batch")]
+    /// The data to append ends with a partial batch.
+    #[error("cannot append {len} bytes: the last {left} are an incomplete batch")]
     Incomplete {
-        /// All bytes.
+        /// The total size in bytes.
         len: usize,
-        /// Those after the last whole batch.
+        /// The number of bytes after the last complete batch.
         left: usize,
     },
-    /// A batch that no segment has room for.
-    #[error("a batch of {len} bytes is longer than a segment of {max} bytes (segment.bytes)")]
+    /// A batch exceeds the segment size.
+    #[error("a batch of {len} bytes exceeds the segment size of {max} bytes (segment.bytes)")]
     BatchTooLarge {
-        /// Its length in bytes.
+        /// The batch size in bytes.
         len: u64,
-        /// The most that a segment may have.
+        /// The maximum segment size in bytes.
         max: u64,
     },
-    /// An earlier write, cut or flush failed in a way that leaves unknown what is on the disk.
+    /// An earlier write, truncation or flush failed and left the on-disk state unknown.
     #[error(
-        "{} had an I/O error before and is out of use until it is opened again",
+        "{} is offline after an earlier I/O error and must be reopened",
         dir.display()
     )]
     Failed {
@@ -113,54 +115,54 @@ impl LogError {
     }
 }
 
-/// What shows that bad bytes are not just the torn end of what was written last.
+/// Evidence that an invalid batch is corruption rather than a torn write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum After {
-    /// A whole batch of this log comes later in the file.
-    #[error("a whole batch with offset {offset} follows at byte {position}")]
+    /// A valid batch follows in the same file.
+    #[error("a valid batch with offset {offset} follows at byte {position}")]
     Batch {
-        /// Where it begins.
+        /// The byte position of the batch.
         position: u64,
         /// Its base offset.
         offset: Offset,
     },
     /// There is a later segment.
-    #[error("the log goes on in a later segment, at offset {0}")]
+    #[error("the log continues in a later segment, at offset {0}")]
     Segment(Offset),
-    /// A snapshot is whole when it gets its name.
-    #[error("a snapshot has no torn end")]
+    /// The file is a snapshot, which is only renamed into place once complete.
+    #[error("a completed snapshot cannot contain a torn write")]
     Snapshot,
-    /// Everything up to an offset was flushed, the caller says.
+    /// The caller reported that the log was flushed up to this offset.
     #[error("everything before offset {0} was flushed")]
     Flushed(Offset),
 }
 
-/// What is wrong with a batch of a log.
+/// A defect in a record batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum Damage {
-    /// The file ends within it.
-    #[error("the batch is not whole: {there} bytes are there")]
+    /// The file ends in the middle of the batch.
+    #[error("incomplete batch: only {there} bytes are present")]
     Incomplete {
         /// Bytes from its start to the end of the file.
         there: u64,
     },
-    /// Its length field cannot be right.
-    #[error("the batch's length field says {0}")]
+    /// The length field is invalid.
+    #[error("invalid batch length {0}")]
     Length(i32),
-    /// Its format is unknown, or one before magic 2, which brokers have not written since 2017.
+    /// The magic byte is unknown or below 2, the format that brokers have written since 2017.
     #[error("the batch has magic {0}, not 2 (klamm supports only message format v2)")]
     Magic(i8),
-    /// Its checksum does not fit its bytes.
-    #[error("the batch's CRC says {said:#010x}, its bytes give {computed:#010x}")]
+    /// The stored checksum does not match the data.
+    #[error("batch CRC mismatch: stored {said:#010x}, computed {computed:#010x}")]
     Crc {
         /// The checksum in the batch.
         said: u32,
-        /// The checksum of its bytes.
+        /// The computed checksum.
         computed: u32,
     },
     /// Its base offset does not continue the log.
-    #[error("the batch begins at offset {said}, where {expected} is next")]
+    #[error("the batch has base offset {said}, expected {expected}")]
     BaseOffset {
         /// The base offset in the batch.
         said: Offset,
@@ -168,25 +170,26 @@ pub enum Damage {
         expected: Offset,
     },
     /// Its last offset is before its first, or too far from the segment's base offset.
-    #[error("the batch ends at offset {0}, which cannot be")]
+    #[error("the batch has invalid last offset {0}")]
     LastOffset(Offset),
     /// Its leader epoch is older than that of the batch before.
-    #[error("the batch has leader epoch {said}, after {previous}")]
+    #[error("the batch has leader epoch {said}, older than the previous batch's {previous}")]
     Epoch {
         /// The leader epoch in the batch.
         said: LeaderEpoch,
         /// The leader epoch of the batch before it.
         previous: LeaderEpoch,
     },
-    /// Its leader epoch is later than the one that began last, as the log has written down.
+    /// The leader epoch is newer than the one that the leader epoch checkpoint records for this
+    /// offset.
     #[error(
-        "the batch has leader epoch {said}, where leader-epoch-checkpoint and the batch before it \
+        "the batch has leader epoch {said}, but leader-epoch-checkpoint and the previous batch \
          have {known}"
     )]
     UnknownEpoch {
         /// The leader epoch in the batch.
         said: LeaderEpoch,
-        /// The one that it should have.
+        /// The expected leader epoch.
         known: LeaderEpoch,
     },
 }

@@ -1,3 +1,5 @@
+//! The cache of open segment files.
+
 use std::collections::HashMap;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,11 +10,11 @@ use klamm_protocol::Offset;
 use crate::names::Kind;
 use crate::storage::{Dir, File, OpenMode};
 
-/// The open files of all logs of a process: at most so many, whatever the number of replicas.
+/// A bounded cache of open files, shared by all logs of a process.
 ///
-/// A log asks for a file each time it needs one. The one that was not asked for the longest makes
-/// room for another (by second chance); who still holds it can go on using it. Where the process has
-/// no descriptor left for a file or a directory, all of them make room.
+/// A log looks up a file on every access. Eviction uses the second-chance (clock) algorithm, and
+/// handles to an evicted file stay usable. If the process runs out of file descriptors, any cached
+/// file may be evicted.
 #[derive(Debug)]
 pub struct OpenFiles {
     capacity: usize,
@@ -41,7 +43,7 @@ struct Key {
 }
 
 impl OpenFiles {
-    /// Room for `capacity` open files, at least one.
+    /// Creates a cache for `capacity` open files (at least one).
     pub fn new(capacity: usize) -> Arc<Self> {
         let new = Arc::new(Self {
             capacity: capacity.max(1),
@@ -67,7 +69,7 @@ impl OpenFiles {
 
     fn keep(&self, key: Key, file: Arc<dyn File>) {
         let replaced = self.with(|clock| clock.insert(key, file, self.capacity));
-        // Closing a file may take a while: not under the lock.
+        // Closing a file can be slow, so do it outside the lock.
         drop(replaced);
     }
 
@@ -85,8 +87,8 @@ impl OpenFiles {
         drop(removed);
     }
 
-    /// Closes a file, unless somebody holds it. Says whether there was one.
-    fn make_room(&self) -> bool {
+    /// Evicts one file, which closes it unless it is in use. Returns `false` if the cache is empty.
+    fn evict_one(&self) -> bool {
         let removed = self.with(|clock| {
             let key = clock.slots.last()?.key;
             clock.remove(key)
@@ -95,14 +97,14 @@ impl OpenFiles {
     }
 }
 
-/// All that there are in the process.
+/// All file caches in the process.
 static ALL: Mutex<Vec<Weak<OpenFiles>>> = Mutex::new(Vec::new());
 
-/// Closes a file that is open for the next time only. Says whether there was one.
-pub(crate) fn make_room() -> bool {
+/// Evicts one file from any cache. Returns `false` if all caches are empty.
+pub(crate) fn evict_one() -> bool {
     let all = ALL.lock().unwrap_or_else(PoisonError::into_inner).clone();
     let mut all = all.iter().filter_map(Weak::upgrade);
-    all.any(|files| files.make_room())
+    all.any(|files| files.evict_one())
 }
 
 impl Clock {
@@ -143,7 +145,7 @@ impl Clock {
     }
 }
 
-/// The files of one log, which are closed with it: they may have been removed.
+/// The files of one log. They are evicted on drop, because they may have been deleted.
 #[derive(Debug)]
 pub(crate) struct LogFiles {
     pub(crate) dir: Arc<dyn Dir>,
@@ -166,7 +168,7 @@ impl LogFiles {
         }
     }
 
-    /// A segment's file, opened if it is not open.
+    /// Returns a segment file, opening it if it is not cached.
     pub(crate) fn file(&self, base: Offset, kind: Kind) -> io::Result<Arc<dyn File>> {
         let key = self.key(base, kind);
         if let Some(file) = self.open.find(key) {
@@ -175,7 +177,7 @@ impl LogFiles {
         self.opened(base, kind, OpenMode::Existing)
     }
 
-    /// A segment's file, empty.
+    /// Creates a segment file or truncates it to zero length.
     pub(crate) fn empty(&self, base: Offset, kind: Kind) -> io::Result<Arc<dyn File>> {
         self.opened(base, kind, OpenMode::Empty)
     }
@@ -186,7 +188,7 @@ impl LogFiles {
         Ok(file)
     }
 
-    /// Replaces a segment's file as a whole.
+    /// Atomically replaces a segment file.
     pub(crate) fn replace(&self, base: Offset, kind: Kind, bytes: &[u8]) -> io::Result<()> {
         self.dir.replace(&kind.name(base), bytes)?;
         self.open.forget(self.key(base, kind));

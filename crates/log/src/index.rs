@@ -1,3 +1,5 @@
+//! Sparse offset and time indexes.
+
 use std::io::{self, IoSlice};
 
 use klamm_protocol::Offset;
@@ -6,39 +8,38 @@ use crate::files::LogFiles;
 use crate::names::Kind;
 use crate::storage::File;
 
-/// An entry of a sparse index. Both numbers grow from entry to entry.
+/// A sparse index entry. Keys and values both increase monotonically.
 ///
-/// In an offset index, `key` is an offset less the base offset and `value` the position of a batch
-/// that begins at that offset or before. In a time index, `key` is a timestamp and `value` the last
-/// offset, less the base offset, of the first batch that has it as its largest: no batch before
-/// that one has a larger one.
+/// In an offset index, `key` is a relative offset and `value` is the position of a batch that
+/// starts at or before it. In a time index, `key` is a timestamp and `value` is the relative last
+/// offset of the first batch with that maximum timestamp; no earlier batch has a larger one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) key: i64,
     pub(crate) value: i32,
 }
 
-/// One of the two indexes of a segment, on the disk and, its newest entries, in memory.
+/// A segment's offset index or time index. The newest entries are buffered in memory.
 ///
-/// Entries in memory are written when there are enough of them, or when the segment is closed: what
-/// a crash loses of an index is rebuilt from the batches.
+/// The buffer is written when it is full or the segment is closed. Entries lost in a crash are
+/// rebuilt from the batches.
 #[derive(Debug)]
 pub(crate) struct Index {
     kind: Kind,
     base: Offset,
-    /// Entries in the file.
+    /// The number of entries in the file.
     stored: u64,
-    /// Entries after those.
+    /// Buffered entries that follow those in the file.
     pending: Vec<Entry>,
-    /// The last of all.
+    /// The last entry, stored or buffered.
     last: Option<Entry>,
     /// Whether the file may have entries that are not durable.
     is_dirty: bool,
 }
 
-/// How many entries wait in memory, at most.
+/// The maximum number of buffered entries.
 const MAX_PENDING: usize = 256;
-/// Bytes read at a time when an entry is looked for, less than a page and whole entries.
+/// The read size for lookups: less than a page, and a multiple of both entry sizes.
 const BLOCK_LEN: usize = 4080;
 
 impl Index {
@@ -54,7 +55,7 @@ impl Index {
         }
     }
 
-    /// The index that is on the disk. `None` if there is none, or one that cannot be right.
+    /// Loads an index from disk. Returns `None` if it is missing or invalid.
     pub(crate) fn load(files: &LogFiles, kind: Kind, base: Offset) -> io::Result<Option<Self>> {
         let mut index = Self::empty(kind, base);
         let file = match files.file(base, kind) {
@@ -71,8 +72,8 @@ impl Index {
             0 => None,
             count => Some(index.read(&*file, count - 1)?),
         };
-        // Apache Kafka makes room for a segment's indexes when it begins it, filled with zeros, and
-        // cuts them off when it is done. Zeros at the end show that it never was.
+        // Apache Kafka preallocates index files with zeros and trims them when it closes the
+        // segment. Trailing zeros mean that the segment was never closed.
         if last.is_some_and(|last| last.key <= 0 && index.stored > 1 || last.value < 0) {
             return Ok(None);
         }
@@ -84,12 +85,12 @@ impl Index {
         self.last
     }
 
-    /// Entries on the disk and in memory.
+    /// The number of entries, stored and buffered.
     pub(crate) fn count(&self) -> u64 {
         self.stored + self.pending.len() as u64
     }
 
-    /// The bytes of an entry in the file.
+    /// The size of an entry in bytes.
     pub(crate) fn entry_len(&self) -> u64 {
         match self.kind {
             Kind::TimeIndex => 12,
@@ -102,15 +103,15 @@ impl Index {
         self.last = Some(entry);
     }
 
-    /// Writes the entries that wait in memory, if they are many.
-    pub(crate) fn store_many(&mut self, files: &LogFiles) -> io::Result<()> {
+    /// Writes the buffered index entries if the buffer is full.
+    pub(crate) fn store_if_full(&mut self, files: &LogFiles) -> io::Result<()> {
         match self.pending.len() >= MAX_PENDING {
             true => self.store(files),
             false => Ok(()),
         }
     }
 
-    /// Writes the entries that wait in memory.
+    /// Writes the buffered entries.
     pub(crate) fn store(&mut self, files: &LogFiles) -> io::Result<()> {
         if self.pending.is_empty() {
             return Ok(());
@@ -124,7 +125,7 @@ impl Index {
         Ok(())
     }
 
-    /// Replaces the file by the entries in memory, which are all, durably.
+    /// Durably replaces the file with the buffered entries, which must be the whole index.
     pub(crate) fn replace(&mut self, files: &LogFiles) -> io::Result<()> {
         files.replace(self.base, self.kind, &self.pending_bytes())?;
         self.stored = self.pending.len() as u64;
@@ -133,7 +134,8 @@ impl Index {
         Ok(())
     }
 
-    /// The same, durable with [`Index::sync`]. A file that is right is left as it is.
+    /// Like [`Index::replace`], but durable only after [`Index::sync`]. Skips the write if the file
+    /// is already correct.
     pub(crate) fn rewrite(&mut self, files: &LogFiles) -> io::Result<()> {
         let bytes = self.pending_bytes();
         let is_right = self.is_in_file(files, &bytes)?;
@@ -143,7 +145,7 @@ impl Index {
         }
         self.stored = self.pending.len() as u64;
         self.pending.clear();
-        // Who wrote it may have been killed before it was durable.
+        // The previous process may have been killed before it flushed the file.
         self.is_dirty = !is_right || self.stored > 0;
         Ok(())
     }
@@ -184,7 +186,8 @@ impl Index {
         Ok(())
     }
 
-    /// The last entry that a predicate holds for, if it holds for some entries and then for none.
+    /// Returns the last entry that matches a predicate. Matching entries must form a prefix of the
+    /// index.
     pub(crate) fn last_where(
         &self,
         files: &LogFiles,
@@ -193,7 +196,7 @@ impl Index {
         Ok(self.search(files, holds)?.1)
     }
 
-    /// How many entries a predicate holds for, and the last of them.
+    /// Returns the number of entries that match a predicate, and the last of them.
     fn search(
         &self,
         files: &LogFiles,
@@ -209,7 +212,7 @@ impl Index {
         }
         let file = files.file(self.base, self.kind)?;
         let per_block = BLOCK_LEN as u64 / self.entry_len();
-        // First the block whose first entry is the last that the predicate holds for.
+        // Find the last block whose first entry matches.
         let (mut low, mut high) = (0, self.stored.div_ceil(per_block));
         while low < high {
             let middle = low + (high - low) / 2;
@@ -229,7 +232,7 @@ impl Index {
         Ok((first + among as u64, last))
     }
 
-    /// Drops the entries after those that a predicate holds for.
+    /// Truncates the index after the last entry that matches a predicate.
     pub(crate) fn retain_while(
         &mut self,
         files: &LogFiles,

@@ -1,20 +1,25 @@
-//! Kafka's files: the log of a replica in segments with their indexes, metadata snapshots, and the
-//! small files beside them.
+//! Kafka's on-disk storage: partition logs with their segments and indexes, metadata snapshots, and
+//! state files.
 //!
-//! Apache Kafka reads what this crate writes, and the other way round. It is the only crate of klamm
-//! that touches data files; it blocks, so servers call it from threads that may.
+//! The files are compatible with Apache Kafka in both directions. This is the only klamm crate that
+//! accesses data files. It uses blocking `pread` and `pwritev` calls and no memory mapping, so
+//! servers call it from threads that may block.
 //!
-//! - [`Log`]: append, flush, read, truncate, delete; recovery after a crash.
+//! Appends are durable only after a flush, and a failed write is rolled back. Recovery truncates a
+//! torn write but, unlike Apache Kafka, fails on other corruption (see [`Log::open`]). An index is
+//! rebuilt if a lookup finds no batch at an entry's position. State files are replaced atomically.
+//!
+//! - [`Log`]: append, flush, read, truncation, deletion and crash recovery.
 //! - [`Snapshots`]: snapshots of the metadata log.
-//! - [`PartitionDirs`]: the directories of logs in a log directory.
+//! - [`PartitionDirs`]: the partition directories in a log directory.
 //! - [`MetaProperties`], [`QuorumState`], [`PartitionMetadata`], [`OffsetCheckpoint`],
-//!   [`CleanShutdown`], [`DirLock`]: the small files.
-//! - [`OpenFiles`]: how many files all logs of a process have open.
-//! - [`Dir`] and [`File`]: what it needs of a disk; [`OsDir`] is the real one.
+//!   [`CleanShutdown`], [`DirLock`]: state files.
+//! - [`OpenFiles`]: the bounded cache of open files.
+//! - [`Dir`] and [`File`]: the file system abstraction, implemented by [`OsDir`].
 //!
 //! Sources of the formats: Apache Kafka's documentation of the message format, KIP-32 and KIP-33
-//! (timestamps, time index), KIP-101 and KIP-279 (leader epochs), KIP-595 and KIP-630 (quorum state,
-//! snapshots), KIP-858 (directory ids), and the files of Apache Kafka 4.4.0 themselves.
+//! (timestamps, time index), KIP-101 and KIP-279 (leader epochs), KIP-595 and KIP-630 (quorum
+//! state, snapshots), KIP-858 (directory ids), and the files of Apache Kafka 4.4.0 themselves.
 
 mod checkpoint;
 mod error;

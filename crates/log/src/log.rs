@@ -1,3 +1,5 @@
+//! The partition log and its read path.
+
 use std::io::IoSlice;
 use std::sync::{Mutex, PoisonError};
 
@@ -11,10 +13,10 @@ use crate::index::Index;
 use crate::names::Kind;
 use crate::options::LogOptions;
 use crate::scan::{Found, Step};
-use crate::segment::{Active, SCAN_WINDOW, Segment, Wrong};
+use crate::segment::{Active, InvalidIndexEntry, SCAN_WINDOW, Segment};
 
 mod append;
-mod files_there;
+mod discovery;
 mod flush;
 mod open;
 mod producer_snapshots;
@@ -26,13 +28,13 @@ pub use append::Appended;
 pub use flush::{Flushed, Unflushed};
 pub use open::{Cut, Recover, Recovery};
 pub use slice::Slice;
-use slice::{Cuts, Place};
+use slice::{LogPosition, Truncations};
 pub use times::{Retention, Timestamped};
 
-/// Where a log keeps its leader epochs.
+/// The name of the leader epoch checkpoint file.
 pub(crate) const EPOCHS_FILE: &str = "leader-epoch-checkpoint";
 
-/// The log of one replica: record batches in segments, as Kafka keeps them.
+/// The log of one replica: segments of record batches in Kafka's format.
 ///
 /// ```
 /// use std::sync::Arc;
@@ -61,13 +63,12 @@ pub(crate) const EPOCHS_FILE: &str = "leader-epoch-checkpoint";
 /// # }
 /// ```
 ///
-/// Changes take `&mut self` and reads `&self`: a caller with many threads puts it into an `RwLock`.
-/// What takes long needs no lock: [`Log::read`] says where the bytes are, and [`Log::unflushed`]
-/// what is to be flushed.
+/// Writes take `&mut self` and reads take `&self`, so threads can share a log in an `RwLock`. Slow
+/// I/O needs no lock: [`Log::read`] and [`Log::unflushed`] return handles that read or flush later.
 ///
-/// After an I/O error that leaves unknown what is on the disk, every change is refused
-/// ([`LogError::Failed`]) until the log is opened again: a second `fsync` after one that failed may
-/// well succeed without having written anything.
+/// After an I/O error that leaves the on-disk state unknown, all writes fail with
+/// [`LogError::Failed`] until the log is reopened, because a retried `fsync` can succeed without
+/// writing anything.
 #[derive(Debug)]
 pub struct Log {
     files: LogFiles,
@@ -82,18 +83,18 @@ pub struct Log {
     /// No batch at or after this offset is transactional. Earlier batches may be.
     non_transactional_from: Offset,
     failed: bool,
-    /// Held while the indexes of a closed segment are made again.
+    /// Held while the indexes of a closed segment are rebuilt.
     repairs: Mutex<()>,
-    cuts: Cuts,
+    truncations: Truncations,
 }
 
 impl Log {
-    /// The first offset that can be read.
+    /// The log start offset.
     pub fn start(&self) -> Offset {
         self.start
     }
 
-    /// The offset that the next record gets.
+    /// The log end offset: the offset of the next record to append.
     pub fn end(&self) -> Offset {
         self.end
     }
@@ -118,7 +119,7 @@ impl Log {
         self.epochs.end_of(epoch, self.end)
     }
 
-    /// Bytes of all batches that are on the disk.
+    /// The total size of all segments in bytes.
     pub fn len(&self) -> u64 {
         self.closed.iter().map(|segment| segment.len).sum::<u64>() + self.active.end()
     }
@@ -138,11 +139,11 @@ impl Log {
         self.closed.iter().copied().chain(active)
     }
 
-    /// Finds batches from the one with `offset` on: at most `max_bytes`, and those before the offset
-    /// `up_to` only, but at least the first one. The last of them may be cut off in the middle, as in
-    /// Kafka's Fetch.
+    /// Locates the batches from the one that contains `offset` up to `up_to` (exclusive). The
+    /// result is limited to `max_bytes`, except that the first batch is never split. As in Kafka's
+    /// Fetch, the last batch may be partial.
     ///
-    /// Empty at the end of the log.
+    /// The slice is empty at the log end offset.
     pub fn read(&self, offset: Offset, up_to: Offset, max_bytes: usize) -> Result<Slice, LogError> {
         if offset < self.start || offset > self.end {
             return Err(LogError::OffsetOutOfRange {
@@ -152,7 +153,7 @@ impl Log {
             });
         }
         let up_to = up_to.min(self.end);
-        // After a compacted end, the next batch may be in a later segment.
+        // If compaction removed the tail of a segment, the next batch is in a later one.
         let at = self.all_segments().rposition_of(offset);
         for segment in self.all_segments().skip(at) {
             if offset >= up_to {
@@ -170,7 +171,7 @@ impl Log {
                     .find(segment, up_to)?
                     .map_or(segment.len, |found| found.position),
             };
-            // The batch that `up_to` is in the middle of is not given out in part.
+            // Exclude the whole batch that contains `up_to`.
             let available = end.max(first.position) - first.position;
             let wanted = (max_bytes as u64).max(first.len);
             let len = available.min(wanted);
@@ -182,17 +183,17 @@ impl Log {
                 len: len as usize,
                 base_offset: first.header.base_offset,
                 may_be_transactional: first.header.base_offset < self.non_transactional_from,
-                part: self.cuts.part(Place {
+                part: self.truncations.part(LogPosition {
                     base: segment.base,
                     position: first.position + len,
                 }),
             });
         }
-        let part = self.cuts.part(Place::default());
+        let part = self.truncations.part(LogPosition::default());
         Ok(Slice::empty(self.files.dir.path(), part))
     }
 
-    /// The first batch in a segment that ends at an offset or later.
+    /// Finds the first batch in a segment whose last offset is at least `offset`.
     fn find(&self, segment: Segment, offset: Offset) -> Result<Option<Found>, LogError> {
         let key = offset.0 - segment.base.0;
         let hint = |index: &Index| {
@@ -215,7 +216,7 @@ impl Log {
         };
         match segment.find(&self.files, position, offset)? {
             Ok(found) => Ok(found),
-            Err(Wrong) => {
+            Err(InvalidIndexEntry) => {
                 if segment.base != self.active.segment.base {
                     self.repair(segment)?;
                 }
@@ -225,7 +226,7 @@ impl Log {
         }
     }
 
-    /// Makes the indexes of a closed segment again, from its batches.
+    /// Rebuilds the indexes of a closed segment from its batches.
     fn repair(&self, segment: Segment) -> Result<(), LogError> {
         let _one = self.repairs.lock().unwrap_or_else(PoisonError::into_inner);
         let mut made = Active::empty(segment.base, self.options.index_interval_bytes.into());
@@ -234,7 +235,7 @@ impl Log {
         let scanned = loop {
             match scanner.step() {
                 Ok(Step::Batch(found)) => made.add(&found.header, found.len),
-                // Who reads there is told.
+                // A corrupt batch is reported when a read reaches it.
                 Ok(Step::End | Step::Bad(_)) => break Ok(()),
                 Err(e) => break Err(e),
             }
@@ -256,14 +257,14 @@ impl Log {
         }
     }
 
-    /// Passes an outcome on; with an error, nobody knows what is on the disk.
+    /// Returns `outcome`. An error marks the log as failed, because the on-disk state is unknown.
     fn or_failed<T>(&mut self, outcome: Result<T, LogError>) -> Result<T, LogError> {
         self.failed |= outcome.is_err();
         outcome
     }
 
-    /// Writes down that a leader epoch begins at the end of the log, before a batch of it is there:
-    /// this replica leads it. An epoch that is no later than the last one changes nothing.
+    /// Records that a leader epoch starts at the log end offset, when this replica becomes leader.
+    /// Does nothing unless the epoch is newer than the latest one.
     pub fn begin_epoch(&mut self, epoch: LeaderEpoch) -> Result<(), LogError> {
         self.check()?;
         if self.epochs.assign(epoch, self.end) {
@@ -273,7 +274,7 @@ impl Log {
         Ok(())
     }
 
-    /// Goes by other options from the next batch on. Segments that are there stay as they are.
+    /// Applies new options to future appends. Existing segments are unchanged.
     pub fn set_options(&mut self, options: LogOptions) {
         self.options = options;
     }
@@ -286,7 +287,7 @@ impl Log {
 }
 
 trait Segments {
-    /// The place of the segment that an offset belongs to.
+    /// The index of the segment that contains an offset.
     fn rposition_of(self, offset: Offset) -> usize;
 }
 

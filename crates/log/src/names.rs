@@ -1,9 +1,11 @@
+//! Segment file names.
+
 use klamm_protocol::Offset;
 
 /// The digits of an offset in a file name.
 pub(crate) const OFFSET_DIGITS: usize = 20;
 
-/// What a file of a segment holds; its name is the base offset and this.
+/// The type of a segment file, which determines its suffix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Kind {
     /// Record batches.
@@ -19,8 +21,8 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// Every kind; the batches first, so that a crash while a segment is removed leaves files that
-    /// belong to no segment, and not a segment without indexes.
+    /// All kinds, in deletion order. The log file is first, so that a crash during deletion leaves
+    /// orphaned files rather than a segment without indexes.
     pub(crate) const ALL: [Self; 5] = [
         Self::Log,
         Self::OffsetIndex,
@@ -44,7 +46,7 @@ impl Kind {
         format!("{:0OFFSET_DIGITS$}{}", base.0, self.suffix())
     }
 
-    /// What a file's name says, if it is a segment's.
+    /// Parses a segment file name into its base offset and kind.
     pub(crate) fn parse(name: &str) -> Option<(Offset, Self)> {
         let (digits, suffix) = name.split_at_checked(OFFSET_DIGITS)?;
         let kind = Self::ALL.into_iter().find(|kind| kind.suffix() == suffix)?;
@@ -52,7 +54,7 @@ impl Kind {
     }
 }
 
-/// Digits and nothing else.
+/// Parses a number that consists only of ASCII digits.
 pub(crate) fn number<T: std::str::FromStr>(digits: &str) -> Option<T> {
     let all_digits = digits.bytes().all(|b| b.is_ascii_digit());
     if all_digits {

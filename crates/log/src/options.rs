@@ -1,26 +1,28 @@
-/// What Kafka calls the topic's configs, as far as the log itself goes by them.
+//! Log configuration.
+
+/// The topic configuration that applies to a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogOptions {
-    /// `segment.bytes`: a batch that would make a segment longer begins another.
+    /// `segment.bytes`: the segment rolls before it would exceed this size.
     pub segment_bytes: u32,
-    /// `segment.ms`: a batch so much later than a segment's first begins another.
+    /// `segment.ms`: the segment rolls when a batch is this much newer than its first batch.
     pub segment_ms: Option<i64>,
-    /// `index.interval.bytes`: about one index entry for so many bytes.
+    /// `index.interval.bytes`: the approximate number of bytes between index entries.
     pub index_interval_bytes: u32,
-    /// `segment.index.bytes`: the most that an index may have.
+    /// `segment.index.bytes`: the maximum index size.
     pub index_bytes: u32,
-    /// Whether every offset is there. It is so in the metadata log and wherever `cleanup.policy` was
-    /// never `compact`; a gap is damage there. [`Log::open`](crate::Log::open) says what is not found
-    /// elsewhere.
+    /// Whether an offset gap counts as corruption. True for the metadata log and for topics that
+    /// were never compacted. See [`Log::open`](crate::Log::open) for the corruption that goes
+    /// undetected otherwise.
     pub contiguous: bool,
-    /// Whether a log without a batch is refused where `leader-epoch-checkpoint` says that there were
-    /// some. A replica that others can bring up to date again does without; a voter of the metadata
-    /// quorum has promised that what it acknowledged is there.
+    /// Whether to refuse to open an empty log if `leader-epoch-checkpoint` shows that it had
+    /// batches. A partition replica can fetch them again, but a metadata quorum voter must retain
+    /// the records it acknowledged.
     pub refuse_emptied: bool,
 }
 
 impl LogOptions {
-    /// The most bytes that a segment may have: index entries are int32.
+    /// The maximum segment size, limited by the int32 positions in index entries.
     pub const MAX_SEGMENT_BYTES: u32 = i32::MAX as u32;
 
     /// Kafka's defaults for a topic.

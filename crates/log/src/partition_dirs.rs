@@ -1,3 +1,5 @@
+//! Creation, listing and deletion of partition directories.
+
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,7 +11,7 @@ use crate::error::LogError;
 use crate::names::number;
 use crate::storage::{Dir, OsDir, with_descriptor};
 
-/// The longest name of a file.
+/// The maximum file name length.
 const MAX_NAME_LEN: usize = 255;
 
 /// The directory of a partition's log: `<topic>-<partition>`.
@@ -22,15 +24,15 @@ pub struct PartitionDir {
 }
 
 impl PartitionDir {
-    /// Its name.
+    /// The directory name.
     pub fn name(&self) -> String {
         format!("{}-{}", self.topic, self.partition)
     }
 
-    /// What a directory's name says, if it is a partition's.
+    /// Parses a partition directory name.
     pub fn parse(name: &str) -> Option<Self> {
         let (topic, partition) = name.rsplit_once('-')?;
-        // A directory that was set aside has a point in its last part, which is no number.
+        // A deleted or stray directory has a non-numeric suffix and is rejected here.
         (!topic.is_empty()).then_some(Self {
             topic: topic.to_owned(),
             partition: PartitionIndex(number(partition)?),
@@ -41,9 +43,9 @@ impl PartitionDir {
 /// Why a partition's directory is renamed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SetAside {
-    /// It is to be removed.
+    /// The directory is scheduled for deletion.
     Delete,
-    /// The metadata does not know of it; a person may want it back.
+    /// The replica is not in the cluster metadata. It is kept so that an operator can restore it.
     Stray,
 }
 
@@ -56,29 +58,29 @@ impl SetAside {
     }
 }
 
-/// The bytes of the file system that a directory is on.
+/// The capacity of a file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Space {
-    /// All of them.
+    /// Total bytes.
     pub total: u64,
-    /// Those that are free for users.
+    /// Bytes available to unprivileged users.
     pub usable: u64,
 }
 
-/// The directories in a log directory.
+/// The partition directories in a log directory.
 #[derive(Clone, Debug)]
 pub struct PartitionDirs {
     root: PathBuf,
 }
 
 impl PartitionDirs {
-    /// Those in a log directory, which is there.
+    /// Creates a handle for an existing log directory.
     pub fn of(root: &Path) -> Self {
         let root = root.to_owned();
         Self { root }
     }
 
-    /// The partitions that have one. What was to be removed when the last process ended is removed.
+    /// Lists the partition directories and completes deletions left over from the previous process.
     pub fn list(&self) -> Result<Vec<PartitionDir>, LogError> {
         let entries = with_descriptor(|| fs::read_dir(&self.root));
         let entries = entries.map_err(self.error("list", &self.root))?;
@@ -87,7 +89,7 @@ impl PartitionDirs {
             let entry = entry.map_err(self.error("list", &self.root))?;
             let path = entry.path();
             let kind = entry.file_type().map_err(self.error("list", &path))?;
-            // A name that is no text is none of Kafka's.
+            // Kafka never creates names that are not UTF-8.
             let Ok(name) = entry.file_name().into_string() else {
                 continue;
             };
@@ -104,14 +106,15 @@ impl PartitionDirs {
         Ok(found)
     }
 
-    /// A partition's directory, made if it is not there.
+    /// Opens a partition directory, creating it if necessary.
     pub fn create(&self, partition: &PartitionDir) -> Result<Arc<dyn Dir>, LogError> {
         let path = self.root.join(partition.name());
         let created = OsDir::create(&path).map_err(self.error("create", &path))?;
         Ok(created)
     }
 
-    /// Renames a partition's directory, durably: its new name. `unique` is unlike that of any other.
+    /// Durably renames a partition directory and returns its new name. `unique` must differ for
+    /// each renamed directory.
     pub fn set_aside(
         &self,
         partition: &PartitionDir,
@@ -133,7 +136,7 @@ impl PartitionDirs {
         Ok(name)
     }
 
-    /// Removes a directory that was set aside, with all that is in it.
+    /// Recursively deletes a directory renamed by [`PartitionDirs::set_aside`].
     pub fn remove(&self, name: &str) -> Result<(), LogError> {
         let path = self.root.join(name);
         match with_descriptor(|| fs::remove_dir_all(&path)) {
@@ -142,7 +145,7 @@ impl PartitionDirs {
         }
     }
 
-    /// How much room there is.
+    /// Returns the total and usable space of the file system.
     pub fn space(&self) -> Result<Space, LogError> {
         let found = rustix::fs::statvfs(&self.root);
         let found = found.map_err(|e| self.error("measure", &self.root)(e.into()))?;

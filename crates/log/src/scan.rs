@@ -1,3 +1,5 @@
+//! Sequential reading and validation of batches.
+
 use std::io;
 use std::sync::Arc;
 
@@ -7,11 +9,11 @@ use klamm_protocol::{LeaderEpoch, Offset};
 use crate::error::Damage;
 use crate::storage::File;
 
-/// Where the bytes start that a batch's length field counts.
+/// The position of the first byte counted by a batch's length field.
 const LENGTH_COUNTS_FROM: u64 = 12;
-/// Where the bytes start that a batch's CRC covers.
+/// The position of the first byte covered by a batch's CRC.
 const CRC_COVERS_FROM: u64 = 21;
-/// Where the magic byte is.
+/// The position of the magic byte.
 const MAGIC_AT: usize = 16;
 /// The smallest length field of a message in format v0 or v1.
 const MIN_LEGACY_LENGTH: i64 = 14;
@@ -21,9 +23,9 @@ const MAX_LEGACY_BYTES: usize = 100 * 1024 * 1024;
 /// A batch in a segment's file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Found {
-    /// Where it begins.
+    /// The byte position of the batch.
     pub(crate) position: u64,
-    /// All its bytes.
+    /// The batch size in bytes.
     pub(crate) len: u64,
     pub(crate) header: BatchHeader,
 }
@@ -35,7 +37,7 @@ impl Found {
     }
 }
 
-/// What is at a position of a segment's file.
+/// The result of reading the next batch of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     Batch(Found),
@@ -43,17 +45,17 @@ pub(crate) enum Step {
     Bad(Damage),
 }
 
-/// What a batch has to fit to.
+/// Validation rules for batch headers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rules {
     /// The segment's base offset: other offsets are at most 2^31 - 1 from it.
     pub(crate) base: Offset,
-    /// Whether every offset is there, as in a log that is never compacted.
+    /// Whether offset gaps are forbidden, as in a log that is never compacted.
     pub(crate) contiguous: bool,
 }
 
 impl Rules {
-    /// Compares a batch's header with what came before it.
+    /// Validates a batch header against the preceding offset and leader epoch.
     pub(crate) fn check(
         &self,
         header: &BatchHeader,
@@ -83,8 +85,8 @@ impl Rules {
     }
 }
 
-/// Walks over the batches of a segment's file with a buffer of bounded size, however long a batch
-/// is, or says to be.
+/// Iterates over a segment's batches with a bounded buffer, regardless of their actual or declared
+/// size.
 #[derive(Debug)]
 pub(crate) struct Scanner {
     file: Arc<dyn File>,
@@ -116,7 +118,7 @@ impl Scanner {
         self.position = position;
     }
 
-    /// The header at the position, and steps over its batch. Its records are not looked at.
+    /// Reads the next batch header and advances past the batch without reading its records.
     pub(crate) fn step(&mut self) -> io::Result<Step> {
         let at = self.position;
         let there = self.end - at;
@@ -124,7 +126,7 @@ impl Scanner {
             return Ok(Step::End);
         }
         let bytes = self.bytes(at, BatchHeader::LEN)?;
-        // A bad length or magic tells more than that the rest is missing.
+        // Report an invalid length or magic in preference to an incomplete batch.
         if let Some(length) = bytes.get(8..12) {
             let length = i32::from_be_bytes(length.try_into().expect("these are 4 bytes"));
             let min = match bytes.get(MAGIC_AT) {
@@ -154,7 +156,7 @@ impl Scanner {
         }))
     }
 
-    /// Like [`Scanner::step`], with the CRC compared.
+    /// Like [`Scanner::step`], but also verifies the CRC.
     pub(crate) fn step_verified(&mut self) -> io::Result<Step> {
         let step = self.step()?;
         let Step::Batch(found) = step else {
@@ -189,7 +191,7 @@ impl Scanner {
         Ok(matches!(first, Some(Ok(batch)) if batch.magic() < 2 && batch.verify_crc().is_ok()))
     }
 
-    /// At most `len` bytes from a position, fewer at the end.
+    /// Reads `len` bytes at a position, or fewer at the end of the range.
     pub(crate) fn bytes(&mut self, at: u64, len: usize) -> io::Result<&[u8]> {
         let left = usize::try_from(self.end.saturating_sub(at)).unwrap_or(usize::MAX);
         let len = len.min(left);

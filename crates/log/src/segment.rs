@@ -1,3 +1,5 @@
+//! Log segments and index maintenance.
+
 use std::io;
 
 use klamm_protocol::Offset;
@@ -9,27 +11,27 @@ use crate::index::{Entry, Index};
 use crate::names::Kind;
 use crate::scan::{Found, Scanner, Step};
 
-/// Bytes read at a time while a batch is looked for, about the distance of index entries.
+/// The read size for batch lookups, about one index interval.
 pub(crate) const LOOKUP_WINDOW: usize = 4096;
-/// Bytes read at a time while a segment is read from end to end.
+/// The read size for full segment scans.
 pub(crate) const SCAN_WINDOW: usize = 256 * 1024;
 
-/// A segment that is written no more.
+/// A segment's base offset and size.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Segment {
     pub(crate) base: Offset,
-    /// Bytes of batches.
+    /// The total size of the batches in bytes.
     pub(crate) len: u64,
 }
 
-/// A timestamp, and the last offset of the first batch that has it as its largest.
+/// A segment's largest timestamp, and the last offset of the first batch that has it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Latest {
     pub(crate) timestamp: i64,
     pub(crate) offset: Offset,
 }
 
-/// What is known of a segment from the batches so far: what its indexes are made of.
+/// A segment that is being appended to or scanned, with the state that builds its indexes.
 #[derive(Debug)]
 pub(crate) struct Active {
     pub(crate) segment: Segment,
@@ -40,7 +42,7 @@ pub(crate) struct Active {
     last_offset: Option<Offset>,
     /// The largest timestamp of the first batch.
     pub(crate) first_timestamp: Option<i64>,
-    /// When it got its first batch, as far as that is known, in milliseconds since 1970.
+    /// The Unix time of the first append in milliseconds, if known.
     pub(crate) created_ms: Option<i64>,
     /// The position of the batch of the last index entry.
     indexed: u64,
@@ -66,7 +68,7 @@ impl Active {
         }
     }
 
-    /// Makes the files of a new segment, and their names durable.
+    /// Creates the files of a new segment and fsyncs the directory.
     pub(crate) fn create(files: &LogFiles, base: Offset, interval: u64) -> Result<Self, LogError> {
         for kind in [Kind::OffsetIndex, Kind::TimeIndex, Kind::Log] {
             let made = files.empty(base, kind);
@@ -77,8 +79,8 @@ impl Active {
         Ok(Self::empty(base, interval))
     }
 
-    /// A segment with the indexes that are on the disk, `None` where they cannot be right. What is
-    /// after the batch of the last entry is for the caller to [`Active::add`].
+    /// Loads a segment's indexes, or returns `None` if they are invalid. The caller must
+    /// [`Active::add`] the batches after the last indexed one.
     pub(crate) fn load(
         files: &LogFiles,
         segment: Segment,
@@ -108,7 +110,7 @@ impl Active {
         Ok(Some(active))
     }
 
-    /// Adds what is after the batch of the last index entry, and the first batch's timestamp.
+    /// Reads the first batch's timestamp and adds the batches after the last indexed one.
     pub(crate) fn read_rest(&mut self, files: &LogFiles, segment: Segment) -> Result<(), LogError> {
         let read = || LogError::io("read", segment.path(files));
         if let Step::Batch(first) = segment
@@ -130,12 +132,12 @@ impl Active {
         }
     }
 
-    /// Forgets the batches from a position on, where one begins.
+    /// Discards the batches from `position`, which must be a batch boundary.
     pub(crate) fn truncate(&mut self, files: &LogFiles, position: u64) -> io::Result<()> {
         let before = |entry: Entry| entry.value >= 0 && (entry.value as u64) < position;
         self.offsets.retain_while(files, before)?;
         self.indexed = self.offsets.last().map_or(0, |last| last.value as u64);
-        // The last entry's batch ends at its key: later ones are not known to be there.
+        // Only offsets up to the last offset index entry are known to remain.
         let known = self.offsets.last().map_or(-1, |last| last.key);
         self.times
             .retain_while(files, |entry| i64::from(entry.value) <= known)?;
@@ -174,7 +176,7 @@ impl Active {
         self.interval
     }
 
-    /// Where the next batch goes, in bytes.
+    /// The byte position of the next append.
     pub(crate) fn end(&self) -> u64 {
         self.segment.len
     }
@@ -185,7 +187,7 @@ impl Active {
         self.last_offset.map_or(self.segment.base, after)
     }
 
-    /// Takes note of a batch at the end.
+    /// Updates the size and indexes for an appended batch.
     pub(crate) fn add(&mut self, header: &BatchHeader, len: u64) {
         let position = self.segment.len;
         let last_offset = header.last_offset();
@@ -212,11 +214,11 @@ impl Active {
     }
 
     fn relative(&self, offset: Offset) -> i32 {
-        // The rules for batches have checked this for every offset of the segment.
+        // Batch validation has checked that every relative offset fits in 32 bits.
         (offset.0 - self.segment.base.0) as i32
     }
 
-    /// Adds the largest timestamp to its index, if that does not have it.
+    /// Adds the largest timestamp to the time index, unless it is already there.
     fn add_time(&mut self) {
         let last = self.times.last().map_or(NO_TIMESTAMP, |last| last.key);
         if self.latest.timestamp > last {
@@ -227,7 +229,8 @@ impl Active {
         }
     }
 
-    /// Whether an index has as many entries as `max_bytes` hold, but for the one that closes it.
+    /// Whether either index has reached `max_bytes`, reserving space for the entry written on
+    /// close.
     pub(crate) fn indexes_are_full(&self, max_bytes: u64) -> bool {
         let is_full = |index: &Index, spare| {
             index.count() + spare >= (max_bytes / index.entry_len()).max(spare + 1)
@@ -235,17 +238,17 @@ impl Active {
         is_full(&self.offsets, 0) || is_full(&self.times, 1)
     }
 
-    /// Writes index entries that wait in memory, if they are many.
-    pub(crate) fn store_many(&mut self, files: &LogFiles) -> Result<(), LogError> {
+    /// Writes the buffered index entries if the buffer is full.
+    pub(crate) fn store_if_full(&mut self, files: &LogFiles) -> Result<(), LogError> {
         self.offsets
-            .store_many(files)
+            .store_if_full(files)
             .map_err(self.index_error(files, Kind::OffsetIndex))?;
         self.times
-            .store_many(files)
+            .store_if_full(files)
             .map_err(self.index_error(files, Kind::TimeIndex))
     }
 
-    /// Replaces the files of both indexes, complete as for a closed segment, by what is in memory.
+    /// Finalizes both indexes and replaces their files with the buffered entries.
     pub(crate) fn replace_indexes(&mut self, files: &LogFiles) -> Result<(), LogError> {
         self.add_time();
         self.offsets
@@ -256,8 +259,7 @@ impl Active {
             .map_err(self.index_error(files, Kind::TimeIndex))
     }
 
-    /// Makes everything durable, with the index entries that belong at the end; of its batches what
-    /// is not durable yet.
+    /// Finalizes and fsyncs the indexes, and fsyncs the batches unless `is_flushed`.
     pub(crate) fn finish(&mut self, files: &LogFiles, is_flushed: bool) -> Result<(), LogError> {
         if !is_flushed {
             self.sync(files)?;
@@ -299,16 +301,16 @@ impl Segment {
         files.dir.file(&Kind::Log.name(self.base))
     }
 
-    /// The first batch that ends at an offset or later. `hint` is a position that a batch begins at,
-    /// if the index is right; `Err(Wrong)` shows that it is not.
+    /// Finds the first batch that ends at or after an offset, scanning from `hint`, a position from
+    /// the index. The inner error means that the hint is invalid.
     pub(crate) fn find(
         &self,
         files: &LogFiles,
         hint: u64,
         offset: Offset,
-    ) -> Result<Result<Option<Found>, Wrong>, LogError> {
+    ) -> Result<Result<Option<Found>, InvalidIndexEntry>, LogError> {
         if hint >= self.len && hint > 0 {
-            return Ok(Err(Wrong));
+            return Ok(Err(InvalidIndexEntry));
         }
         let mut scanner = self.scanner(files, hint, LOOKUP_WINDOW)?;
         let mut is_hint = hint > 0;
@@ -318,9 +320,9 @@ impl Segment {
                 .step()
                 .map_err(LogError::io("read", self.path(files)))?
             {
-                Step::Bad(_) if is_hint => return Ok(Err(Wrong)),
+                Step::Bad(_) if is_hint => return Ok(Err(InvalidIndexEntry)),
                 Step::Batch(found) if is_hint && found.header.base_offset > offset => {
-                    return Ok(Err(Wrong));
+                    return Ok(Err(InvalidIndexEntry));
                 }
                 Step::Batch(found) if found.header.last_offset() >= offset => {
                     return Ok(Ok(Some(found)));
@@ -332,7 +334,7 @@ impl Segment {
         }
     }
 
-    /// Bytes that were good when they were written or recovered, and are not any more.
+    /// The error for a batch that became corrupt after it was written or recovered.
     fn bad(&self, files: &LogFiles, position: u64, offset: Offset, damage: Damage) -> LogError {
         LogError::Corrupt {
             file: self.path(files),
@@ -344,6 +346,6 @@ impl Segment {
     }
 }
 
-/// An index points to where no batch begins.
+/// An index entry does not point to a batch boundary.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Wrong;
+pub(crate) struct InvalidIndexEntry;

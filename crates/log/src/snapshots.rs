@@ -1,3 +1,5 @@
+//! Metadata snapshot files.
+
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 
@@ -12,13 +14,12 @@ use crate::storage::{Dir, File, OpenMode};
 
 const EPOCH_DIGITS: usize = 10;
 const SUFFIX: &str = ".checkpoint";
-/// What a snapshot is called before it is whole.
+/// The suffix of an incomplete snapshot.
 const PART: &str = ".part";
-/// What Apache Kafka calls one that it is about to remove.
+/// The suffix of a snapshot that Apache Kafka has marked for deletion.
 const DELETED: &str = ".deleted";
 
-/// A snapshot of the metadata log: everything before `end`, the offset after the last record that is
-/// in it, which was written in `epoch`.
+/// Identifies a metadata snapshot by its exclusive end offset and the epoch of its last record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SnapshotId {
     /// The offset after the last record.
@@ -28,7 +29,7 @@ pub struct SnapshotId {
 }
 
 impl SnapshotId {
-    /// What a directory is formatted with: the records that a cluster begins with.
+    /// The snapshot written by formatting, which holds a cluster's initial records.
     pub const BOOTSTRAP: Self = Self {
         end: Offset(0),
         epoch: LeaderEpoch(0),
@@ -43,7 +44,7 @@ impl SnapshotId {
         )
     }
 
-    /// What a file's name says, if it is a whole snapshot's.
+    /// Parses the file name of a complete snapshot.
     pub fn parse(name: &str) -> Option<Self> {
         let (end, epoch) = name.strip_suffix(SUFFIX)?.split_once('-')?;
         if end.len() != OFFSET_DIGITS || epoch.len() != EPOCH_DIGITS {
@@ -63,7 +64,7 @@ pub struct Snapshots {
 }
 
 impl Snapshots {
-    /// The snapshots in a directory. What is left of unfinished and removed ones goes.
+    /// Opens a snapshot directory and removes leftover partial and deleted snapshots.
     pub fn open(dir: Arc<dyn Dir>) -> Result<Self, LogError> {
         let snapshots = Self { dir };
         for name in snapshots.names()? {
@@ -84,7 +85,7 @@ impl Snapshots {
         names.map_err(LogError::io("list", self.dir.path().to_owned()))
     }
 
-    /// Which there are, oldest first.
+    /// Lists the snapshots, oldest first.
     pub fn list(&self) -> Result<Vec<SnapshotId>, LogError> {
         let names = self.names()?;
         let mut ids: Vec<SnapshotId> = names
@@ -95,7 +96,7 @@ impl Snapshots {
         Ok(ids)
     }
 
-    /// Begins a snapshot, which is there when it is finished, and not before.
+    /// Starts writing a snapshot. It becomes visible only when finished.
     pub fn create(&self, id: SnapshotId) -> Result<SnapshotWriter, LogError> {
         let name = id.file_name() + PART;
         let file = self.dir.open(&name, OpenMode::Empty);
@@ -107,7 +108,7 @@ impl Snapshots {
         })
     }
 
-    /// Opens a snapshot; `None` if it is not there.
+    /// Opens a snapshot, or returns `None` if it does not exist.
     pub fn read(&self, id: SnapshotId) -> Result<Option<Snapshot>, LogError> {
         let name = id.file_name();
         let open = || {
@@ -127,7 +128,7 @@ impl Snapshots {
         }
     }
 
-    /// Removes a snapshot, if it is there. Who has it open can go on reading.
+    /// Deletes a snapshot if it exists. Open readers are unaffected.
     pub fn remove(&self, id: SnapshotId) -> Result<(), LogError> {
         let name = id.file_name();
         let removed = self.dir.remove_if_there(&name);
@@ -145,17 +146,17 @@ pub struct SnapshotWriter {
 }
 
 impl SnapshotWriter {
-    /// Bytes so far: where FetchSnapshot goes on.
+    /// The number of bytes written, which is the position for the next FetchSnapshot.
     pub fn len(&self) -> u64 {
         self.len
     }
 
-    /// Whether there are none.
+    /// Whether nothing has been written.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// Appends bytes of batches; they may end within one.
+    /// Appends snapshot data, which may end in the middle of a batch.
     pub fn append(&mut self, bytes: &[u8]) -> Result<(), LogError> {
         let written = self.file.write_all(&mut [IoSlice::new(bytes)], self.len);
         written.map_err(LogError::io("write", self.dir.file(&self.part())))?;
@@ -163,7 +164,7 @@ impl SnapshotWriter {
         Ok(())
     }
 
-    /// Makes it durable, and gives it its name. Every batch in it is checked first.
+    /// Verifies all batches, fsyncs the file and renames it into place.
     pub fn finish(mut self) -> Result<Snapshot, LogError> {
         let snapshot = Snapshot {
             path: self.dir.file(&self.part()),
@@ -191,13 +192,13 @@ impl SnapshotWriter {
 impl Drop for SnapshotWriter {
     fn drop(&mut self) {
         if self.len != u64::MAX {
-            // What stays goes when the directory is opened next.
+            // If this fails, the file is deleted the next time the directory is opened.
             let _ = self.dir.remove(&self.part());
         }
     }
 }
 
-/// A whole snapshot.
+/// A complete snapshot, open for reading.
 #[derive(Clone, Debug)]
 pub struct Snapshot {
     path: std::path::PathBuf,
@@ -207,7 +208,7 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// Which it is.
+    /// The snapshot's id.
     pub fn id(&self) -> SnapshotId {
         self.id
     }
@@ -217,13 +218,13 @@ impl Snapshot {
         self.len
     }
 
-    /// Whether it has no bytes, as none should.
+    /// Whether the file is empty, which a valid snapshot never is.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// At most `max_bytes` from a position on, as FetchSnapshot asks for them: they may begin and end
-    /// within a batch. None at the end and after it.
+    /// Reads at most `max_bytes` from a position, ignoring batch boundaries, for FetchSnapshot. The
+    /// result is empty at or after the end.
     pub fn bytes(&self, position: u64, max_bytes: usize) -> Result<Bytes, LogError> {
         let mut bytes = Vec::new();
         let left = self.len.saturating_sub(position);
@@ -233,8 +234,8 @@ impl Snapshot {
         Ok(bytes.into())
     }
 
-    /// Whole batches from a position on, at which one begins: at least one, and more as long as they
-    /// stay within `max_bytes`. None at the end. The checksums are compared.
+    /// Reads and verifies complete batches from a batch boundary: up to `max_bytes`, but at least
+    /// one batch. The result is empty at the end.
     pub fn batches(&self, position: u64, max_bytes: usize) -> Result<Bytes, LogError> {
         let mut scanner = self.scanner(position);
         loop {
@@ -265,7 +266,7 @@ impl Snapshot {
         )
     }
 
-    /// Where the next batch ends, if there is one.
+    /// Verifies the next batch, if any, and returns its end position.
     fn step(&self, scanner: &mut Scanner) -> Result<Option<u64>, LogError> {
         let position = scanner.position();
         let step = scanner.step_verified();

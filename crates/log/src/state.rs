@@ -1,4 +1,4 @@
-//! The small files beside a log, and in the directory that logs are in.
+//! State files in partition directories and log directories.
 
 mod checkpoints;
 mod clean_shutdown;
@@ -17,10 +17,10 @@ pub use quorum_state::{QuorumState, Vote};
 use crate::error::LogError;
 use crate::storage::Dir;
 
-/// The most bytes that a small file may have.
+/// The maximum size of a state file.
 const MAX_LEN: usize = 1024 * 1024;
 
-/// The text of a small file, or `None` if it is not there.
+/// Reads a state file as text, or returns `None` if it does not exist.
 fn read(dir: &dyn Dir, name: &str) -> Result<Option<String>, LogError> {
     let bytes = dir.read_small(name, MAX_LEN);
     let bytes = bytes.map_err(LogError::io("read", dir.file(name)))?;
@@ -29,7 +29,7 @@ fn read(dir: &dyn Dir, name: &str) -> Result<Option<String>, LogError> {
     };
     match String::from_utf8(bytes) {
         Ok(text) => Ok(Some(text)),
-        Err(_) => Err(unreadable(dir, name, "it is not UTF-8 text".into())),
+        Err(_) => Err(unreadable(dir, name, "the file is not valid UTF-8".into())),
     }
 }
 

@@ -1,3 +1,5 @@
+//! The file system abstraction.
+
 use std::fmt;
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
@@ -10,66 +12,67 @@ mod os;
 pub(crate) use descriptors::with_descriptor;
 pub use os::OsDir;
 
-/// A directory, as far as this crate needs one: the real one is [`OsDir`], tests have one that
-/// fails and crashes on demand.
+/// The directory operations that this crate needs. [`OsDir`] is the real implementation; tests use
+/// one that injects faults and crashes.
 pub trait Dir: fmt::Debug + Send + Sync {
-    /// Where it is, for messages.
+    /// The directory path, for error messages.
     fn path(&self) -> &Path;
 
     /// Opens a file for reading and writing.
     fn open(&self, name: &str, mode: OpenMode) -> io::Result<Arc<dyn File>>;
 
-    /// The names of the files in it, in no order.
+    /// Lists the file names in arbitrary order.
     fn names(&self) -> io::Result<Vec<String>>;
 
-    /// Renames a file over another, if there is one.
+    /// Renames a file, replacing any existing target.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
 
     /// Removes a file.
     fn remove(&self, name: &str) -> io::Result<()>;
 
-    /// Makes its names durable: files that were created, renamed or removed.
+    /// Fsyncs the directory, making file creation, renaming and deletion durable.
     fn sync(&self) -> io::Result<()>;
 }
 
 /// How to open a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpenMode {
-    /// It has to be there.
+    /// The file must exist.
     Existing,
-    /// It is made if it is not there.
+    /// Create the file if it is missing.
     Create,
-    /// It is empty afterwards.
+    /// Create the file or truncate it to zero length.
     Empty,
 }
 
-/// An open file. Reads and writes say where, so that one handle serves many threads.
+/// An open file. Reads and writes are positional, so threads can share one handle.
 pub trait File: fmt::Debug + Send + Sync {
     /// Its length in bytes.
     fn size(&self) -> io::Result<u64>;
 
-    /// When its bytes last changed, in milliseconds since 1970.
+    /// The modification time, in milliseconds since the Unix epoch.
     fn modified_ms(&self) -> io::Result<i64>;
 
-    /// Appends at most `max` bytes from position `at` to `buf`, and says how many; none at the end.
+    /// Appends at most `max` bytes from position `at` to `buf`. Returns the number read, or 0 at
+    /// end of file.
     fn read_at(&self, buf: &mut Vec<u8>, max: usize, at: u64) -> io::Result<usize>;
 
-    /// Writes bytes at position `at`, and says how many; perhaps not all.
+    /// Writes at position `at` and returns the number of bytes written. The write may be partial.
     fn write_at(&self, bytes: &[IoSlice<'_>], at: u64) -> io::Result<usize>;
 
-    /// Cuts it off at a length, or fills it up with zeros.
+    /// Truncates the file or extends it with zeros.
     fn set_size(&self, len: u64) -> io::Result<()>;
 
-    /// Makes its bytes and its length durable.
+    /// Fsyncs the file's data and size.
     fn sync(&self) -> io::Result<()>;
 
-    /// Whether the system can send its bytes to a socket by itself.
+    /// Whether [`File::send_at`] is supported.
     fn can_send(&self) -> bool {
         false
     }
 
-    /// Has the system send at most `max` bytes from position `at` to a socket, and says how many; none
-    /// at the end. They are not copied into the process.
+    /// Sends at most `max` bytes from position `at` to a socket without copying them to user space.
+    /// Returns the number sent, or 0 at end of file.
     fn send_at(&self, _socket: BorrowedFd<'_>, _max: usize, _at: u64) -> io::Result<usize> {
         Err(io::ErrorKind::Unsupported.into())
     }
@@ -92,7 +95,7 @@ impl dyn File + '_ {
 
     /// Writes all bytes at position `at`.
     pub fn write_all(&self, mut slices: &mut [IoSlice<'_>], mut at: u64) -> io::Result<()> {
-        /// How many slices one call takes on Linux.
+        /// Linux's `IOV_MAX`.
         const MAX_SLICES: usize = 1024;
         IoSlice::advance_slices(&mut slices, 0);
         while !slices.is_empty() {
@@ -111,13 +114,12 @@ impl dyn File + '_ {
 }
 
 impl dyn Dir + '_ {
-    /// The path of a file in it, for messages.
+    /// The path of a file in this directory, for error messages.
     pub fn file(&self, name: &str) -> PathBuf {
         self.path().join(name)
     }
 
-    /// The bytes of a small file, or `None` if there is no such file. One of more than `max` bytes
-    /// is an error.
+    /// Reads a whole file, or returns `None` if it does not exist. Fails if it exceeds `max` bytes.
     pub fn read_small(&self, name: &str, max: usize) -> io::Result<Option<Vec<u8>>> {
         let file = match self.open(name, OpenMode::Existing) {
             Ok(file) => file,
@@ -127,13 +129,13 @@ impl dyn Dir + '_ {
         let mut bytes = Vec::new();
         file.read_full(&mut bytes, max + 1, 0)?;
         if bytes.len() > max {
-            let text = format!("it has more than {max} bytes, which no such file should have");
+            let text = format!("the file exceeds the size limit of {max} bytes");
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
         Ok(Some(bytes))
     }
 
-    /// Replaces a small file as a whole: after a crash it has its old bytes or these.
+    /// Atomically replaces a file: after a crash it has either the old or the new contents.
     pub fn replace(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
         let temporary = format!("{name}.tmp");
         let file = self.open(&temporary, OpenMode::Empty)?;
@@ -144,7 +146,7 @@ impl dyn Dir + '_ {
         self.sync()
     }
 
-    /// Removes a file, if it is there.
+    /// Deletes a file if it exists.
     pub fn remove_if_there(&self, name: &str) -> io::Result<()> {
         match self.remove(name) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),

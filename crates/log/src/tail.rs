@@ -1,18 +1,17 @@
-//! Is it the torn end of what was written last, or was something good destroyed?
+//! Distinguishes a torn write from corruption.
 //!
-//! After a crash the end of a log may be anything: bytes that were written but not flushed are
-//! there, or not, or are there in part. The file may be too short. Where a later page reached the
-//! disk and an earlier one did not, there are zeros between. All of that is cut off, since nobody
-//! was promised that it stays.
+//! After a crash, unflushed bytes may be present, missing or partly present. The file may be too
+//! short, or contain zeros where a later page reached the disk before an earlier one. Recovery
+//! truncates such a tail, because its durability was never guaranteed.
 //!
-//! A bit that flipped, or a block that was overwritten, must not be taken for that: cutting there
-//! would lose records that were promised to stay. Two things tell the one from the other:
+//! Truncating at a flipped bit or an overwritten block would lose durable records. Two rules
+//! separate the cases:
 //!
-//! - Where no whole batch follows, there is nothing to lose behind the damage: a torn end.
-//! - Where one follows, it is a torn end only if the damage has the shape that a crash leaves: a
-//!   sector of the disk that was never written, and reads as zeros.
+//! - If no valid batch follows the damage, it is a torn write.
+//! - If a valid batch follows, it is a torn write only if the damage includes an unwritten disk
+//!   sector, which reads as zeros.
 //!
-//! What the caller knows to be flushed is never cut.
+//! Data before the recovery point is never truncated.
 
 use std::io;
 use std::sync::Arc;
@@ -25,14 +24,14 @@ use crate::scan::{Rules, Scanner, Step};
 use crate::segment::SCAN_WINDOW;
 use crate::storage::File;
 
-/// What disks write at once. File systems write more, in multiples of it.
+/// The disk sector size. File systems write multiples of it.
 const SECTOR_LEN: u64 = 512;
-/// A batch's base offset, which it begins with.
+/// The size of the base offset, a batch's first field.
 const BASE_OFFSET_LEN: u64 = 8;
-/// A batch's base offset and length field: not all of these can be zero.
+/// The size of the base offset and length fields, which cannot both be zero.
 const FRAME_LEN: u64 = 12;
 
-/// What shows that a bad batch is no torn end, if anything does.
+/// Returns evidence, if any, that an invalid batch is not a torn write.
 ///
 /// The batch is at position `bad` of a file of `len` bytes, where the offset `next` is expected.
 pub(crate) fn not_torn(
@@ -64,7 +63,7 @@ pub(crate) fn not_torn(
     Ok((!is_torn).then_some(follows))
 }
 
-/// Looks for a whole batch after a bad one: its position and base offset.
+/// Returns the position and base offset of the next valid batch after an invalid one.
 fn next_whole_batch(
     file: &Arc<dyn File>,
     bad: u64,
@@ -72,7 +71,7 @@ fn next_whole_batch(
     rules: Rules,
     next: Offset,
 ) -> io::Result<Option<(u64, Offset)>> {
-    // A batch that was skipped is a gap.
+    // Skipping the invalid batch leaves an offset gap.
     let rules = Rules {
         contiguous: false,
         ..rules
@@ -112,8 +111,8 @@ fn has_hole(file: &Arc<dyn File>, start: u64, end: u64, damage: Damage) -> io::R
         }
         let len = sector_end - at;
         let is_zero = bytes.bytes(at, len as usize)?.iter().all(|&byte| byte == 0);
-        // A few zeros at the start of a batch are the upper half of its base offset; where they
-        // are more than that, the base offset is not the one that comes next.
+        // A few leading zeros may just be the high bytes of the base offset. If more was zeroed,
+        // the base offset check has failed.
         let may_be_written = len < FRAME_LEN && !matches!(damage, Damage::BaseOffset { .. });
         if is_zero && !may_be_written {
             return Ok(true);

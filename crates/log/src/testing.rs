@@ -1,5 +1,5 @@
-//! A disk in memory, for tests: it fails when it is told to, and forgets on a crash what was not
-//! flushed, or only a part of that.
+//! An in-memory file system for tests, with fault injection and crashes that lose some or all
+//! unflushed data.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::storage::{Dir, File, OpenMode};
 
-/// What disks write at once, in bytes.
+/// The disk sector size in bytes.
 const SECTOR_LEN: usize = 512;
 
 /// A directory in memory.
@@ -26,7 +26,7 @@ struct Disk {
     durable_names: BTreeMap<String, usize>,
     files: Vec<Contents>,
     fault: Option<Fault>,
-    /// Handles of before a crash are of no use after it.
+    /// The crash count, which invalidates handles opened before a crash.
     crashes: u64,
 }
 
@@ -37,21 +37,21 @@ struct Contents {
     durable: Vec<u8>,
 }
 
-/// What goes wrong, once, after some operations of its kind went well.
+/// A one-time injected fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fault {
-    /// What is to fail.
+    /// The kind of operation that fails.
     pub operation: Operation,
-    /// How many such operations go well before.
+    /// The number of such operations that succeed first.
     pub after: usize,
     /// The error: such as `StorageFull`, or `Other` for an I/O error.
     pub error: io::ErrorKind,
 }
 
-/// Something that can fail.
+/// A kind of file system operation that can fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// A write, of which the first half is done.
+    /// A write. The first half of the data is written before it fails.
     Write,
     /// A change of a file's length.
     SetSize,
@@ -61,23 +61,23 @@ pub enum Operation {
     SyncDir,
     /// A read.
     Read,
-    /// An opened, made, renamed or removed file.
+    /// Opening, creating, renaming or deleting a file.
     Name,
 }
 
-/// How much of what was not flushed a crash leaves.
+/// How much unflushed data survives a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Crash {
-    /// All of it: the process was killed, the machine runs on.
+    /// All of it, as when only the process is killed.
     Process,
-    /// Nothing.
+    /// None of it.
     Lose,
-    /// Some of it: each sector of 512 bytes, each length and each name as `random` decides.
+    /// A random subset of the 512-byte sectors, file sizes and directory entries.
     Random,
 }
 
 impl fmt::Debug for MemDir {
-    /// The names alone: the bytes are long.
+    /// Prints only the file names, because the contents are large.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list().entries(self.disk().names.keys()).finish()
     }
@@ -97,12 +97,12 @@ impl MemDir {
         self.disk.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lets an operation fail.
+    /// Injects a fault.
     pub fn fail(&self, fault: Fault) {
         self.disk().fault = Some(fault);
     }
 
-    /// Whether the fault that was set has yet to come.
+    /// Whether the injected fault has not fired yet.
     pub fn fault_is_pending(&self) -> bool {
         self.disk().fault.is_some()
     }
@@ -114,7 +114,7 @@ impl MemDir {
         Some(disk.files[place].bytes.clone())
     }
 
-    /// Makes a file with these bytes, which survive a crash.
+    /// Creates a durable file with these contents.
     pub fn put(&self, name: &str, bytes: &[u8]) {
         let mut disk = self.disk();
         let place = disk.files.len();
@@ -126,7 +126,7 @@ impl MemDir {
         disk.durable_names.insert(name.to_owned(), place);
     }
 
-    /// Crashes. Open files are of no use afterwards. `random` gives numbers below its argument.
+    /// Simulates a crash, which invalidates open files. `random(n)` must return a number below `n`.
     pub fn crash(&self, crash: Crash, mut random: impl FnMut(usize) -> usize) {
         let mut guard = self.disk();
         let disk = &mut *guard;
@@ -165,7 +165,7 @@ impl MemDir {
 }
 
 impl Contents {
-    /// Keeps a part of what was not flushed.
+    /// Keeps a random part of the unflushed data.
     fn tear(&mut self, random: &mut impl FnMut(usize) -> usize) {
         let (shorter, longer) = match self.bytes.len() < self.durable.len() {
             true => (self.bytes.len(), self.durable.len()),
@@ -317,7 +317,7 @@ impl File for MemFile {
         self.with(Operation::Read, |file, outcome| {
             outcome?;
             let rest = file.bytes.get(at as usize..).unwrap_or_default();
-            // Short, as reads may be.
+            // Simulate a short read.
             let len = rest.len().min(max);
             let len = if len > 1 { len - len / 3 } else { len };
             buf.extend_from_slice(&rest[..len]);
@@ -331,7 +331,7 @@ impl File for MemFile {
                 .iter()
                 .flat_map(|slice| slice.iter().copied())
                 .collect();
-            // Short, as writes may be.
+            // Simulate a short write.
             let len = if all.len() > 1 {
                 all.len() - all.len() / 3
             } else {

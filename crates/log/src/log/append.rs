@@ -1,3 +1,5 @@
+//! Appends and segment rolling.
+
 use bytes::Bytes;
 use klamm_protocol::records::{
     Batch, BatchHeader, Batches, NO_TIMESTAMP, RecordBatch, Stamp, TimestampType,
@@ -11,18 +13,18 @@ use crate::names::Kind;
 use crate::scan::Rules;
 use crate::segment::Active;
 
-/// What was appended.
+/// The offset range and size of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Appended {
     /// The first record's offset.
     pub first: Offset,
     /// The last record's offset.
     pub last: Offset,
-    /// Bytes of all batches.
+    /// The total size of the batches in bytes.
     pub len: u64,
 }
 
-/// A batch to append: its header as it will be, and its bytes.
+/// A batch to append, with its final header.
 struct Incoming {
     header: BatchHeader,
     parts: [Bytes; 2],
@@ -30,13 +32,12 @@ struct Incoming {
 }
 
 impl Log {
-    /// Appends batches as they are, with the offsets and leader epochs that they have: what a follower
-    /// does, and who writes batches itself.
+    /// Appends batches with their existing offsets and leader epochs. Used by followers and by
+    /// callers that build their own batches.
     ///
-    /// They are not durable before [`Log::flush`]. With an error none of them is in the log, unless
-    /// the error says that it is about the disk: then the log ends with those that were written.
-    /// `now_ms` is the time in milliseconds since 1970; it counts for `segment.ms` where batches have
-    /// no timestamps.
+    /// The batches are durable only after [`Log::flush`]. On a validation error nothing is
+    /// appended; on an I/O error the batches already written remain. `now_ms` is the Unix time in
+    /// milliseconds, used for `segment.ms` if batches have no timestamps.
     pub fn append(&mut self, records: Bytes, now_ms: i64) -> Result<Option<Appended>, LogError> {
         self.check()?;
         let mut incoming = Vec::new();
@@ -52,10 +53,10 @@ impl Log {
         self.append_all(incoming, now_ms)
     }
 
-    /// Appends batches with the next offsets, and the epoch of the leader that this replica is.
+    /// Appends batches as the leader, assigning their offsets and leader epoch.
     ///
-    /// `append_time` is the timestamp that all records get, where `message.timestamp.type` says so.
-    /// The bytes of the records are not copied.
+    /// `append_time` is the timestamp for all records if `message.timestamp.type` is
+    /// `LogAppendTime`. Record data is not copied.
     pub fn append_assigning(
         &mut self,
         records: Bytes,
@@ -142,7 +143,7 @@ impl Log {
         Ok(Some(appended))
     }
 
-    /// How many batches go into the segment before there has to be another one.
+    /// The number of batches that fit in the active segment before it must roll.
     fn fitting(&self, batches: &[Incoming], now_ms: i64) -> usize {
         let Active { segment, .. } = self.active;
         let mut len = segment.len;
@@ -194,7 +195,7 @@ impl Log {
             .file(segment.base, Kind::Log)
             .and_then(|file| file.write_all(&mut slices(&parts), segment.len));
         if let Err(e) = written {
-            return Err(self.take_back(e));
+            return Err(self.roll_back(e));
         }
         for batch in batches {
             self.active.add(&batch.header, batch.len);
@@ -208,12 +209,12 @@ impl Log {
             let written = self.write_first_epochs();
             self.or_failed(written)?;
         }
-        let stored = self.active.store_many(&self.files);
+        let stored = self.active.store_if_full(&self.files);
         self.or_failed(stored)
     }
 
-    /// Writes down the epochs of the first batches, which are there: whoever finds the file and no batch
-    /// knows that some were lost. Without the file all batches are read when the log is opened.
+    /// Writes the leader epoch checkpoint after the first batches, so that a checkpoint without
+    /// batches proves data loss. If the checkpoint is missing, opening the log scans all batches.
     fn write_first_epochs(&self) -> Result<(), LogError> {
         if self.options.refuse_emptied {
             self.unflushed()?.flush()?;
@@ -221,9 +222,9 @@ impl Log {
         self.write_epochs()
     }
 
-    /// Removes what a failed write has left, so that the log is as before, on the disk as well:
-    /// else it could turn up after a crash, behind what is written there next.
-    fn take_back(&mut self, error: std::io::Error) -> LogError {
+    /// Durably rolls back a failed write. Otherwise its bytes could reappear after a crash,
+    /// following the next write.
+    fn roll_back(&mut self, error: std::io::Error) -> LogError {
         let segment = self.active.segment;
         let undone = self.files.file(segment.base, Kind::Log).and_then(|file| {
             file.set_size(segment.len)?;
@@ -271,7 +272,7 @@ fn roll(
     Active::create(files, base, active.interval())
 }
 
-/// Takes the batches apart, and checks their CRCs.
+/// Splits the data into batches and verifies their CRCs.
 fn whole_batches(records: Bytes) -> Result<Vec<RecordBatch>, LogError> {
     let len = records.len();
     let mut batches = Batches::new(records);

@@ -1,33 +1,35 @@
+//! Flushing and clean shutdown.
+
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use klamm_protocol::Offset;
 
 use super::Log;
-use super::slice::{Part, Place};
+use super::slice::{LogPosition, LogPrefix};
 use crate::error::LogError;
 use crate::names::Kind;
 use crate::storage::File;
 
-/// What is to be flushed.
+/// A pending flush, which can run without a lock on the log.
 #[derive(Debug)]
 #[must_use = "nothing is durable before `flush`"]
 pub struct Unflushed {
     file: Option<Arc<dyn File>>,
     path: PathBuf,
     end: Offset,
-    log: Part,
+    log: LogPrefix,
 }
 
-/// What was flushed, for [`Log::note_flushed`].
+/// A completed flush, to pass to [`Log::note_flushed`].
 #[derive(Debug)]
 pub struct Flushed {
     end: Offset,
-    log: Part,
+    log: LogPrefix,
 }
 
 impl Unflushed {
-    /// Makes it durable.
+    /// Fsyncs the segment file.
     pub fn flush(self) -> Result<Flushed, LogError> {
         if let Some(file) = self.file {
             file.sync().map_err(LogError::io("flush", self.path))?;
@@ -38,19 +40,19 @@ impl Unflushed {
 }
 
 impl Log {
-    /// Makes everything that was appended durable: the offset that it reaches to.
+    /// Fsyncs all appended batches and returns the flushed offset.
     pub fn flush(&mut self) -> Result<Offset, LogError> {
         self.check()?;
         let flushed = self.unflushed().and_then(Unflushed::flush);
         self.note_flushed(flushed)
     }
 
-    /// What is to be flushed, for doing it without a lock on the log: hand the outcome of
+    /// Prepares a flush that runs without a lock on the log. Pass the result of
     /// [`Unflushed::flush`] to [`Log::note_flushed`].
     pub fn unflushed(&self) -> Result<Unflushed, LogError> {
         let segment = self.active.segment;
         let path = segment.path(&self.files);
-        // Whatever closes a segment flushes it.
+        // Closed segments are always flushed already.
         let file = match self.flushed < self.end {
             true => {
                 let file = self.files.file(segment.base, Kind::Log);
@@ -63,27 +65,27 @@ impl Log {
             file,
             path,
             end: self.end,
-            log: self.cuts.part(Place::END),
+            log: self.truncations.part(LogPosition::END),
         })
     }
 
-    /// Takes note of what a flush came to. If it failed, the log is out of use.
+    /// Records the result of a flush. An error marks the log as failed.
     pub fn note_flushed(&mut self, flushed: Result<Flushed, LogError>) -> Result<Offset, LogError> {
         let Flushed { end, log } = self.or_failed(flushed)?;
-        // What was written behind a cut was not flushed with what had been there.
-        if !log.is_cut() {
+        // The flush does not cover data written after a truncation.
+        if !log.is_truncated() {
             self.flushed = self.flushed.max(end);
         }
         Ok(self.flushed)
     }
 
-    /// Makes everything durable, and finishes the indexes: what is to be done before a log that is
-    /// closed is called clean.
+    /// Flushes the log and finalizes its indexes. Required for a clean shutdown.
     pub fn close(mut self) -> Result<Offset, LogError> {
         self.finish()
     }
 
-    /// As [`Log::close`], where others still read. Nothing may be appended any more.
+    /// Like [`Log::close`], for a log that still has readers. The caller must not append
+    /// afterwards.
     pub fn finish(&mut self) -> Result<Offset, LogError> {
         self.check()?;
         let finished = self.active.finish(&self.files, self.flushed >= self.end);

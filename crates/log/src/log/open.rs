@@ -1,3 +1,5 @@
+//! Log loading and crash recovery.
+
 mod batches;
 
 use std::path::PathBuf;
@@ -5,8 +7,8 @@ use std::sync::{Arc, Mutex};
 
 use klamm_protocol::{EpochEntry, LeaderEpoch, LeaderEpochs, Offset};
 
-use super::files_there::find_segments;
-use super::slice::Cuts;
+use super::discovery::find_segments;
+use super::slice::Truncations;
 use super::{EPOCHS_FILE, Log};
 use crate::checkpoint;
 use crate::error::{After, Damage, LogError};
@@ -18,19 +20,19 @@ use crate::segment::{Active, Segment};
 use crate::storage::Dir;
 use crate::tail;
 
-/// How much of a log is read when it is opened.
+/// How much of a log to verify when opening it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recover {
-    /// All of it: nothing is known.
+    /// The whole log, because there is no recovery point.
     All,
-    /// The segments that go on after this offset, which was flushed (the recovery point).
+    /// The segments that extend past this recovery point.
     From(Offset),
-    /// Only its end: it was closed cleanly, at this offset if that is known.
+    /// Only the tail, because the log was closed cleanly. Holds the log end offset, if known.
     Closed(Option<Offset>),
 }
 
 impl Recover {
-    /// Up to where everything was flushed, if that is known.
+    /// The flushed offset, if known.
     fn flushed(self) -> Option<Offset> {
         match self {
             Self::All => None,
@@ -40,60 +42,60 @@ impl Recover {
     }
 }
 
-/// What was found out, and done, when a log was opened.
+/// The result of log recovery.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovery {
-    /// What was cut off at the end.
+    /// The torn write that was truncated, if any.
     pub cut: Option<Cut>,
-    /// Where the log ends but for its last batch, if that comes after a gap and nothing tells that it
-    /// belongs there. Who can get it again had better cut it off.
+    /// The log end offset without the last batch, if that batch follows an offset gap and its base
+    /// offset cannot be verified. A replica that can fetch the batch again should truncate to this
+    /// offset.
     pub unsure_from: Option<Offset>,
-    /// Bytes of batches that were read and compared with their checksums.
+    /// The number of bytes whose checksums were verified.
     pub verified_bytes: u64,
-    /// Whether `leader-epoch-checkpoint` was missing or unreadable, and was made again.
+    /// Whether `leader-epoch-checkpoint` was missing or unreadable and was rebuilt.
     pub epochs_rebuilt: bool,
 }
 
-/// What was cut off at the end of a log, since the last one who wrote did not flush it.
+/// An unflushed, torn write that recovery truncated from the end of a log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "cut {bytes} bytes off the end of {} at byte {position}, offset {offset}: {damage}. They were \
+    "truncated {bytes} bytes from {} at byte {position}, offset {offset}: {damage}. They were \
      written shortly before a crash and not flushed",
     file.display()
 )]
 pub struct Cut {
     /// The segment's file.
     pub file: PathBuf,
-    /// Its new length.
+    /// The file size after truncation.
     pub position: u64,
-    /// How many bytes were after that.
+    /// The number of bytes truncated.
     pub bytes: u64,
-    /// The offset that the next record gets.
+    /// The new log end offset.
     pub offset: Offset,
-    /// What is wrong with the first batch that was cut off.
+    /// The defect in the first truncated batch.
     pub damage: Damage,
 }
 
 impl Log {
-    /// Opens the log in a directory, or begins one at offset `start` where there is none.
+    /// Opens the log in a directory, or creates an empty log at offset `start`.
     ///
-    /// `start` is the first offset that may be read, as far as the caller knows it from
-    /// `log-start-offset-checkpoint`; records before the first segment are gone in any case.
+    /// `start` is the log start offset from `log-start-offset-checkpoint`. The log never starts
+    /// before its first segment.
     ///
-    /// After a crash it cuts off a torn end, which [`Recovery::cut`] tells. Damage before the end is
-    /// [`LogError::Corrupt`], and nothing is changed. A message in format v0 or v1 is
-    /// [`LogError::Unreadable`].
+    /// A torn write at the end is truncated and reported in [`Recovery::cut`]. Earlier corruption
+    /// fails with [`LogError::Corrupt`] and changes nothing. A message in format v0 or v1 fails
+    /// with [`LogError::Unreadable`].
     ///
-    /// A batch's CRC does not cover its base offset and its leader epoch. They are compared with the
-    /// batches around, with `leader-epoch-checkpoint`, and with where the log is known to have ended.
-    /// Where all of these go with a wrong one nothing on the disk tells, and it is believed:
+    /// A batch's CRC does not cover its base offset and leader epoch. These are checked against
+    /// adjacent batches, `leader-epoch-checkpoint` and the recovery point. Two kinds of corruption
+    /// remain undetectable:
     ///
-    /// - a larger base offset of the log's last batch, where there may be gaps
-    ///   ([`LogOptions::contiguous`]) and the batch was not known to be flushed:
-    ///   [`Recovery::unsure_from`] is there then;
-    /// - another leader epoch of the first batch of an epoch, if it is not before that of the batch
-    ///   before, nor after that of the batch that follows. Without `leader-epoch-checkpoint` that holds
-    ///   for every batch.
+    /// - An increased base offset in the last batch, if the log allows gaps
+    ///   ([`LogOptions::contiguous`]) and the batch is not known to be flushed.
+    ///   [`Recovery::unsure_from`] is set in this case.
+    /// - A changed leader epoch in the first batch of an epoch, if it stays between the epochs of
+    ///   the adjacent batches. Without `leader-epoch-checkpoint` this applies to every batch.
     pub fn open(
         dir: Arc<dyn Dir>,
         open_files: Arc<OpenFiles>,
@@ -150,7 +152,7 @@ impl Log {
             opening.closed(*segment, next.base)?;
         }
         let active = match made {
-            // There is nothing to recover, which would be flushed.
+            // Skip recovery, and its flush, for a new segment.
             Some(made) => made,
             None => opening.last(last)?,
         };
@@ -176,13 +178,13 @@ impl Log {
             non_transactional_from: end,
             failed: false,
             repairs: Mutex::new(()),
-            cuts: Cuts::default(),
+            truncations: Truncations::default(),
             epochs,
         };
         if log.epochs != known || recovery.epochs_rebuilt {
             log.write_epochs()?;
         }
-        // A crash, or a torn end, may have left some that tell of records that are gone.
+        // After a crash, producer snapshots may cover records that no longer exist.
         log.retain_producer_snapshots(|at| at <= end)?;
         Ok((log, recovery))
     }
@@ -200,11 +202,11 @@ fn read_epochs(dir: &dyn Dir) -> Result<Option<LeaderEpochs>, LogError> {
     Ok((!entries.is_empty()).then(|| LeaderEpochs::from_entries(entries)))
 }
 
-/// The last leader epoch of a log without a batch, if there was one of it that was not removed on
-/// purpose: with a snapshot that has what is before an offset, the epoch of that offset is kept.
+/// Returns the last leader epoch of an empty log if it indicates data loss. An epoch that starts at
+/// or before `known_to` does not: it is retained when a snapshot replaces the earlier records.
 ///
-/// Apache Kafka writes down an epoch before its first batch. A new controller of its own that is killed
-/// in between looks the same, and is formatted once more: nobody could tell it from one that lost all.
+/// Apache Kafka checkpoints an epoch before writing its first batch. A new Apache Kafka controller
+/// killed between the two is indistinguishable from one that lost its log, and must be reformatted.
 fn lost(epochs: &LeaderEpochs, known_to: Option<Offset>) -> Option<EpochEntry> {
     let last = epochs.entries().last().copied()?;
     known_to.is_none_or(|to| last.start > to).then_some(last)
@@ -214,12 +216,12 @@ struct Opening {
     files: LogFiles,
     options: LogOptions,
     recover: Recover,
-    /// The recovery point, if there is one: the log was begun before it was written.
+    /// The recovery point, if any. Its presence implies that the log already existed.
     known_to: Option<Offset>,
     /// Whether there are segments before the last.
     has_closed: bool,
     recovery: Recovery,
-    /// As in the file.
+    /// The epochs read from the checkpoint file.
     known: LeaderEpochs,
     epochs: LeaderEpochs,
     /// The offset that comes next, and the newest epoch so far.
@@ -235,7 +237,7 @@ impl Opening {
         }
     }
 
-    /// A segment that is not the last: every byte of it has to be good.
+    /// Recovers a closed segment, which must be entirely valid.
     fn closed(&mut self, segment: Segment, next: Offset) -> Result<(), LogError> {
         let is_flushed = match self.recover {
             Recover::All => false,
@@ -246,7 +248,7 @@ impl Opening {
             self.next = next;
             return Ok(());
         }
-        // Compaction, which leaves the last segment alone, may have left a gap anywhere in it.
+        // Compaction may have left offset gaps in any segment except the last.
         let (mut scanned, end) = self.scan(segment, None, None)?;
         let gap = self.next > next || self.options.contiguous && self.next < next;
         let damage = end.damage.or(gap.then_some(Damage::BaseOffset {
@@ -257,12 +259,12 @@ impl Opening {
             return Err(self.corrupt(segment, end.position, damage, After::Segment(next)));
         }
         self.next = next;
-        // Who wrote it was killed, perhaps, and had not flushed it.
+        // The previous process may have been killed before it flushed the file.
         scanned.sync(&self.files)?;
         scanned.replace_indexes(&self.files)
     }
 
-    /// The segment that is written next.
+    /// Recovers the active segment.
     fn last(&mut self, segment: Segment) -> Result<Active, LogError> {
         if let Recover::Closed(_) = self.recover
             && let Some(active) = self.clean_end(segment)?
@@ -273,7 +275,7 @@ impl Opening {
         if let Some(damage) = end.damage {
             self.cut(segment, end.position, damage)?;
         }
-        // A broker has thousands of logs, most of them idle: what is durable is not flushed again.
+        // Avoid redundant fsyncs: a broker has thousands of logs, most of them idle.
         let is_flushed = |to: Offset| self.known_to.is_some_and(|point| to <= point);
         self.recovery.unsure_from = end.after_gap.filter(|_| !is_flushed(self.next));
         if scanned.end() > 0 && !is_flushed(self.next) {
@@ -288,8 +290,7 @@ impl Opening {
             dir.sync()
                 .map_err(LogError::io("flush", dir.path().to_owned()))?;
         }
-        // Where all of them are read again anyway, old files are of no use; neither are durable ones,
-        // before the segment is closed.
+        // The scan rebuilt the indexes. They need not be durable until the segment is closed.
         for index in [&mut scanned.offsets, &mut scanned.times] {
             let rewritten = index.rewrite(&self.files);
             rewritten.map_err(LogError::io("write", self.files.dir.path().to_owned()))?;
@@ -297,7 +298,8 @@ impl Opening {
         Ok(scanned)
     }
 
-    /// The end of a segment that was closed cleanly, by its indexes; `None` if that does not work out.
+    /// Finds the end of a cleanly closed segment from its indexes. Returns `None` if a full scan is
+    /// needed.
     fn clean_end(&mut self, segment: Segment) -> Result<Option<Active>, LogError> {
         let interval = self.options.index_interval_bytes.into();
         let loaded = Active::load(&self.files, segment, interval);
@@ -314,9 +316,10 @@ impl Opening {
         }
         let (next, epochs) = (self.next, self.epochs.clone());
         let (active, end) = self.scan(segment, Some(active), None)?;
-        // Few batches were read, and they are at odds with what else is known: the others tell more.
-        let is_at_odds = self.known_to.is_some_and(|end| end != self.next) || self.epochs != epochs;
-        if end.damage.is_some() || is_at_odds {
+        // Fall back to a full scan if the tail contradicts the checkpoints.
+        let is_inconsistent =
+            self.known_to.is_some_and(|end| end != self.next) || self.epochs != epochs;
+        if end.damage.is_some() || is_inconsistent {
             (self.next, self.epochs) = (next, epochs);
             self.epoch = LeaderEpoch(-1);
             return Ok(None);
@@ -324,7 +327,7 @@ impl Opening {
         Ok(Some(active))
     }
 
-    /// Cuts off the end of the last segment, unless that would lose what was flushed.
+    /// Truncates the last segment, unless that would lose flushed records.
     fn cut(&mut self, segment: Segment, position: u64, damage: Damage) -> Result<(), LogError> {
         if let Some(point) = self.known_to
             && self.next < point

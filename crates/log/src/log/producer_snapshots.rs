@@ -1,3 +1,5 @@
+//! Producer state snapshot files.
+
 use bytes::Bytes;
 use klamm_protocol::Offset;
 
@@ -5,13 +7,13 @@ use super::Log;
 use crate::error::LogError;
 use crate::names::Kind;
 
-/// The most bytes that a snapshot of producers may have: about 2.8 million producers.
+/// The maximum producer snapshot size: about 2.8 million producers.
 const MAX_LEN: usize = 128 * 1024 * 1024;
 
-/// Snapshots of what idempotent and transactional producers wrote last: `<offset>.snapshot`. What is
-/// in them is the caller's; the log only sees to it that none tells of records that are not there.
+/// Producer state snapshots (`<offset>.snapshot`). The log treats their contents as opaque and only
+/// ensures that none covers records past the log end offset.
 impl Log {
-    /// The offsets of the snapshots, in order. Each is of all records before its offset.
+    /// Lists the snapshot offsets in order. A snapshot covers all records before its offset.
     pub fn producer_snapshots(&self) -> Result<Vec<Offset>, LogError> {
         let dir = &self.files.dir;
         let names = dir
@@ -35,8 +37,7 @@ impl Log {
         Ok(read.map(Bytes::from))
     }
 
-    /// Writes a snapshot of all records before an offset, which the log has; durable when this
-    /// returns.
+    /// Durably writes a producer snapshot at `offset`, which must not exceed the log end offset.
     pub fn write_producer_snapshot(&self, offset: Offset, bytes: &[u8]) -> Result<(), LogError> {
         self.check()?;
         if offset > self.end {
@@ -52,7 +53,7 @@ impl Log {
         written.map_err(LogError::io("write", dir.file(&name)))
     }
 
-    /// Removes the snapshots for which `keep` does not hold: how many.
+    /// Deletes the snapshots that `keep` rejects and returns their number.
     pub fn retain_producer_snapshots(
         &self,
         keep: impl Fn(Offset) -> bool,

@@ -1,3 +1,5 @@
+//! Segment ranges that can be read without locking the log.
+
 use std::io;
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
@@ -22,84 +24,84 @@ pub struct Slice {
     pub(super) base_offset: Offset,
     /// False if the log knows, without reading them, that none of the batches is transactional.
     pub(super) may_be_transactional: bool,
-    /// The log up to its end.
-    pub(super) part: Part,
+    /// Detects a later truncation of the slice.
+    pub(super) part: LogPrefix,
 }
 
-/// A place in a log: a segment, and a byte of its file.
+/// A log position: a segment and a byte position in its file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place {
+pub(super) struct LogPosition {
     pub(super) base: Offset,
     pub(super) position: u64,
 }
 
-impl Place {
-    /// Behind everything.
+impl LogPosition {
+    /// A position after all others.
     pub(super) const END: Self = Self {
         base: Offset(i64::MAX),
         position: 0,
     };
 }
 
-/// Where a log is cut from now on: what was behind a cut may not be there any more, or be something
-/// else.
+/// The truncations of a log since a point in time. Bytes after a truncation point may be gone or
+/// overwritten.
 ///
-/// Each cut has the next ones behind it, so that whoever remembers a moment finds those that came
-/// later, on any thread and without a lock. Nothing is kept that nobody remembers.
+/// Each truncation links to the next, so any thread that holds a node sees later truncations
+/// without locking. Unreferenced nodes are freed.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Cuts(Arc<OnceLock<Cut>>);
+pub(super) struct Truncations(Arc<OnceLock<Truncation>>);
 
 #[derive(Debug)]
-struct Cut {
-    at: Place,
-    later: Cuts,
+struct Truncation {
+    at: LogPosition,
+    later: Truncations,
 }
 
-impl Cuts {
-    /// Takes note of a cut, before it is made.
-    pub(super) fn note(&mut self, at: Place) {
+impl Truncations {
+    /// Records a truncation. Call this before truncating the file.
+    pub(super) fn note(&mut self, at: LogPosition) {
         let later = Self::default();
-        let cut = Cut {
+        let cut = Truncation {
             at,
             later: later.clone(),
         };
         let noted = self.0.set(cut);
-        noted.expect("only the log notes cuts, and goes on behind each");
+        noted.expect("the log holds the tail of the truncation list");
         *self = later;
     }
 
-    /// What is before `end`, as it is now.
-    pub(super) fn part(&self, end: Place) -> Part {
-        Part {
+    /// Starts watching the log prefix before `end` for truncation.
+    pub(super) fn part(&self, end: LogPosition) -> LogPrefix {
+        LogPrefix {
             end,
-            cuts: self.clone(),
+            truncations: self.clone(),
         }
     }
 }
 
-/// The part of a log that is before a place, at a time.
+/// A log prefix as of a point in time.
 #[derive(Clone, Debug)]
-pub(super) struct Part {
-    end: Place,
-    cuts: Cuts,
+pub(super) struct LogPrefix {
+    end: LogPosition,
+    truncations: Truncations,
 }
 
-impl Part {
-    /// Whether something of it was cut off since.
-    pub(super) fn is_cut(&self) -> bool {
-        let mut cuts = &self.cuts;
-        while let Some(cut) = cuts.0.get() {
+impl LogPrefix {
+    /// Whether the prefix has since been truncated.
+    pub(super) fn is_truncated(&self) -> bool {
+        let mut truncations = &self.truncations;
+        while let Some(cut) = truncations.0.get() {
             if cut.at < self.end {
                 return true;
             }
-            cuts = &cut.later;
+            truncations = &cut.later;
         }
         false
     }
 }
 
 impl Slice {
-    pub(super) fn empty(dir: &Path, part: Part) -> Self {
+    pub(super) fn empty(dir: &Path, part: LogPrefix) -> Self {
         Self {
             file: None,
             path: dir.to_owned(),
@@ -111,12 +113,12 @@ impl Slice {
         }
     }
 
-    /// How many bytes there are.
+    /// The slice size in bytes.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether there are none.
+    /// Whether the slice is empty.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
@@ -136,7 +138,7 @@ impl Slice {
         let mut offset = self.base_offset;
         loop {
             match scanner.step().map_err(read_error)? {
-                _ if self.part.is_cut() => {
+                _ if self.part.is_truncated() => {
                     return Err(read_error(io::ErrorKind::UnexpectedEof.into()));
                 }
                 Step::Batch(found) if found.header.attributes.is_transactional() => {
@@ -159,27 +161,27 @@ impl Slice {
         }
     }
 
-    /// Whether [`Slice::send`] can be tried.
+    /// Whether [`Slice::send`] is supported.
     pub fn can_send(&self) -> bool {
         self.file.as_ref().is_some_and(|file| file.can_send())
     }
 
-    /// Has the system send bytes to a socket, from the one at `from` on: how many. None where they are
-    /// not there any more, since the log was truncated before their end: what was sent before is not to
-    /// be trusted either then. An error may be the socket's or the file's: [`Slice::read`] tells which.
+    /// Sends the slice from byte `from` to a socket with `sendfile`, and returns the number of
+    /// bytes sent. Returns 0 if the slice has been truncated, in which case bytes sent earlier may
+    /// be invalid too. Use [`Slice::read`] to distinguish a file error from a socket error.
     ///
-    /// A file that was deleted since is there still.
+    /// Deleting the segment does not invalidate the slice.
     pub fn send(&self, socket: BorrowedFd<'_>, from: usize) -> io::Result<usize> {
         let left = self.len.saturating_sub(from);
-        let (Some(file), false) = (&self.file, self.part.is_cut()) else {
+        let (Some(file), false) = (&self.file, self.part.is_truncated()) else {
             return Ok(0);
         };
         let sent = file.send_at(socket, left, self.position + from as u64)?;
-        // The log may have been written anew behind a cut.
-        Ok(if self.part.is_cut() { 0 } else { sent })
+        // The log may have been truncated and overwritten during the send.
+        Ok(if self.part.is_truncated() { 0 } else { sent })
     }
 
-    /// Reads at most `max` bytes, from the one at `from` on.
+    /// Reads at most `max` bytes, starting at byte `from` of the slice.
     pub fn read(&self, from: usize, max: usize) -> Result<Bytes, LogError> {
         let len = self.len.saturating_sub(from).min(max);
         let mut bytes = Vec::new();
@@ -187,8 +189,8 @@ impl Slice {
             let read = file.read_full(&mut bytes, len, self.position + from as u64);
             let error = LogError::io("read", self.path.clone());
             match read {
-                Ok(read) if read == len && !self.part.is_cut() => {}
-                // It was truncated since: what was there is not a part of the log any more.
+                Ok(read) if read == len && !self.part.is_truncated() => {}
+                // The slice has been truncated from the log.
                 Ok(_) => return Err(error(io::ErrorKind::UnexpectedEof.into())),
                 Err(e) => return Err(error(e)),
             }

@@ -1,3 +1,5 @@
+//! Retention and timestamp lookups.
+
 use klamm_protocol::records::{DecompressLimit, NO_TIMESTAMP, RecordBatch};
 use klamm_protocol::{LeaderEpoch, Offset};
 
@@ -8,29 +10,29 @@ use crate::names::Kind;
 use crate::scan::Step;
 use crate::segment::{SCAN_WINDOW, Segment};
 
-/// How long records are kept, as `retention.ms` and `retention.bytes` say.
+/// Retention limits: `retention.ms` and `retention.bytes`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Retention {
-    /// Segments go when their largest timestamp is older than this, in milliseconds.
+    /// A segment is deleted when its largest timestamp is more than this many milliseconds old.
     pub ms: Option<i64>,
-    /// The oldest segments go while the others have at least so many bytes.
+    /// The oldest segments are deleted as long as at least this many bytes remain.
     pub bytes: Option<u64>,
 }
 
-/// A record by its timestamp.
+/// The record found by a timestamp lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timestamped {
     /// Its offset.
     pub offset: Offset,
-    /// Its timestamp in milliseconds since 1970.
+    /// Its timestamp in milliseconds since the Unix epoch.
     pub timestamp: i64,
     /// The leader epoch of its batch.
     pub epoch: LeaderEpoch,
 }
 
 impl Log {
-    /// Removes the oldest segments that need not be kept: how many. Records from `up_to` on, the high
-    /// watermark, stay in any case.
+    /// Deletes the oldest segments that exceed the retention limits and returns their number.
+    /// Records at or after `up_to`, the high watermark, are always kept.
     pub fn retain(
         &mut self,
         retention: &Retention,
@@ -66,7 +68,7 @@ impl Log {
         self.delete_before(start)
     }
 
-    /// The largest timestamp in a segment, or when it was written, if its records have none.
+    /// A segment's largest timestamp, or its modification time if its records have none.
     fn latest_ms(&self, segment: Segment) -> Result<i64, LogError> {
         let latest = self.latest(segment)?;
         if latest > NO_TIMESTAMP {
@@ -87,7 +89,7 @@ impl Log {
         Ok(times.last().map_or(NO_TIMESTAMP, |last| last.key))
     }
 
-    /// The time index of a closed segment, made again if need be.
+    /// Loads the time index of a closed segment, rebuilding it if necessary.
     fn times(&self, segment: Segment) -> Result<Index, LogError> {
         let load = || {
             let loaded = Index::load(&self.files, Kind::TimeIndex, segment.base);
@@ -100,7 +102,7 @@ impl Log {
         Ok(load()?.unwrap_or_else(|| Index::empty(Kind::TimeIndex, segment.base)))
     }
 
-    /// The first record with a timestamp of at least `timestamp`, as ListOffsets asks for it.
+    /// Finds the first record with a timestamp of at least `timestamp`, for ListOffsets.
     pub fn find_timestamp(&self, timestamp: i64) -> Result<Option<Timestamped>, LogError> {
         for segment in self.all_segments() {
             if self.latest(segment)? < timestamp {
@@ -113,7 +115,7 @@ impl Log {
         Ok(None)
     }
 
-    /// The record with the largest timestamp, and the first of several (KIP-734).
+    /// Finds the first record with the largest timestamp (KIP-734).
     pub fn find_latest_timestamp(&self) -> Result<Option<Timestamped>, LogError> {
         let mut latest = NO_TIMESTAMP;
         for segment in self.all_segments() {
@@ -130,7 +132,7 @@ impl Log {
         segment: Segment,
         timestamp: i64,
     ) -> Result<Option<Timestamped>, LogError> {
-        // No batch up to the one that an earlier timestamp's entry names has a later one.
+        // Batches up to the last index entry with a smaller timestamp cannot match.
         let before = match segment.base == self.active.segment.base {
             true => self
                 .active

@@ -1,20 +1,22 @@
+//! Log truncation and prefix deletion.
+
 use klamm_protocol::Offset;
 
-use super::{Log, Place};
+use super::{Log, LogPosition};
 use crate::error::LogError;
 use crate::names::Kind;
 use crate::segment::{Active, Segment};
 
 impl Log {
-    /// Removes all batches with offsets from `offset` on: the new end. It is less than `offset` where
-    /// that is within a batch, or in a gap between two. Leader epochs that begin there or later go,
-    /// too, also where no batch does.
+    /// Removes all batches with offsets at or after `offset` and returns the new log end offset,
+    /// which is lower if `offset` is inside a batch or a gap. Also removes the leader epochs that
+    /// start there or later, even if no batch is removed.
     ///
-    /// It is durable when this returns: what was removed must not come back after a crash.
+    /// The truncation is durable on return, so removed records cannot reappear after a crash.
     pub fn truncate_to(&mut self, offset: Offset) -> Result<Offset, LogError> {
         self.check()?;
         if offset >= self.end {
-            // A leader that has written nothing has begun an epoch at the end all the same.
+            // A leader that wrote nothing has still started an epoch at the log end offset.
             let cut = self.truncate_epochs();
             self.or_failed(cut)?;
             return Ok(self.end);
@@ -29,14 +31,14 @@ impl Log {
     }
 
     fn truncate(&mut self, offset: Offset) -> Result<(), LogError> {
-        // What is known of producers must not outlive the records that it was learnt from.
+        // Producer snapshots must not outlive the records they cover.
         self.retain_producer_snapshots(|at| at <= offset)?;
-        // Later segments first: whatever a crash leaves has no gap.
+        // Delete the newest segments first, so that a crash leaves no gap.
         while self.active.segment.base >= offset
             && let Some(before) = self.closed.pop()
         {
             let removed = self.active.segment;
-            self.cuts.note(Place {
+            self.truncations.note(LogPosition {
                 base: removed.base,
                 position: 0,
             });
@@ -46,7 +48,7 @@ impl Log {
         let segment = self.active.segment;
         // Without such a batch the offset is in the gap before the segment that was removed.
         if let Some(found) = self.find(segment, offset)? {
-            self.cuts.note(Place {
+            self.truncations.note(LogPosition {
                 base: segment.base,
                 position: found.position,
             });
@@ -60,7 +62,7 @@ impl Log {
         }
         let end = self.active.next_offset();
         if end < self.start {
-            // The start was within the only batch.
+            // The log start offset was inside the only batch.
             return self.reset(self.start);
         }
         self.end = end;
@@ -69,7 +71,7 @@ impl Log {
         self.truncate_epochs()
     }
 
-    /// Forgets epochs that begin at the end or later: others may come there.
+    /// Removes the leader epochs that start at or after the log end offset.
     fn truncate_epochs(&mut self) -> Result<(), LogError> {
         match self.epochs.truncate(self.end) {
             true => self.write_epochs(),
@@ -77,8 +79,8 @@ impl Log {
         }
     }
 
-    /// Removes everything, and goes on at an offset: what a follower does when it got a snapshot that
-    /// is ahead of its log, and where the leader's log begins after its end.
+    /// Deletes all records and restarts the log at `offset`. A follower does this when a fetched
+    /// snapshot or the leader's log start offset is ahead of its log.
     pub fn reset_to(&mut self, offset: Offset) -> Result<(), LogError> {
         self.check()?;
         let reset = self.reset(offset);
@@ -86,8 +88,8 @@ impl Log {
     }
 
     fn reset(&mut self, offset: Offset) -> Result<(), LogError> {
-        self.cuts.note(Place::default());
-        // First: epochs without a batch would look like a log that lost what it had.
+        self.truncations.note(LogPosition::default());
+        // Clear the epochs first: epochs without batches would look like data loss.
         self.epochs.truncate(Offset(i64::MIN));
         self.write_epochs()?;
         self.retain_producer_snapshots(|_| false)?;
@@ -103,10 +105,10 @@ impl Log {
         Ok(())
     }
 
-    /// Moves the start of the log to an offset, and removes the segments before it: how many.
+    /// Advances the log start offset, deletes the segments before it and returns their number.
     ///
-    /// The caller keeps the start (`log-start-offset-checkpoint`, or the snapshot that has what was
-    /// before); when the log is opened without it, it begins where its first segment does.
+    /// The caller must persist the offset, in `log-start-offset-checkpoint` or as a metadata
+    /// snapshot. Otherwise the reopened log starts at its first segment.
     pub fn delete_before(&mut self, offset: Offset) -> Result<usize, LogError> {
         self.check()?;
         if offset > self.end {
@@ -132,7 +134,7 @@ impl Log {
             removed += 1;
         }
         if removed > 0 {
-            // Those at the ends of segments are gone with them, and those in between are not.
+            // Only the producer snapshots at segment boundaries were deleted with the segments.
             self.retain_producer_snapshots(|at| at >= offset)?;
             let synced = self.synced_dir();
             self.or_failed(synced)?;
@@ -163,7 +165,7 @@ impl Log {
             .map_err(LogError::io("flush", dir.path().to_owned()))
     }
 
-    /// Makes a closed segment the one that is written.
+    /// Reopens a closed segment as the active segment.
     fn reopen(&self, segment: Segment) -> Result<Active, LogError> {
         let interval = self.active.interval();
         for _ in 0..2 {
@@ -177,8 +179,7 @@ impl Log {
         }
         Err(LogError::Unreadable {
             file: segment.path(&self.files),
-            problem: "its indexes change while they are read; is another process at work here?"
-                .into(),
+            problem: "indexes changed while being read; is another process using this log?".into(),
         })
     }
 }

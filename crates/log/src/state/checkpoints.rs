@@ -1,3 +1,5 @@
+//! Per-partition offset checkpoints.
+
 use klamm_protocol::{Offset, PartitionIndex};
 
 use crate::checkpoint;
@@ -5,14 +7,14 @@ use crate::error::LogError;
 use crate::names::number;
 use crate::storage::Dir;
 
-/// Which of the files that have an offset for each partition of a directory.
+/// A checkpoint file that stores one offset per partition in a log directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetCheckpoint {
-    /// Up to where each log was flushed.
+    /// The flushed offset of each log.
     RecoveryPoint,
     /// The high watermark of each replica.
     HighWatermark,
-    /// Where each log begins, if that is after its first segment's base offset.
+    /// The start offset of each log, if greater than its first segment's base offset.
     LogStart,
 }
 
@@ -37,7 +39,7 @@ impl OffsetCheckpoint {
         }
     }
 
-    /// The entries of the file; none if it is not there.
+    /// Reads the entries. A missing file has none.
     pub fn read(self, dir: &dyn Dir) -> Result<Vec<PartitionOffset>, LogError> {
         checkpoint::read(dir, self.file_name(), |line| {
             let mut words = line.split_whitespace();

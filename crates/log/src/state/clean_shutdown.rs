@@ -1,13 +1,15 @@
+//! The clean shutdown marker.
+
 use serde::{Deserialize, Serialize};
 
 use crate::error::LogError;
 use crate::storage::Dir;
 
-/// `.kafka_cleanshutdown`: the mark of a directory whose logs were all closed, with the epoch of the
-/// broker that did it (KIP-966: with it the controller knows that nothing was lost).
+/// `.kafka_cleanshutdown`: marks a directory whose logs were all closed. Its broker epoch proves to
+/// the controller that no data was lost (KIP-966).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CleanShutdown {
-    /// The broker epoch of the run that ended; `None` in files of older versions.
+    /// The broker epoch at shutdown; `None` in files from older versions.
     pub broker_epoch: Option<i64>,
 }
 
@@ -24,7 +26,7 @@ impl CleanShutdown {
     /// The file's name.
     pub const FILE_NAME: &'static str = ".kafka_cleanshutdown";
 
-    /// The mark, if it is there. One that cannot be read counts as one without an epoch.
+    /// Reads the marker if it exists. A malformed marker is treated as having no epoch.
     pub fn read(dir: &dyn Dir) -> Result<Option<Self>, LogError> {
         let text = super::read(dir, Self::FILE_NAME)?;
         Ok(text.map(|text| Self {
@@ -34,17 +36,17 @@ impl CleanShutdown {
         }))
     }
 
-    /// Makes the mark.
+    /// Writes the marker.
     pub fn write(self, dir: &dyn Dir) -> Result<(), LogError> {
         let json = Json {
             version: VERSION,
             broker_epoch: self.broker_epoch,
         };
-        let text = serde_json::to_string(&json).expect("two numbers are JSON");
+        let text = serde_json::to_string(&json).expect("integers serialize to JSON");
         super::write(dir, Self::FILE_NAME, &text)
     }
 
-    /// Removes the mark, durably: what to do before anything in the directory changes.
+    /// Durably deletes the marker. Call this before modifying the directory.
     pub fn remove(dir: &dyn Dir) -> Result<(), LogError> {
         let removed = dir
             .remove_if_there(Self::FILE_NAME)

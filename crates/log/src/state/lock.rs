@@ -1,3 +1,5 @@
+//! Log directory locking.
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;

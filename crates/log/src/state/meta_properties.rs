@@ -1,3 +1,5 @@
+//! The `meta.properties` file.
+
 use klamm_config::{Properties, decode};
 use klamm_protocol::{BrokerId, Uuid};
 
@@ -12,7 +14,7 @@ pub struct MetaProperties {
     pub cluster_id: String,
     /// The node's id.
     pub node_id: BrokerId,
-    /// The directory's own id; formatted by an older version it has none.
+    /// The directory id; `None` if an older version formatted the directory.
     pub directory_id: Option<Uuid>,
 }
 
@@ -20,7 +22,8 @@ impl MetaProperties {
     /// The file's name.
     pub const FILE_NAME: &'static str = "meta.properties";
 
-    /// Reads the file, if it is there: a directory without it is not formatted.
+    /// Reads the file. Returns `None` if it is missing, which means that the directory is not
+    /// formatted.
     pub fn read(dir: &dyn Dir) -> Result<Option<Self>, LogError> {
         let bytes = dir.read_small(Self::FILE_NAME, super::MAX_LEN);
         let bytes = bytes.map_err(LogError::io("read", dir.file(Self::FILE_NAME)))?;
@@ -35,24 +38,24 @@ impl MetaProperties {
         let required = |key: &str| {
             value(key).ok_or_else(|| {
                 wrong(format!(
-                    "it has no {key}; it was damaged, or written by a broker before KRaft"
+                    "missing {key}; the file is corrupt or was written by a pre-KRaft broker"
                 ))
             })
         };
         match required("version")? {
             "1" => {}
             version => {
-                let problem = format!("its version is {version:?}, klamm reads version 1");
+                let problem = format!("unsupported version {version:?}, expected 1");
                 return Err(wrong(problem));
             }
         }
         let node_id = required("node.id")?;
         let node_id = node_id.parse().ok().filter(|&id: &i32| id >= 0);
-        let node_id = node_id.ok_or_else(|| wrong("node.id is no number from 0 on".into()))?;
+        let node_id = node_id.ok_or_else(|| wrong("node.id must be an integer >= 0".into()))?;
         let directory_id = match value("directory.id") {
             Some(id) => match id.parse() {
                 Ok(id) => Some(id),
-                Err(e) => return Err(wrong(format!("directory.id is {id:?}; {e}"))),
+                Err(e) => return Err(wrong(format!("invalid directory.id {id:?}: {e}"))),
             },
             None => None,
         };
@@ -77,7 +80,7 @@ impl MetaProperties {
     }
 }
 
-/// A value as properties files have it.
+/// Escapes a value for a Java properties file.
 fn escaped(value: &str) -> String {
     let mut text = String::with_capacity(value.len());
     for (place, c) in value.chars().enumerate() {

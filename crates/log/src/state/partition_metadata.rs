@@ -1,3 +1,5 @@
+//! The `partition.metadata` file.
+
 use klamm_protocol::Uuid;
 
 use super::unreadable;
@@ -15,7 +17,7 @@ impl PartitionMetadata {
     /// The file's name.
     pub const FILE_NAME: &'static str = "partition.metadata";
 
-    /// Reads the file, if it is there.
+    /// Reads the file if it exists.
     pub fn read(dir: &dyn Dir) -> Result<Option<Self>, LogError> {
         let Some(text) = super::read(dir, Self::FILE_NAME)? else {
             return Ok(None);
@@ -29,17 +31,17 @@ impl PartitionMetadata {
             Some("0") => {}
             Some(version) => {
                 return Err(wrong(format!(
-                    "its version is {version:?}, klamm reads version 0"
+                    "unsupported version {version:?}, expected 0"
                 )));
             }
-            None => return Err(wrong("it has no line \"version: 0\"".into())),
+            None => return Err(wrong("missing line \"version: 0\"".into())),
         }
         let Some(topic_id) = value("topic_id") else {
-            return Err(wrong("it has no line \"topic_id: …\"".into()));
+            return Err(wrong("missing line \"topic_id: …\"".into()));
         };
         match topic_id.parse() {
             Ok(id) if id != Uuid::ZERO => Ok(Some(Self { topic_id: id })),
-            _ => Err(wrong(format!("{topic_id:?} is no topic id"))),
+            _ => Err(wrong(format!("invalid topic id {topic_id:?}"))),
         }
     }
 

@@ -1,3 +1,5 @@
+//! The `quorum-state` file.
+
 use klamm_protocol::{BrokerId, LeaderEpoch, Uuid};
 use serde::{Deserialize, Serialize};
 
@@ -5,17 +7,17 @@ use super::unreadable;
 use crate::error::LogError;
 use crate::storage::Dir;
 
-/// `quorum-state`: what a node must not forget about the elections of the metadata quorum (KIP-595,
-/// KIP-853).
+/// `quorum-state`: a node's persistent election state in the metadata quorum (KIP-595, KIP-853).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumState {
     /// The leader of the epoch, if it is known.
     pub leader_id: Option<BrokerId>,
     /// The newest epoch that the node knows.
     pub leader_epoch: LeaderEpoch,
-    /// Whom it voted for in that epoch.
+    /// The node's vote in that epoch.
     pub voted: Option<Vote>,
-    /// The voters, in files of version 0 (kraft.version 0) only: which version is written goes by it.
+    /// The voters, stored only in file version 0 (kraft.version 0). Their presence selects the
+    /// version to write.
     pub static_voters: Option<Vec<BrokerId>>,
 }
 
@@ -24,7 +26,7 @@ pub struct QuorumState {
 pub struct Vote {
     /// The candidate.
     pub id: BrokerId,
-    /// Its metadata directory; unknown to version 0.
+    /// The candidate's metadata directory id; absent in version 0.
     pub directory_id: Option<Uuid>,
 }
 
@@ -58,7 +60,7 @@ impl QuorumState {
     /// The file's name.
     pub const FILE_NAME: &'static str = "quorum-state";
 
-    /// Reads the file, if it is there.
+    /// Reads the file if it exists.
     pub fn read(dir: &dyn Dir) -> Result<Option<Self>, LogError> {
         let Some(text) = super::read(dir, Self::FILE_NAME)? else {
             return Ok(None);
@@ -72,11 +74,11 @@ impl QuorumState {
         if !(0..=1).contains(&json.data_version) {
             let version = json.data_version;
             return Err(wrong(format!(
-                "its data_version is {version}, klamm reads 0 and 1"
+                "unsupported data_version {version}, expected 0 or 1"
             )));
         }
         if json.leader_epoch < 0 {
-            return Err(wrong(format!("leaderEpoch is {}", json.leader_epoch)));
+            return Err(wrong(format!("invalid leaderEpoch {}", json.leader_epoch)));
         }
         let directory_id = match json.voted_directory_id.as_deref().map(str::parse::<Uuid>) {
             Some(Ok(id)) => Some(id).filter(|&id| id != Uuid::ZERO),
@@ -100,7 +102,7 @@ impl QuorumState {
         }))
     }
 
-    /// Writes the file. What depends on it may be sent when this returns.
+    /// Durably writes the file. Messages that depend on this state may be sent once this returns.
     pub fn write(&self, dir: &dyn Dir) -> Result<(), LogError> {
         let is_static = self.static_voters.is_some();
         let vote = self.voted;
@@ -121,7 +123,7 @@ impl QuorumState {
             current_voters: voters,
             data_version: if is_static { 0 } else { 1 },
         };
-        let text = serde_json::to_string(&json).expect("numbers and texts are JSON");
+        let text = serde_json::to_string(&json).expect("the quorum state serializes to JSON");
         super::write(dir, Self::FILE_NAME, &text)
     }
 }

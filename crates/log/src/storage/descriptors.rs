@@ -1,3 +1,5 @@
+//! Handling of file descriptor exhaustion (EMFILE, ENFILE).
+
 use std::io;
 use std::thread::sleep;
 use std::time::Duration;
@@ -6,20 +8,20 @@ use rustix::io::Errno;
 
 use crate::files;
 
-/// How long an operation waits for a descriptor, and how often it looks for one.
+/// The timeout and polling interval when waiting for a free file descriptor.
 const MAX_WAIT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Does something that takes a descriptor.
+/// Runs an operation that needs a file descriptor, retrying while none is available.
 ///
-/// That the process or the machine has none left is no fault of the disk, and soon over: files that
-/// are kept open for later make room, and after those the operation waits, as for a disk that is slow.
+/// Descriptor exhaustion is transient and is not a disk failure. Cached files are evicted first;
+/// after that the operation waits, as it would for a slow disk.
 pub(crate) fn with_descriptor<T>(act: impl Fn() -> io::Result<T>) -> io::Result<T> {
     let mut waited = Duration::ZERO;
     loop {
         match act() {
             Err(error) if lacks_descriptor(&error) && waited < MAX_WAIT => {
-                if !files::make_room() {
+                if !files::evict_one() {
                     sleep(PAUSE);
                     waited += PAUSE;
                 }

@@ -1,3 +1,5 @@
+//! The real file system.
+
 use std::fs;
 use std::io::{self, IoSlice};
 #[cfg(target_os = "linux")]
@@ -8,14 +10,14 @@ use std::time::UNIX_EPOCH;
 
 use super::{Dir, File, OpenMode, with_descriptor};
 
-/// A directory of the operating system.
+/// A directory in the real file system.
 #[derive(Debug)]
 pub struct OsDir {
     path: PathBuf,
 }
 
 impl OsDir {
-    /// A directory that has to be there.
+    /// Opens an existing directory.
     pub fn open(path: &Path) -> io::Result<Arc<Self>> {
         if !fs::metadata(path)?.is_dir() {
             return Err(io::ErrorKind::NotADirectory.into());
@@ -24,7 +26,7 @@ impl OsDir {
         Ok(Arc::new(Self { path }))
     }
 
-    /// A directory, made if it is not there; its own name is durable then.
+    /// Opens a directory, durably creating it if it is missing.
     pub fn create(path: &Path) -> io::Result<Arc<Self>> {
         match fs::create_dir(path) {
             Ok(()) => sync_dir(path.parent().unwrap_or(path))?,
@@ -58,7 +60,7 @@ impl Dir for OsDir {
             .create(mode != OpenMode::Existing)
             .truncate(mode == OpenMode::Empty);
         let file = match with_descriptor(|| options.open(&path)) {
-            // Apache Kafka takes the right to write from snapshots that are complete.
+            // Apache Kafka makes complete snapshots read-only.
             Err(e) if e.kind() == io::ErrorKind::PermissionDenied && mode == OpenMode::Existing => {
                 with_descriptor(|| fs::File::open(&path))?
             }
@@ -71,7 +73,7 @@ impl Dir for OsDir {
         let mut names = Vec::new();
         for entry in with_descriptor(|| fs::read_dir(&self.path))? {
             let entry = entry?;
-            // A name that is no text is none of Kafka's.
+            // Kafka never creates names that are not UTF-8.
             if let (true, Ok(name)) = (
                 entry.file_type()?.is_file(),
                 entry.file_name().into_string(),
@@ -115,7 +117,7 @@ impl File for OsFile {
         buf.reserve_exact(max);
         let room = buf.capacity() - buf.len();
         if room > max {
-            // The spare capacity is all that one call fills; what is asked for may be less.
+            // Reading into the spare capacity could return more than `max` bytes.
             let start = buf.len();
             buf.resize(start + max, 0);
             let read = rustix::io::pread(&self.file, &mut buf[start..], at);

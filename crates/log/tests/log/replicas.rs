@@ -83,8 +83,8 @@ fn a_log_that_lost_all_its_batches_is_refused() {
                 false => dir.put(name, b""),
             }
         }
-        let text = "the log is empty, and its leader-epoch-checkpoint says that leader epoch 3 began \
-                    at offset 2: what was there is lost. Nothing was changed.";
+        let text = "the log is empty, but its leader-epoch-checkpoint shows that leader epoch 3 \
+                    began at offset 2: records have been lost. Nothing was changed.";
         // Also the second time: the first has not changed what tells of it.
         for _ in 0..2 {
             let refused = told(&dir, Recover::All);

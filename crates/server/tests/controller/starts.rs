@@ -117,7 +117,7 @@ async fn a_log_that_lost_its_records() {
     let file = home.log_dir().join("00000000000000000000.log");
     std::fs::write(&file, "").expect("written");
     for _ in 0..2 {
-        expect!["DIR/__cluster_metadata-0: the log is empty, and its leader-epoch-checkpoint says that leader epoch 1 began at offset 0: what was there is lost. Nothing was changed. Restore the directory from a backup; a new cluster, without anything of this one, begins with empty log directories that klamm format has formatted"]
+        expect!["DIR/__cluster_metadata-0: the log is empty, but its leader-epoch-checkpoint shows that leader epoch 1 began at offset 0: records have been lost. Nothing was changed. Restore the directory from a backup; to discard all data and start a new cluster, empty the log directories and run klamm format"]
             .assert_eq(&problem(&home).await);
     }
     std::fs::remove_file(&file).expect("removed");

@@ -1,4 +1,4 @@
-//! The batches of a segment, read and checked when a log is opened.
+//! Batch validation during log recovery.
 
 use klamm_protocol::Offset;
 use klamm_protocol::records::BatchHeader;
@@ -8,18 +8,18 @@ use crate::error::{Damage, LogError};
 use crate::scan::Step;
 use crate::segment::{Active, SCAN_WINDOW, Segment};
 
-/// Where the good batches of a segment end, and why.
+/// The position where a segment's valid batches end, and the defect found there.
 pub(super) struct End {
     pub(super) position: u64,
     pub(super) damage: Option<Damage>,
-    /// The offset after the last batch but one, if there is a gap between them.
+    /// The start of the offset gap before the last batch, if there is one.
     pub(super) after_gap: Option<Offset>,
 }
 
 impl Opening {
-    /// Reads and checks the batches of a segment: all of them, or those after what is known.
+    /// Validates a segment's batches, from the start or from the end of `known`.
     ///
-    /// At the offset `ended` the log has ended once: no gap reaches over it.
+    /// `ended` is an earlier log end offset, which no offset gap may span.
     pub(super) fn scan(
         &mut self,
         segment: Segment,
@@ -28,7 +28,7 @@ impl Opening {
     ) -> Result<(Active, End), LogError> {
         let interval = self.options.index_interval_bytes.into();
         let mut rules = self.rules(segment);
-        // What comes before the known position was not read, so that the first offset is open.
+        // The preceding batches were not read, so the expected first offset is unknown.
         let mut is_first = known.is_some();
         let mut active = known.unwrap_or_else(|| Active::empty(segment.base, interval));
         self.next = segment.base;
@@ -79,8 +79,8 @@ impl Opening {
         Ok((active, end))
     }
 
-    /// Compares the epoch of a batch with the file, which has every epoch before a batch of it is
-    /// written. The file itself may be what is wrong, unless the batch before agrees with it.
+    /// Checks a batch's epoch against the checkpoint, which records each epoch before its batches
+    /// are written. The checkpoint is trusted only if the previous batch agrees with it.
     fn check_epoch(&self, header: &BatchHeader) -> Result<(), Damage> {
         let said = header.partition_leader_epoch;
         let known = self.known.of(header.base_offset);
@@ -90,8 +90,8 @@ impl Opening {
         }
     }
 
-    /// Takes note of the epoch of a batch. What the file says is kept where the batch agrees with it:
-    /// it also knows epochs whose records were compacted away.
+    /// Records a batch's epoch. Consistent checkpoint entries are kept, because they include epochs
+    /// whose records were compacted away.
     fn learn_epoch(&mut self, base_offset: Offset) {
         if self.epoch.0 >= 0 && self.epochs.of(base_offset) != Some(self.epoch) {
             self.epochs.truncate(base_offset);

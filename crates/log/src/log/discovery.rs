@@ -1,4 +1,4 @@
-//! The files that are in a log's directory when it is opened.
+//! Discovery of segment files when a log is opened.
 
 use std::collections::BTreeMap;
 
@@ -9,8 +9,8 @@ use crate::files::LogFiles;
 use crate::names::{Kind, OFFSET_DIGITS, number};
 use crate::segment::Segment;
 
-/// The segments that are there, oldest first. Files that belong to none are removed, as are those
-/// that Apache Kafka has marked as deleted.
+/// Lists the segments, oldest first. Deletes orphaned files and files that Apache Kafka marked for
+/// deletion.
 pub(super) fn find_segments(files: &LogFiles) -> Result<Vec<Segment>, LogError> {
     let dir = &files.dir;
     let names = dir.names();
@@ -23,10 +23,9 @@ pub(super) fn find_segments(files: &LogFiles) -> Result<Vec<Segment>, LogError> 
             None if name.ends_with(".log.swap") => {
                 return Err(LogError::Unreadable {
                     file: dir.file(&name),
-                    problem:
-                        "Apache Kafka was stopped while it replaced segments by compacted ones; \
-                              start it on this directory once more, so that it finishes that"
-                            .into(),
+                    problem: "Apache Kafka was stopped while swapping in compacted segments; \
+                              start it on this directory again to complete the swap"
+                        .into(),
                 });
             }
             None if is_leftover(&name) => leftover.push(name),
@@ -36,7 +35,7 @@ pub(super) fn find_segments(files: &LogFiles) -> Result<Vec<Segment>, LogError> 
     let mut segments = Vec::new();
     for (base, kinds) in found {
         if !kinds.contains(&Kind::Log) {
-            // A snapshot of the producers at the end of the log has an offset of its own.
+            // A producer snapshot at the log end offset has no matching segment.
             let orphans = kinds.iter().filter(|&&kind| kind != Kind::ProducerSnapshot);
             leftover.extend(orphans.map(|kind| kind.name(base)));
             continue;
@@ -52,7 +51,7 @@ pub(super) fn find_segments(files: &LogFiles) -> Result<Vec<Segment>, LogError> 
     Ok(segments)
 }
 
-/// Whether a file is left over from something that a crash, or a stop, has interrupted.
+/// Whether a file is left over from an operation interrupted by a crash or shutdown.
 fn is_leftover(name: &str) -> bool {
     let segment = name.split_once('.').is_some_and(|(offset, _)| {
         offset.len() == OFFSET_DIGITS && number::<i64>(offset).is_some()
