@@ -1,25 +1,27 @@
+//! Replication errors and their Kafka error codes.
+
 use klamm_protocol::records::RecordsError;
 use klamm_protocol::{ErrorCode, LeaderEpoch, Offset};
 use thiserror::Error;
 
 use crate::ProducerId;
 
-/// Why a request for this replica is refused.
+/// The reason a replica rejects a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum ReplicaError {
-    /// The directory of its log has failed.
+    /// The replica's log directory has failed.
     #[error("the log directory of this replica has failed")]
     Offline,
-    /// The request is of an epoch that has ended.
-    #[error("leader epoch {asked} has ended, this is {current}")]
+    /// The request's leader epoch is older than the replica's.
+    #[error("leader epoch {asked} is older than the current epoch {current}")]
     FencedLeaderEpoch {
         /// The request's epoch.
         asked: LeaderEpoch,
         /// This replica's epoch.
         current: LeaderEpoch,
     },
-    /// The request is of an epoch that this broker has not heard of yet.
-    #[error("leader epoch {asked} has not begun here, this is {current}")]
+    /// The request's leader epoch is newer than the replica's.
+    #[error("leader epoch {asked} is newer than the current epoch {current}")]
     UnknownLeaderEpoch {
         /// The request's epoch.
         asked: LeaderEpoch,
@@ -27,26 +29,26 @@ pub enum ReplicaError {
         current: LeaderEpoch,
     },
     /// This replica is not the leader.
-    #[error("this replica does not lead the partition")]
+    #[error("this replica is not the partition leader")]
     NotLeader,
-    /// A broker fetches that is no replica, as far as this one knows.
-    #[error("the broker that fetches is not known as a replica in leader epoch {0}")]
+    /// The fetching broker is not a known replica of the partition.
+    #[error("the fetching broker is not a known replica in leader epoch {0}")]
     UnknownReplica(LeaderEpoch),
-    /// A broker fetches with the epoch of a run that has ended.
-    #[error("the broker that fetches has registered anew since")]
+    /// The fetching broker's epoch belongs to an earlier incarnation.
+    #[error("the fetch request has a stale broker epoch")]
     StaleBrokerEpoch,
-    /// The log has no such offset, or does not know the epoch that the reader has read last.
-    #[error("offset {asked} is not in the log, which has {start} to {end}")]
+    /// The offset is outside the log, or the reader's last fetched epoch is unknown.
+    #[error("offset {asked} is outside the log's range of {start} to {end}")]
     OffsetOutOfRange {
-        /// The offset asked for.
+        /// The requested offset.
         asked: Offset,
-        /// Where the log begins.
+        /// The log start offset.
         start: Offset,
-        /// Where what may be read ends.
+        /// The end of the readable range.
         end: Offset,
     },
-    /// A new leader does not know yet what is committed.
-    #[error("the high watermark has not come to the start of leader epoch {0} yet")]
+    /// A new leader's high watermark has not yet reached the start of its epoch.
+    #[error("the high watermark has not reached the start of leader epoch {0} yet")]
     OffsetNotAvailable(LeaderEpoch),
 }
 
@@ -67,48 +69,48 @@ impl From<ReplicaError> for ErrorCode {
     }
 }
 
-/// Why a batch is not appended.
+/// The reason a produced batch fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum ProduceError {
-    /// This replica takes no batches.
+    /// The replica cannot accept writes.
     #[error(transparent)]
     Replica(#[from] ReplicaError),
     /// acks=all, and too few replicas are in sync.
     #[error("{in_sync} replicas are in sync, min.insync.replicas is {needed}")]
     NotEnoughReplicas {
-        /// How many are in the ISR.
+        /// The ISR size.
         in_sync: usize,
-        /// How many there have to be.
+        /// The required ISR size.
         needed: usize,
     },
     /// The batch was appended, and then too many replicas fell out of sync.
-    #[error("the batch is appended, and fewer replicas are in sync than min.insync.replicas")]
+    #[error("the batch was appended, but the ISR is now smaller than min.insync.replicas")]
     NotEnoughReplicasAfterAppend,
-    /// The producer has a newer epoch: another one has taken its place.
+    /// The producer has been fenced by a newer producer epoch.
     #[error("epoch {epoch} of producer {producer} is older than {current}, the last one seen")]
     InvalidProducerEpoch {
-        /// Whose.
+        /// The producer id.
         producer: ProducerId,
         /// The batch's epoch.
         epoch: i16,
-        /// The last one seen.
+        /// The latest known producer epoch.
         current: i16,
     },
-    /// The batch does not follow the last one of its producer.
+    /// The batch's sequence number does not follow the producer's previous batch.
     #[error("sequence {sequence} of producer {producer} does not follow {last}")]
     OutOfOrderSequence {
-        /// Whose.
+        /// The producer id.
         producer: ProducerId,
         /// The batch's first sequence number.
         sequence: i32,
-        /// The last one that was appended; -1 where the epoch has none.
+        /// The last appended sequence number, or -1 if there is none in this epoch.
         last: i32,
     },
-    /// A batch outside of the transaction that its producer has begun.
-    #[error("producer {0} has a transaction going on, and the batch is not of it")]
+    /// The batch is not transactional, but its producer has an open transaction.
+    #[error("producer {0} sent a non-transactional batch during an open transaction")]
     InvalidTransactionState(ProducerId),
-    /// Offsets that no log can have.
-    #[error("the batch has offsets that no log can have")]
+    /// The batch's offset range is invalid.
+    #[error("the batch has an invalid offset range")]
     Offsets,
 }
 
@@ -126,30 +128,30 @@ impl From<ProduceError> for ErrorCode {
     }
 }
 
-/// Why the records that a leader sent are not appended.
+/// The reason a follower rejects fetched records.
 #[derive(Debug, Error)]
 pub enum FetchedError {
-    /// A batch is damaged.
+    /// A batch is corrupt.
     #[error(transparent)]
     Damaged(#[from] RecordsError),
     /// A batch does not continue the log.
-    #[error("a batch has the offsets {base} to {last}, the log ends at {end}")]
+    #[error("batch offsets {base} to {last} do not follow log end offset {end}")]
     Gap {
         /// Its first offset.
         base: Offset,
         /// Its last offset.
         last: Offset,
-        /// The end of the log.
+        /// The log end offset.
         end: Offset,
     },
-    /// A batch of an epoch before that of the batch in front of it.
-    #[error("the batch at offset {base} has epoch {epoch}, the one before it has {before}")]
+    /// A batch's leader epoch is older than that of the previous batch.
+    #[error("the batch at offset {base} has epoch {epoch}, older than the previous epoch {before}")]
     Epoch {
         /// Its first offset.
         base: Offset,
         /// Its epoch.
         epoch: LeaderEpoch,
-        /// The epoch before it.
+        /// The previous batch's epoch.
         before: LeaderEpoch,
     },
     /// A batch of a format that no supported release writes.

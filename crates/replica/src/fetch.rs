@@ -1,3 +1,5 @@
+//! Handling of Fetch, offset lookups and DeleteRecords.
+
 use core::time::Duration;
 
 use klamm_metadata::BrokerEpoch;
@@ -7,76 +9,76 @@ use crate::progress::FollowerLog;
 use crate::replica::Role;
 use crate::{Brokers, Output, Replica, ReplicaError};
 
-/// Who fetches.
+/// The sender of a Fetch request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reader {
-    /// A broker that follows.
+    /// A follower.
     Replica {
-        /// Which.
+        /// The broker id.
         id: BrokerId,
-        /// Its epoch; `None` for -1, which requests before version 15 have.
+        /// The broker epoch; `None` if the request has none, as before Fetch version 15.
         epoch: Option<BrokerEpoch>,
     },
     /// A consumer.
     Consumer {
-        /// How far it reads.
+        /// The consumer's isolation level.
         isolation: Isolation,
         /// Whether it may read from a follower (KIP-392).
         any_replica: bool,
     },
 }
 
-/// How far a consumer reads.
+/// The consumer's isolation level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Isolation {
     /// Up to the high watermark.
     ReadUncommitted,
-    /// Up to the first transaction that is not decided.
+    /// Up to the last stable offset.
     ReadCommitted,
 }
 
-/// What a Fetch says of a partition. What is -1 on the wire is `None`.
+/// The per-partition fields of a Fetch request. `None` represents -1 on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchPosition {
     /// The leader epoch that the reader knows.
     pub current_leader_epoch: Option<LeaderEpoch>,
-    /// The first offset it wants.
+    /// The fetch offset.
     pub offset: Offset,
-    /// The epoch of the record before that (from version 12 on).
+    /// The leader epoch of the record before the fetch offset (version 12 and later).
     pub last_fetched_epoch: Option<LeaderEpoch>,
-    /// Where a follower's log begins.
+    /// The follower's log start offset.
     pub log_start: Offset,
 }
 
-/// What is answered to a Fetch.
+/// The per-partition result of a Fetch request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchReply {
-    /// What to read, or why there is nothing.
+    /// The offset range to read, or the point where the logs diverge.
     pub found: Readable,
     /// The high watermark.
     pub high_watermark: Offset,
-    /// The end of what is decided.
+    /// The last stable offset.
     pub last_stable: Offset,
-    /// Where the log begins.
+    /// The log start offset.
     pub log_start: Offset,
 }
 
-/// What a reader may read.
+/// The offset range to read, or the point where the logs diverge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Readable {
-    /// The records from one offset to before another; none where both are the same.
+    /// The records in `from..to`, which may be empty.
     Records {
-        /// The first.
+        /// The first offset.
         from: Offset,
-        /// The end.
+        /// The exclusive end offset.
         to: Offset,
     },
-    /// The reader's log parts from this one here, at the latest. It has to be cut.
+    /// The reader's log diverges at or before this point and must be truncated.
     Diverging(EpochEnd),
 }
 
 impl Replica {
-    /// Answers a Fetch, and takes note of where a follower is.
+    /// Handles a Fetch request and records the follower's progress.
     pub fn fetch(
         &mut self,
         position: &FetchPosition,
@@ -91,7 +93,7 @@ impl Replica {
         Ok(reply)
     }
 
-    /// What a reader may read now; notes nothing.
+    /// Returns the range that a reader may read, without recording progress.
     pub fn read(
         &self,
         position: &FetchPosition,
@@ -181,9 +183,9 @@ impl Replica {
         Ok(())
     }
 
-    /// A follower has asked again, at `at`, for what it asked for when [`Replica::fetch`] was called
-    /// last, and nothing has changed here since. It suffices to say so before the next batch is
-    /// appended: until then a follower that has everything is not behind whenever it asked.
+    /// Records that a follower repeated its last [`Replica::fetch`] at time `at`, with no change to
+    /// this replica in between. The call can be deferred until just before the next append, because
+    /// a follower at the log end offset never counts as lagging.
     pub fn asked_again(&mut self, follower: BrokerId, at: Duration) {
         let end = self.log.end();
         if let Role::Leader(leader) = &mut self.role
@@ -200,8 +202,8 @@ impl Replica {
         }
     }
 
-    /// Where an epoch ends: what OffsetForLeaderEpoch asks. `None` (-1 and -1 on the wire) where
-    /// this log does not know.
+    /// Returns the end offset of a leader epoch, for OffsetForLeaderEpoch. `None` (-1 and -1 on the
+    /// wire) means that the epoch is unknown.
     pub fn end_of_epoch(
         &self,
         epoch: LeaderEpoch,
@@ -211,9 +213,9 @@ impl Replica {
         Ok(self.log.end_of(epoch))
     }
 
-    /// The latest offset: what ListOffsets asks, of a follower without an isolation level. A
-    /// consumer is refused until the leader's high watermark has come to the start of its epoch,
-    /// for it would see the offset go back.
+    /// Returns the latest offset, for ListOffsets. Followers pass no isolation level. Consumers are
+    /// rejected until the high watermark reaches the start of the leader's epoch, so that they
+    /// never see the offset decrease.
     pub fn latest_offset(
         &self,
         isolation: Option<Isolation>,
@@ -229,8 +231,8 @@ impl Replica {
         }
     }
 
-    /// Deletes the records before an offset, none but committed ones: what DeleteRecords asks, with
-    /// `None` for all that are committed. It is done when [`Replica::low_watermark`] is there.
+    /// Deletes committed records before an offset, for DeleteRecords. `None` means the high
+    /// watermark. The request is complete when [`Replica::low_watermark`] reaches the offset.
     pub fn delete_records(&mut self, before: Option<Offset>) -> Result<Offset, ReplicaError> {
         self.check(None, true)?;
         let (start, end) = (self.log.start(), self.log.high_watermark());
@@ -249,7 +251,7 @@ impl Replica {
         Ok(to)
     }
 
-    /// The least first offset of all replicas on brokers that are not fenced.
+    /// The lowest log start offset among the replicas on unfenced brokers.
     pub fn low_watermark(&self, brokers: &dyn Brokers) -> Result<Offset, ReplicaError> {
         let Role::Leader(leader) = &self.role else {
             return Err(ReplicaError::NotLeader);

@@ -1,3 +1,5 @@
+//! Follower fetching and truncation.
+
 use bytes::Bytes;
 use klamm_protocol::records::{Batch, Batches, RecordBatch};
 use klamm_protocol::{BrokerId, EpochEnd, ErrorCode, LeaderEpoch, Offset};
@@ -5,7 +7,7 @@ use klamm_protocol::{BrokerId, EpochEnd, ErrorCode, LeaderEpoch, Offset};
 use crate::replica::Role;
 use crate::{FetchedError, Output, Replica};
 
-/// What a follower keeps.
+/// Follower state.
 #[derive(Debug, Default)]
 pub(crate) struct Follower {
     phase: Phase,
@@ -15,67 +17,66 @@ pub(crate) struct Follower {
 enum Phase {
     #[default]
     Fetching,
-    /// The leader does not have the offset that comes next here; where its log begins and ends is
-    /// to be asked.
+    /// The fetch offset is out of range. The leader's log start and end offsets must be requested.
     OutOfRange,
-    /// The leader is in a later epoch: there will be news in the metadata log.
+    /// The leader has a newer epoch. The follower waits for a metadata update.
     Fenced,
 }
 
-/// What a follower fetches next.
+/// A follower's next Fetch request for a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fetch {
-    /// From whom.
+    /// The leader to fetch from.
     pub leader: BrokerId,
     /// The leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The first offset that is missing here.
+    /// The fetch offset.
     pub offset: Offset,
-    /// The epoch of the record before that; -1 on the wire for `None`.
+    /// The leader epoch of the record before the fetch offset; `None` is -1 on the wire.
     pub last_fetched_epoch: Option<LeaderEpoch>,
-    /// Where the log begins here.
+    /// The follower's log start offset.
     pub log_start: Offset,
 }
 
-/// What a leader has answered.
+/// The leader's Fetch response for a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchAnswer {
     /// The partition's error.
     pub error: ErrorCode,
-    /// Where the logs part, if they do.
+    /// The diverging epoch, if the logs diverge.
     pub diverging: Option<EpochEnd>,
     /// The leader's high watermark.
     pub high_watermark: Offset,
-    /// Where the leader's log begins.
+    /// The leader's log start offset.
     pub log_start: Offset,
     /// Batches; the last one may be incomplete.
     pub records: Bytes,
 }
 
-/// What comes of an answer.
+/// The result of handling a Fetch response.
 #[derive(Debug)]
 pub enum Fetched {
-    /// The answer is to another question than the one that is open now.
+    /// The response does not match the current request and was ignored.
     Stale,
-    /// There were no records; all else is taken over.
+    /// The response had no records. Its high watermark and log start offset were applied.
     NoRecords,
-    /// Write these batches, then say [`Replica::replicated`].
+    /// Write these batches, then call [`Replica::replicated`].
     Append(Replication),
-    /// The log is cut, by an output; fetch again. Below the high watermark, records that were
-    /// committed are gone: an unclean election.
+    /// A truncation was queued as an output; fetch again. Truncation below the high watermark loses
+    /// committed records and indicates an unclean election.
     Cut {
-        /// Whether committed records go.
+        /// Whether committed records are truncated.
         below_high_watermark: bool,
     },
-    /// Ask the leader for its earliest and latest offset, and say [`Replica::leader_offsets`].
+    /// Request the leader's earliest and latest offsets, then call [`Replica::leader_offsets`].
     AskOffsets,
-    /// Fetch again after a while.
+    /// Fetch again after a backoff.
     Retry(ErrorCode),
-    /// Fetch when the metadata log has told something new.
+    /// Fetch again after the next metadata update.
     AwaitMetadata,
 }
 
-/// Batches to be written at the end of a follower's log, as they are.
+/// Batches to append unchanged to a follower's log.
 #[derive(Debug)]
 #[must_use]
 pub struct Replication {
@@ -86,17 +87,17 @@ pub struct Replication {
     log_start: Offset,
 }
 
-/// Where a leader's log begins and ends.
+/// The leader's log start and end offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaderOffsets {
     /// The earliest offset.
     pub start: Offset,
-    /// The end of the log.
+    /// The log end offset.
     pub end: Offset,
 }
 
 impl Replica {
-    /// What to fetch; `None` for a replica that leads, and while there is nothing to ask.
+    /// Returns the next fetch, or `None` if this replica is the leader or cannot currently fetch.
     pub fn next_fetch(&self) -> Option<Fetch> {
         let fetching = matches!(&self.role, Role::Follower(it) if it.phase == Phase::Fetching);
         let leader = self.leader.filter(|_| fetching)?;
@@ -109,8 +110,8 @@ impl Replica {
         })
     }
 
-    /// Takes the leader's answer to what [`Replica::next_fetch`] said. An error says what is wrong
-    /// with the records; nothing is taken over then, and they are fetched again after a while.
+    /// Handles the response to [`Replica::next_fetch`]. An error means that the records are
+    /// invalid: nothing is applied, and the caller retries after a backoff.
     pub fn fetched(&mut self, asked: &Fetch, answer: FetchAnswer) -> Result<Fetched, FetchedError> {
         if self.next_fetch().as_ref() != Some(asked) {
             return Ok(Fetched::Stale);
@@ -139,10 +140,10 @@ impl Replica {
     fn cut(&mut self, diverging: EpochEnd) -> Fetched {
         let before = (self.log.end(), self.log.last_epoch());
         let high_watermark = self.log.high_watermark();
-        let to = self.log.cut_for(diverging);
+        let to = self.log.truncation_offset(diverging);
         self.truncate(to);
         if before == (self.log.end(), self.log.last_epoch()) {
-            // Nothing was cut, so asking at once would get the same answer.
+            // Nothing was truncated, so an immediate retry would get the same response.
             return Fetched::Retry(ErrorCode::NONE);
         }
         Fetched::Cut {
@@ -165,14 +166,13 @@ impl Replica {
                 return Err(FetchedError::Format(batch.magic()));
             };
             let header = batch.header();
-            // The leader has gone on to an epoch that this replica does not know: what it has
-            // appended since is for a fetch of that epoch.
+            // Batches from a newer leader epoch must wait for a fetch in that epoch.
             if header.partition_leader_epoch > asked.leader_epoch {
                 break;
             }
             batch.verify_crc()?;
             let (base, last) = (header.base_offset, header.last_offset());
-            // A leader's log may begin within a batch. A log without records begins with it then.
+            // The leader's log start offset may be inside a batch. An empty log accepts that batch.
             let contains_start = batches.is_empty() && self.log.start() == end && last >= end;
             if last < base || last.0 == i64::MAX || base < end && !contains_start {
                 return Err(FetchedError::Gap { base, last, end });
@@ -206,7 +206,7 @@ impl Replica {
         Ok(Fetched::Append(replication))
     }
 
-    /// The batches are written. Nothing may have happened since [`Replica::fetched`].
+    /// Reports that the batches were written. Must be the next input after [`Replica::fetched`].
     pub fn replicated(&mut self, replication: Replication) -> Result<(), FetchedError> {
         for batch in &replication.batches {
             let header = batch.header();
@@ -219,7 +219,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Takes over the leader's high watermark and the start of its log.
+    /// Applies the leader's high watermark and log start offset.
     fn follow_leader(&mut self, replication: &Replication) {
         if self.log.raise_high_watermark(replication.high_watermark) {
             let high_watermark = self.log.high_watermark();
@@ -234,8 +234,8 @@ impl Replica {
         }
     }
 
-    /// Where the leader's log begins and ends, after [`Fetched::AskOffsets`], or an error that it
-    /// answered: then it is asked again after a while.
+    /// Handles the leader's offsets after [`Fetched::AskOffsets`]. After an error, the caller
+    /// retries with a backoff.
     pub fn leader_offsets(&mut self, asked: &Fetch, leader: Result<LeaderOffsets, ErrorCode>) {
         let is_open = matches!(&self.role, Role::Follower(it) if it.phase == Phase::OutOfRange);
         if !is_open || asked.leader_epoch != self.leader_epoch {
@@ -249,7 +249,7 @@ impl Replica {
         self.set_phase(Phase::Fetching);
         let last = self.log.epochs().last();
         if let Some(last) = last.filter(|last| last.epoch > self.leader_epoch) {
-            // Nobody has led in that epoch: it is damaged, where no checksum covers it.
+            // That epoch never existed: the field, which the CRC does not cover, is corrupt.
             self.truncate(last.start);
         } else if leader.end < self.log.end() {
             self.truncate(leader.end);

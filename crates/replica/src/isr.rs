@@ -1,30 +1,32 @@
+//! ISR proposals and their AlterPartition encoding.
+
 use klamm_metadata::{BrokerEpoch, LeaderRecoveryState, Replicas};
 use klamm_protocol::messages::alter_partition::{
     BrokerState, RequestPartitionData, ResponsePartitionData,
 };
 use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch, PartitionEpoch, PartitionIndex};
 
-/// The machine's name for a proposal; a later one is greater.
+/// Identifies an ISR proposal. Ids increase monotonically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProposalId(pub u64);
 
-/// An ISR that a leader wants: what it sends in AlterPartition.
+/// An ISR change that the leader sends in AlterPartition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProposedIsr {
-    /// The proposal's name. One sent again has the same.
+    /// The proposal id, which stays the same across retries.
     pub id: ProposalId,
-    /// How often it was sent already: the caller waits before it sends a second time.
+    /// The number of earlier attempts. The caller backs off before a retry.
     pub attempt: u32,
     /// The leader's epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The state that the proposal changes.
+    /// The partition epoch that the proposal is based on.
     pub partition_epoch: PartitionEpoch,
-    /// Who is to be in sync. A leader has recovered when it asks for an ISR.
+    /// The proposed ISR. Proposing an ISR implies that the leader has recovered.
     pub isr: Vec<IsrMember>,
 }
 
 impl ProposedIsr {
-    /// What AlterPartition says of the partition; `broker` is the one that asks, `epoch` its own.
+    /// Builds the AlterPartition entry. `broker` and `epoch` identify the sending broker.
     pub fn to_wire(
         &self,
         index: PartitionIndex,
@@ -54,28 +56,28 @@ impl ProposedIsr {
 /// A broker in a proposed ISR.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IsrMember {
-    /// Which.
+    /// The broker id.
     pub broker: BrokerId,
-    /// The epoch it fetched with. `None` (-1 on the wire) where it has not fetched, and for this
-    /// broker, whose epoch the caller knows.
+    /// The broker epoch from its last fetch. `None` (-1 on the wire) if it has not fetched, and for
+    /// the local broker, whose epoch the caller supplies.
     pub epoch: Option<BrokerEpoch>,
 }
 
-/// What the controller answers to a proposal that it has carried out.
+/// The controller's response to an accepted ISR proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommittedIsr {
     /// The leader epoch.
     pub leader_epoch: LeaderEpoch,
     /// The partition's new epoch; the old one if nothing changed.
     pub partition_epoch: PartitionEpoch,
-    /// Who is in sync.
+    /// The new ISR.
     pub isr: Replicas,
     /// Whether the leader counts as recovered.
     pub recovery: LeaderRecoveryState,
 }
 
 impl CommittedIsr {
-    /// What the controller has answered; the partition's error where there is one.
+    /// Parses an AlterPartition response entry, or returns its error code.
     pub fn from_wire(answer: &ResponsePartitionData) -> Result<Self, ErrorCode> {
         match ErrorCode(answer.error_code) {
             ErrorCode::NONE => {}
@@ -91,7 +93,7 @@ impl CommittedIsr {
     }
 }
 
-/// A leader's ISR: what the controller has committed, and what was asked of it since.
+/// A leader's committed ISR and its pending proposal.
 #[derive(Clone, Debug)]
 pub(crate) struct Isr {
     committed: Replicas,
@@ -116,8 +118,9 @@ impl Isr {
         &self.committed
     }
 
-    /// Whether a replica counts for the high watermark. One that is to join counts before the
-    /// controller has agreed, and one that is to leave until it has: that is the safe side.
+    /// Whether a replica is in the maximal ISR, which limits the high watermark. For safety, a
+    /// joining replica counts as soon as it is proposed, and a leaving replica counts until its
+    /// removal is committed.
     pub(crate) fn is_maximal_member(&self, broker: BrokerId) -> bool {
         self.committed.contains(&broker) || self.joining() == Some(broker)
     }
@@ -130,7 +133,7 @@ impl Isr {
         self.pending.as_ref().and_then(|pending| pending.joins)
     }
 
-    /// Whether a proposal waits for its answer, so that no other may be made.
+    /// Whether a proposal is in flight. Only one is allowed at a time.
     pub(crate) fn is_pending(&self) -> bool {
         self.pending.is_some()
     }
@@ -139,7 +142,7 @@ impl Isr {
         self.pending = Some(Pending { proposal, joins });
     }
 
-    /// The proposal with this name, if it is the one that waits.
+    /// The pending proposal, if it has this id.
     pub(crate) fn pending(&mut self, id: ProposalId) -> Option<&mut ProposedIsr> {
         let pending = self.pending.as_mut();
         pending
@@ -147,7 +150,7 @@ impl Isr {
             .filter(|proposal| proposal.id == id)
     }
 
-    /// Takes back the proposal, which the controller has not carried out for certain.
+    /// Discards a proposal that the controller has definitely not applied.
     pub(crate) fn withdraw(&mut self) {
         self.pending = None;
     }

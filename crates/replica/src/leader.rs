@@ -1,3 +1,5 @@
+//! Leader state: ISR membership, the high watermark and delayed acknowledgements.
+
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -11,10 +13,10 @@ use crate::{
     WaiterId,
 };
 
-/// What a leader keeps.
+/// Leader state.
 #[derive(Debug)]
 pub(crate) struct Leader {
-    /// Where the log ended when the epoch began.
+    /// The start offset of the leader epoch.
     pub(crate) epoch_start: Offset,
     pub(crate) followers: BTreeMap<BrokerId, Progress>,
     pub(crate) isr: Isr,
@@ -33,7 +35,7 @@ impl Leader {
         }
     }
 
-    /// Takes over who the replicas are.
+    /// Updates the set of followers.
     pub(crate) fn set_followers(&mut self, others: &[BrokerId]) {
         self.followers.retain(|id, _| others.contains(id));
         for id in others {
@@ -41,7 +43,7 @@ impl Leader {
         }
     }
 
-    /// Begins an epoch, of a leader that did not lead before or goes on.
+    /// Starts a leader epoch. `is_new` is false if this replica was already the leader.
     pub(crate) fn begin(&mut self, start: Offset, is_new: bool, now: Duration) {
         self.epoch_start = start;
         for (id, progress) in &mut self.followers {
@@ -50,8 +52,8 @@ impl Leader {
         }
     }
 
-    /// Takes over who is in sync. Who has left is not about to join before it fetches again: nobody
-    /// waits for one whose directory has failed, and whose broker lives on.
+    /// Applies a committed ISR. A removed follower stops counting as caught up until it fetches
+    /// again, so that a failed log directory on a live broker cannot hold back the high watermark.
     pub(crate) fn commit(&mut self, isr: Replicas) {
         for (id, progress) in &mut self.followers {
             if self.isr.committed().contains(id) && !isr.contains(id) {
@@ -61,12 +63,12 @@ impl Leader {
         self.isr = Isr::new(isr);
     }
 
-    /// `min.insync.replicas`, no more than there are replicas.
+    /// `min.insync.replicas`, capped at the replication factor.
     pub(crate) fn min_isr(&self, settings: &Settings) -> usize {
         settings.min_insync_replicas.min(self.followers.len() + 1)
     }
 
-    /// Whether enough replicas are in sync for a batch that was appended before.
+    /// Checks that the ISR is still large enough to acknowledge an appended batch.
     pub(crate) fn check_after_append(&self, settings: &Settings) -> Result<(), ProduceError> {
         if self.isr.maximal_len() < self.min_isr(settings) {
             return Err(ProduceError::NotEnoughReplicasAfterAppend);
@@ -74,9 +76,9 @@ impl Leader {
         Ok(())
     }
 
-    /// Up to where all replicas have the log that count. While fewer are in sync than have to be
-    /// nothing is committed (KIP-966), whatever acks say: what a replica outside of the ISR may
-    /// miss then is not acknowledged, so that it can be elected.
+    /// Computes the offset that the high watermark may advance to. It never advances while the ISR
+    /// is below min ISR, regardless of acks (KIP-966), so a replica that leaves the ISR then has
+    /// all committed records and stays electable.
     pub(crate) fn committed_to(
         &self,
         log: &LogState,
@@ -89,9 +91,10 @@ impl Leader {
         }
         let mut to = log.end();
         for (id, progress) in &self.followers {
-            // One that has not fetched yet holds everything back, if it counts.
+            // An ISR member that has not fetched yet blocks the high watermark.
             let end = progress.log.map_or(Offset(-1), |log| log.end);
-            // Who is about to join is waited for, or it would never reach the high watermark.
+            // Wait for a follower that is about to join, or it might never reach the high
+            // watermark.
             if end < to
                 && (self.isr.is_maximal_member(*id)
                     || progress.is_caught_up(log.end(), now, settings.lag_time_max)
@@ -103,8 +106,8 @@ impl Leader {
         Some(to)
     }
 
-    /// Whether a follower is to be proposed for the ISR: it has all that is committed, and has come
-    /// into this epoch, in which more may be committed than this leader knows.
+    /// Whether to propose adding a follower to the ISR. It must have reached both the high
+    /// watermark and the start of this epoch, because more may be committed than this leader knows.
     pub(crate) fn is_joining(&self, id: BrokerId, log: &LogState, brokers: &dyn Brokers) -> bool {
         let Some(progress) = self.followers.get(&id) else {
             return false;
@@ -118,7 +121,7 @@ impl Leader {
             && may_join(id, progress, brokers)
     }
 
-    /// In-sync followers that have not had all for too long; none while a proposal waits.
+    /// The ISR members that have lagged for too long. Empty while a proposal is pending.
     pub(crate) fn lagging(
         &self,
         log: &LogState,
@@ -165,7 +168,7 @@ impl Leader {
     }
 }
 
-/// Whether a follower may be in the ISR by what the metadata says of its broker (KIP-841, KIP-903).
+/// Whether a follower's broker registration makes it eligible for the ISR (KIP-841, KIP-903).
 fn may_join(id: BrokerId, progress: &Progress, brokers: &dyn Brokers) -> bool {
     let (Some(log), Some(standing)) = (progress.log, brokers.standing(id)) else {
         return false;
@@ -173,10 +176,10 @@ fn may_join(id: BrokerId, progress: &Progress, brokers: &dyn Brokers) -> bool {
     !standing.is_shutting_down && log.broker_epoch.is_none_or(|epoch| epoch == standing.epoch)
 }
 
-/// Requests to produce with acks=all that wait for the high watermark.
+/// Produce requests with acks=all that are waiting for the high watermark.
 #[derive(Debug, Default)]
 pub(crate) struct Waiting {
-    /// By the offset that the high watermark has to come to.
+    /// Ordered by the offset that the high watermark must reach.
     by_end: BTreeSet<(Offset, WaiterId)>,
     last: u64,
 }

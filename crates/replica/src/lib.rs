@@ -1,16 +1,23 @@
-//! Leader and follower of one partition, as a state machine without input or output.
+//! Partition replication: the leader and follower state machine, without I/O.
 //!
-//! [`Replica`] is this broker's replica of a partition. It takes the partition's state from the
-//! metadata log, requests to produce and to fetch, and answers of the leader and the controller; it
-//! says what to write, to send and to answer. Its documentation has the contract. [`Producers`] is
-//! what it knows of idempotent and transactional producers.
+//! [`Replica`] is the local replica of a partition. Its inputs are partition metadata, Produce and
+//! Fetch requests, and responses from the leader and the controller. Its outputs are log writes,
+//! requests and responses; see its documentation for the contract. [`Producers`] tracks idempotent
+//! and transactional producers.
 //!
 //! Sources: Apache Kafka's protocol, KIP-101 and KIP-279 (truncation by leader epochs), KIP-98
 //! (idempotent producers), KIP-497 (AlterPartition, the maximal ISR), KIP-595 (diverging epochs in
-//! Fetch), KIP-841 and KIP-903 (who may join the ISR), KIP-966 (the high watermark below
-//! `min.insync.replicas`). Which error answers what is as in Apache Kafka.
+//! Fetch), KIP-841 and KIP-903 (ISR eligibility), KIP-966 (the high watermark below
+//! `min.insync.replicas`). Error codes match Apache Kafka's.
 //!
-//! This crate is pure: no clock, socket, file, thread or randomness. It never holds records.
+//! The high watermark is limited by the maximal ISR: the committed ISR plus any replica proposed to
+//! join. It does not advance while the committed ISR is below `min.insync.replicas`, which makes
+//! eligible leader replicas safe to elect. At most one AlterPartition request is in flight.
+//! Followers truncate to the diverging epoch in Fetch responses.
+//!
+//! This crate is pure: it uses no clock, socket, file, thread or randomness, and stores no records.
+//! `tests/model` runs three replicas and a controller under random schedules. It checks that clean
+//! elections lose no acknowledged record and that the logs match below the high watermark.
 
 mod error;
 mod fetch;

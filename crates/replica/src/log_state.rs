@@ -1,9 +1,10 @@
+//! The in-memory summary of a log.
+
 use klamm_protocol::{EpochEnd, LeaderEpoch, LeaderEpochs, Offset};
 
-/// What replication has to know of a log: where it begins and ends, how far it is committed, and
-/// which leader epoch each part is of.
+/// The log's start and end offsets, high watermark and leader epochs.
 ///
-/// The machine keeps it up to date by itself; the caller only makes it once, of what is on disk.
+/// The caller builds this once from the log on disk. The replica then keeps it up to date.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogState {
     start: Offset,
@@ -13,8 +14,8 @@ pub struct LogState {
 }
 
 impl LogState {
-    /// A log with records from `start` to before `end`. A high watermark from a checkpoint may lie
-    /// outside of them after a crash; the nearest offset counts then.
+    /// Describes a log with the offsets `start..end`. The high watermark is clamped to the log,
+    /// because a checkpoint may be out of range after a crash.
     pub fn new(start: Offset, end: Offset, high_watermark: Offset, epochs: LeaderEpochs) -> Self {
         Self {
             start,
@@ -24,12 +25,12 @@ impl LogState {
         }
     }
 
-    /// The first offset.
+    /// The log start offset.
     pub fn start(&self) -> Offset {
         self.start
     }
 
-    /// The offset after the last record.
+    /// The log end offset: the offset of the next record to append.
     pub fn end(&self) -> Offset {
         self.end
     }
@@ -54,11 +55,11 @@ impl LogState {
         self.epochs.end_of(epoch, self.end)
     }
 
-    /// Where to cut this log, which parts from the leader's at `diverging` at the latest.
-    pub(crate) fn cut_for(&self, diverging: EpochEnd) -> Offset {
+    /// The offset to truncate to, given the diverging epoch from the leader.
+    pub(crate) fn truncation_offset(&self, diverging: EpochEnd) -> Offset {
         let own = self.end_of(diverging.epoch);
         let cut = match own {
-            // The epoch is not in this log: all up to it may be the same, what follows is not.
+            // This log lacks the epoch: earlier epochs may match the leader's, later ones do not.
             Some(own) if own.epoch != diverging.epoch => own.end,
             Some(own) => own.end.min(diverging.end),
             None => diverging.end,
@@ -75,7 +76,7 @@ impl LogState {
         self.end = end;
     }
 
-    /// Raises the high watermark, no further than the log's end, and says whether it rose.
+    /// Advances the high watermark, at most to the log end offset. Returns whether it changed.
     pub(crate) fn raise_high_watermark(&mut self, to: Offset) -> bool {
         let to = to.min(self.end);
         let rises = to > self.high_watermark;
@@ -85,7 +86,7 @@ impl LogState {
         rises
     }
 
-    /// Removes what is before an offset, and says whether there was anything.
+    /// Advances the log start offset. Returns whether it changed.
     pub(crate) fn delete_before(&mut self, offset: Offset) -> bool {
         let rises = offset > self.start;
         if rises {
@@ -103,7 +104,7 @@ impl LogState {
         self.epochs.truncate(self.end);
     }
 
-    /// Forgets all records; the next one has this offset.
+    /// Resets to an empty log that starts at `at`.
     pub(crate) fn restart(&mut self, at: Offset) {
         *self = Self::new(at, at, at, LeaderEpochs::default());
     }

@@ -1,41 +1,43 @@
+//! Actions that the state machine requests from its caller.
+
 use klamm_protocol::{LeaderEpoch, Offset};
 
 use crate::{ProduceError, ProposedIsr, WaiterId};
 
-/// What the machine wants done. Outputs are carried out in the order they come.
+/// An action for the caller to perform. Outputs must be executed in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
-    /// Write into the log's leader epochs that one begins where the log ends: the replica leads it.
+    /// Record a new leader epoch at the log end offset. This replica is its leader.
     BeginEpoch {
         /// The epoch.
         epoch: LeaderEpoch,
         /// Its first offset.
         start: Offset,
     },
-    /// Remove all records from this offset on. Where it is within a batch, so that the log ends
-    /// before it, say [`Replica::truncated`](crate::Replica::truncated).
+    /// Truncate the log to this offset. If the offset is inside a batch and the log ends earlier as
+    /// a result, call [`Replica::truncated`](crate::Replica::truncated).
     Truncate(Offset),
-    /// Remove all records; the next one has this offset.
+    /// Delete all records and restart the log at this offset.
     Restart(Offset),
-    /// What is known of producers reaches beyond the end of the log: make it anew of the latest
-    /// snapshot at or before the end and the records after it, and give it to
+    /// The producer state is ahead of the log. Rebuild it from the latest snapshot at or before the
+    /// log end offset and the records after it, and call
     /// [`Replica::set_producers`](crate::Replica::set_producers) as the next input.
     RebuildProducers,
-    /// Remove the records before this offset, when it suits.
+    /// Delete the records before this offset. The deletion may be deferred.
     DeleteBefore(Offset),
-    /// Ask the controller for an ISR, and give its answer to
+    /// Send AlterPartition to the controller and pass the response to
     /// [`Replica::isr_answered`](crate::Replica::isr_answered).
     AlterPartition(ProposedIsr),
-    /// Answer a request to produce that waited for acks=all.
+    /// Complete a delayed Produce request with acks=all.
     Acked(Acked),
-    /// Records before this offset are committed: fetches that wait may have something to read.
+    /// The high watermark advanced, so delayed fetches may be able to complete.
     HighWatermark(Offset),
 }
 
-/// What has become of a batch with acks=all.
+/// The result of a batch produced with acks=all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Acked {
-    /// Who waits.
+    /// The waiting request.
     pub waiter: WaiterId,
     /// Whether the batch is committed.
     pub result: Result<(), ProduceError>,

@@ -1,3 +1,5 @@
+//! The leader's append path.
+
 use core::time::Duration;
 
 use klamm_protocol::Offset;
@@ -7,19 +9,19 @@ use crate::producers::Verdict;
 use crate::replica::Role;
 use crate::{Brokers, ProduceError, ProducerBatch, Replica, ReplicaError};
 
-/// What a producer waits for.
+/// The `acks` setting of a Produce request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
-    /// Nothing: it gets no answer.
+    /// `acks=0`: no response is sent.
     None,
-    /// The leader's log.
+    /// `acks=1`: respond after the leader appends.
     Leader,
-    /// The logs of all replicas in sync.
+    /// `acks=all`: respond after all in-sync replicas append.
     All,
 }
 
 impl Acks {
-    /// The number on the wire; others are INVALID_REQUIRED_ACKS.
+    /// Parses the wire value. `None` means INVALID_REQUIRED_ACKS.
     pub fn from_wire(acks: i16) -> Option<Self> {
         match acks {
             0 => Some(Self::None),
@@ -30,17 +32,17 @@ impl Acks {
     }
 }
 
-/// What to do with a batch.
+/// Whether a valid batch is new or a duplicate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
-    /// Write it, and say [`Replica::appended`].
+    /// Write the batch, then call [`Replica::appended`].
     Append(Prepared),
-    /// It is in the log already: the answer is the one of the first time. With acks=all it waits
-    /// for the end of that batch.
+    /// The batch is a duplicate. Respond with the original offsets; with acks=all, wait until the
+    /// original is committed.
     Duplicate(ProducerBatch),
 }
 
-/// A batch that may be written at the end of the log.
+/// A validated batch that is ready to append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub struct Prepared {
@@ -54,12 +56,12 @@ impl Prepared {
         self.header.base_offset
     }
 
-    /// The end of the log with the batch.
+    /// The log end offset after the append.
     pub fn end(&self) -> Offset {
         self.end
     }
 
-    /// What is to be written into the batch.
+    /// The header fields that the leader must set in the batch.
     pub fn stamp(&self) -> Stamp {
         Stamp {
             base_offset: Some(self.header.base_offset),
@@ -69,13 +71,13 @@ impl Prepared {
     }
 }
 
-/// The machine's name for a request that waits for acks=all; a later one is greater.
+/// Identifies a request waiting for acks=all. Ids increase monotonically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WaiterId(pub u64);
 
 impl Replica {
-    /// Decides on a batch of a client, and changes nothing. The caller has checked the records; the
-    /// header is as it is written, but for the offset and the leader epoch.
+    /// Validates a produced batch without changing any state. The caller must have validated the
+    /// records, and the header must be final except for its offset and leader epoch.
     pub fn admit(&self, batch: &BatchHeader, acks: Acks) -> Result<Admission, ProduceError> {
         self.check(None, true)?;
         let Role::Leader(leader) = &self.role else {
@@ -100,13 +102,13 @@ impl Replica {
         Ok(Admission::Append(Prepared { header, end }))
     }
 
-    /// The batch is written. Nothing may have happened since [`Replica::admit`].
+    /// Reports that the batch was written. Must be the next input after [`Replica::admit`].
     pub fn appended(&mut self, prepared: Prepared, now: Duration, brokers: &dyn Brokers) {
         let Prepared { header, end } = prepared;
         assert_eq!(
             (header.base_offset, header.partition_leader_epoch),
             (self.log.end(), self.leader_epoch),
-            "a batch is written where it was admitted"
+            "the log must not change between admit and appended"
         );
         self.log
             .append(header.partition_leader_epoch, header.base_offset, end);
@@ -114,8 +116,9 @@ impl Replica {
         self.advance(now, brokers);
     }
 
-    /// Waits until the records before `end` are committed, with an [`Acked`](crate::Acked) as the
-    /// answer; `None` where they are. The caller bounds how many wait, and how long.
+    /// Registers a waiter that completes with [`Acked`](crate::Acked) when the high watermark
+    /// reaches `end`. Returns `None` if it already has. The caller limits the number of waiters and
+    /// enforces timeouts.
     pub fn await_commit(&mut self, end: Offset) -> Result<Option<WaiterId>, ProduceError> {
         self.check(None, true)?;
         let Role::Leader(leader) = &mut self.role else {
@@ -128,8 +131,8 @@ impl Replica {
         Ok(None)
     }
 
-    /// Gives up waiting, since the request's time is over, and says whether it did: there will be
-    /// no other answer then.
+    /// Cancels a waiter after a timeout. Returns `true` if it was still pending, in which case it
+    /// produces no output.
     pub fn stop_waiting(&mut self, waiter: WaiterId) -> bool {
         match &mut self.role {
             Role::Leader(leader) => leader.waiting.remove(waiter),

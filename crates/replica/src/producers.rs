@@ -1,3 +1,5 @@
+//! Idempotent and transactional producer state.
+
 use core::fmt;
 use std::collections::BTreeMap;
 
@@ -32,32 +34,32 @@ impl fmt::Display for ProducerId {
     }
 }
 
-/// What the producers of a partition have written last (KIP-98): who repeats a batch is answered
-/// with the first one's offset, who leaves one out is refused.
+/// A partition's producer state (KIP-98). A duplicate batch gets the original offset, and a
+/// sequence gap is rejected.
 ///
-/// It is what the log's records make of it, in order. It is recovered from a snapshot and the
-/// records after that. A producer that it does not know may begin with any sequence number, since
-/// its records may be gone: Apache Kafka 4 answers none with UNKNOWN_PRODUCER_ID.
+/// The state is derived from the log, and is recovered from a snapshot and the records after it. An
+/// unknown producer may start at any sequence number, because its records may have been deleted;
+/// Apache Kafka 4 does not return UNKNOWN_PRODUCER_ID either.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Producers {
     known: BTreeMap<ProducerId, Producer>,
-    /// Transactions that go on, by their first offset.
+    /// Open transactions, by first offset.
     ongoing: BTreeMap<Offset, ProducerId>,
     /// Transactions that have ended above the high watermark: first offset, offset of the marker.
     undecided: BTreeMap<Offset, Offset>,
     end: Offset,
 }
 
-/// What to do with a batch.
+/// Whether a valid batch is new or a duplicate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Append,
-    /// It is in the log already.
+    /// The batch is already in the log.
     Duplicate(ProducerBatch),
 }
 
 impl Producers {
-    /// No producers, of a log whose records before `end` are not told of.
+    /// Creates an empty state that ignores the records before `end`.
     pub fn new(end: Offset) -> Self {
         Self {
             end,
@@ -65,7 +67,7 @@ impl Producers {
         }
     }
 
-    /// The end of the records that this is made of.
+    /// The offset after the last applied record.
     pub fn end(&self) -> Offset {
         self.end
     }
@@ -75,20 +77,19 @@ impl Producers {
         self.known.iter().map(|(id, producer)| (*id, producer))
     }
 
-    /// What is known of a producer.
+    /// The state of one producer.
     pub fn producer(&self, id: ProducerId) -> Option<&Producer> {
         self.known.get(&id)
     }
 
-    /// The first offset of a transaction that has not ended, or whose end is not committed.
-    /// Consumers that read committed records alone read no further.
+    /// The first offset of the earliest transaction that is open or whose marker is not yet below
+    /// the high watermark. `read_committed` consumers stop here.
     pub fn first_unstable(&self) -> Option<Offset> {
         let first = [self.ongoing.keys().next(), self.undecided.keys().next()];
         first.into_iter().flatten().min().copied()
     }
 
-    /// Takes note of a batch of the log, with its offset: for recovery, and of what a leader sent.
-    /// Nothing is checked, for the leader has done so.
+    /// Applies a batch during recovery or replication. The leader has already validated it.
     pub fn replay(&mut self, batch: &RecordBatch) -> Result<(), RecordsError> {
         let header = batch.header();
         let marker = match ProducerId::of(header) {
@@ -104,7 +105,7 @@ impl Producers {
         Ok(())
     }
 
-    /// Checks a batch of a client.
+    /// Validates a produced batch against its producer's state.
     pub(crate) fn check(&self, header: &BatchHeader) -> Result<Verdict, ProduceError> {
         let Some(id) = ProducerId::of(header) else {
             return Ok(Verdict::Append);
@@ -115,7 +116,7 @@ impl Producers {
         }
     }
 
-    /// Takes note of a batch that is no control batch, with its offset.
+    /// Applies a data batch whose offset has been assigned.
     pub(crate) fn append(&mut self, header: &BatchHeader) {
         self.end = header.last_offset().next();
         let Some(id) = ProducerId::of(header) else {
@@ -138,19 +139,19 @@ impl Producers {
         producer.end_transaction(header, marker.coordinator_epoch, marker.timestamp);
     }
 
-    /// Transactions whose end is committed hold back nobody any more.
+    /// Drops the completed transactions whose markers are below the high watermark.
     pub(crate) fn high_watermark(&mut self, offset: Offset) {
         self.undecided.retain(|_, marker| *marker >= offset);
     }
 
-    /// The log begins later than it did.
+    /// Handles an increase of the log start offset.
     pub(crate) fn log_start(&mut self, offset: Offset) {
         self.undecided.retain(|_, marker| *marker >= offset);
         self.end = self.end.max(offset);
     }
 
-    /// Forgets producers that have written nothing for `expiration_ms`
-    /// (`producer.id.expiration.ms`) at a time in milliseconds since 1970.
+    /// Removes producers that have been idle for `expiration_ms` (`producer.id.expiration.ms`).
+    /// `now_ms` is the Unix time in milliseconds.
     pub fn expire(&mut self, now_ms: i64, expiration_ms: i64) {
         self.known.retain(|_, producer| {
             let idle_ms = now_ms.saturating_sub(producer.last_timestamp);
@@ -159,7 +160,7 @@ impl Producers {
     }
 }
 
-/// What follows an offset.
+/// The successor of an offset.
 trait Next {
     fn next(self) -> Self;
 }
@@ -170,7 +171,7 @@ impl Next for Offset {
     }
 }
 
-/// What a marker at the end of a transaction says beside how it ended.
+/// The coordinator epoch and timestamp of a transaction marker.
 #[derive(Clone, Copy, Debug)]
 struct Marker {
     coordinator_epoch: i32,
@@ -178,7 +179,7 @@ struct Marker {
 }
 
 impl Marker {
-    /// A marker has a few bytes.
+    /// The decompression limit. A marker is only a few bytes.
     const LIMIT: usize = 64 * 1024;
 
     /// The marker in a control batch; `None` where compaction has removed it, and in control

@@ -1,16 +1,18 @@
+//! Follower lag tracking.
+
 use core::time::Duration;
 
 use klamm_metadata::BrokerEpoch;
 use klamm_protocol::Offset;
 
-/// What a leader knows of a follower, from its fetches.
+/// A follower's replication progress, as seen by the leader.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Progress {
-    /// Where its log begins and ends; `None` before its first fetch.
+    /// The follower's log start and end offsets; `None` before its first fetch.
     pub(crate) log: Option<FollowerLog>,
-    /// Where this log ended at the last fetch, and when that was.
+    /// The leader's log end offset at the last fetch, and the time of that fetch.
     last_fetch: Option<(Offset, Duration)>,
-    /// The last moment at which it had all that this log had then.
+    /// The last time the follower was caught up with the leader.
     caught_up_at: Option<Duration>,
 }
 
@@ -18,13 +20,13 @@ pub(crate) struct Progress {
 pub(crate) struct FollowerLog {
     pub(crate) start: Offset,
     pub(crate) end: Offset,
-    /// `None` where the Fetch named none, as requests before version 15 do.
+    /// The broker epoch; `None` if the request has none, as before Fetch version 15.
     pub(crate) broker_epoch: Option<BrokerEpoch>,
 }
 
 impl Progress {
-    /// Begins anew, at the start of a leader's epoch. Who is in sync is caught up until its time
-    /// has passed; others are not before they fetch.
+    /// Resets the progress for a new leader epoch. An ISR member counts as caught up until the lag
+    /// timeout expires; other followers must fetch first.
     pub(crate) fn reset(&mut self, now: Duration, log_end: Offset, is_new: bool, in_sync: bool) {
         let since = in_sync.then_some(now);
         if is_new {
@@ -35,8 +37,8 @@ impl Progress {
         self.caught_up_at = since;
     }
 
-    /// Takes note of a fetch. A follower that has fetched all that there was at its last fetch was
-    /// caught up then: otherwise one that is always a little behind would never be.
+    /// Records a fetch. A follower that has reached the log end offset as of its previous fetch was
+    /// caught up at that time. Otherwise it could never catch up under continuous writes.
     pub(crate) fn fetched(&mut self, follower: FollowerLog, log_end: Offset, now: Duration) {
         let caught_up = if follower.end >= log_end {
             Some(now)
@@ -51,7 +53,7 @@ impl Progress {
         self.log = Some(follower);
     }
 
-    /// The follower has asked again for what it asked for last, at `at`.
+    /// Records that the follower repeated its last fetch at time `at`.
     pub(crate) fn asked_again(&mut self, log_end: Offset, at: Duration) {
         if let Some(log) = self.log
             && self.last_fetch.is_some_and(|(_, last)| last < at)
@@ -60,13 +62,13 @@ impl Progress {
         }
     }
 
-    /// The follower is in sync no more, and not caught up before it fetches again.
+    /// Records that the follower left the ISR. It is not caught up until it fetches again.
     pub(crate) fn left(&mut self) {
         self.last_fetch = None;
         self.caught_up_at = None;
     }
 
-    /// Whether it has all, or had all not long ago.
+    /// Whether the follower is at the log end offset or was caught up within `lag_max`.
     pub(crate) fn is_caught_up(&self, log_end: Offset, now: Duration, lag_max: Duration) -> bool {
         self.log.is_some_and(|log| log.end == log_end)
             || self

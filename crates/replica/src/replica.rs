@@ -1,3 +1,5 @@
+//! The replica state machine and its role transitions.
+
 use core::time::Duration;
 use std::collections::VecDeque;
 
@@ -14,20 +16,22 @@ use crate::{
 ///
 /// # Contract
 ///
-/// Inputs are methods that change the replica; each may leave outputs, which the caller carries out
-/// in order ([`Replica::poll_output`]) before the next input. One input at a time: the caller holds
-/// the partition meanwhile. Times are durations since an arbitrary start that never go back.
+/// Each mutating method is an input and may queue outputs. The caller must execute them in order
+/// ([`Replica::poll_output`]) before the next input, holding the partition's lock throughout. Times
+/// are monotonic durations since an arbitrary origin.
 ///
-/// - [`Replica::update`] takes the partition's state from the metadata log, whoever leads it.
-/// - A leader: [`Replica::admit`], write the batch, [`Replica::appended`]; for acks=all
-///   [`Replica::await_commit`]. Where the write fails nothing has changed, and the caller says
-///   [`Replica::fail`]. [`Replica::fetch`] for a Fetch that comes in, [`Replica::read`] when one
-///   that waited is looked at again, [`Replica::asked_again`] for those that were not looked at since
-///   nothing had changed. [`Replica::tick`] twice in `replica.lag.time.max.ms`.
-///   [`Replica::isr_answered`] with the controller's answer.
-/// - A follower: [`Replica::next_fetch`], [`Replica::fetched`], write, [`Replica::replicated`].
-/// - What a batch is before it is written does not count: a record that is in no file is not
-///   acknowledged. Kafka's replication does not wait for flushes, and neither does this.
+/// - In any role, [`Replica::update`] applies the partition's state from the metadata log.
+/// - To produce, call [`Replica::admit`], write the batch, and call [`Replica::appended`], then
+///   [`Replica::await_commit`] for acks=all. If the write fails, the state is unchanged and the
+///   caller calls [`Replica::fail`].
+/// - To serve fetches, call [`Replica::fetch`] for a new request, [`Replica::read`] to recheck a
+///   delayed one, and [`Replica::asked_again`] for requests skipped because nothing changed.
+/// - To maintain the ISR, call [`Replica::tick`] twice per `replica.lag.time.max.ms`, and
+///   [`Replica::isr_answered`] with the controller's response.
+/// - To follow, call [`Replica::next_fetch`] and [`Replica::fetched`], write the batches, and call
+///   [`Replica::replicated`].
+/// - A batch is never acknowledged before it is written. As in Kafka, replication does not wait for
+///   fsync.
 #[derive(Debug)]
 pub struct Replica {
     broker: BrokerId,
@@ -48,20 +52,20 @@ pub(crate) enum Role {
     Leader(Leader),
 }
 
-/// What a replica does.
+/// The replica's role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RoleKind {
-    /// Nothing: its log directory has failed.
+    /// The replica's log directory has failed.
     Offline,
     /// It follows the leader, if there is one.
     Follower,
-    /// It leads.
+    /// The replica is the leader.
     Leader,
 }
 
 impl Replica {
-    /// A replica with the log that is on the disk, before its role is known. `producers` are those
-    /// of all records of the log.
+    /// Creates a replica from its recovered log, before its role is known. `producers` must cover
+    /// the whole log.
     pub fn new(broker: BrokerId, log: LogState, producers: Producers, settings: Settings) -> Self {
         Self {
             broker,
@@ -76,12 +80,12 @@ impl Replica {
         }
     }
 
-    /// The next thing to be done.
+    /// Returns the next output to execute.
     pub fn poll_output(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }
 
-    /// What the replica does.
+    /// The replica's role.
     pub fn role(&self) -> RoleKind {
         match self.role {
             Role::Offline => RoleKind::Offline,
@@ -105,17 +109,17 @@ impl Replica {
         self.partition_epoch
     }
 
-    /// What is known of the log.
+    /// The log's start and end offsets, high watermark and leader epochs.
     pub fn log(&self) -> &LogState {
         &self.log
     }
 
-    /// What is known of producers.
+    /// The producer state.
     pub fn producers(&self) -> &Producers {
         &self.producers
     }
 
-    /// The ISR that the controller has committed; none where this replica does not lead.
+    /// The committed ISR; empty unless this replica is the leader.
     pub fn isr(&self) -> &[BrokerId] {
         match &self.role {
             Role::Leader(leader) => leader.isr.committed(),
@@ -123,31 +127,31 @@ impl Replica {
         }
     }
 
-    /// The end of what consumers see that read committed records alone.
+    /// The last stable offset: the limit for `read_committed` consumers.
     pub fn last_stable(&self) -> Offset {
         let high_watermark = self.log.high_watermark();
         let unstable = self.producers.first_unstable();
         unstable.map_or(high_watermark, |first| first.min(high_watermark))
     }
 
-    /// New values of the configuration. They count from the next input on, be it a tick.
+    /// Updates the settings. They take effect at the next input or tick.
     pub fn set_settings(&mut self, settings: Settings) {
         self.settings = settings;
     }
 
-    /// Producers made anew, as [`Output::RebuildProducers`] asks.
+    /// Installs the producer state rebuilt for [`Output::RebuildProducers`].
     pub fn set_producers(&mut self, producers: Producers) {
         self.producers = producers;
         self.producers.high_watermark(self.log.high_watermark());
     }
 
-    /// Forgets producers as [`Producers::expire`] does.
+    /// Removes idle producers; see [`Producers::expire`].
     pub fn expire_producers(&mut self, now_ms: i64, expiration_ms: i64) {
         self.producers.expire(now_ms, expiration_ms);
     }
 
-    /// Takes over the partition's state from the metadata log, and says whether it did: a state
-    /// older than what the controller has answered to this leader meanwhile is passed over.
+    /// Applies the partition's state from the metadata log and returns whether it did. State older
+    /// than an AlterPartition response already received is ignored.
     pub fn update(&mut self, partition: &Partition, now: Duration, brokers: &dyn Brokers) -> bool {
         let is_stale = partition.partition_epoch() < self.partition_epoch
             || partition.leader_epoch() < self.leader_epoch;
@@ -155,8 +159,8 @@ impl Replica {
             return false;
         }
         let is_new_epoch = partition.leader_epoch() > self.leader_epoch;
-        // The controller's answer has told this ISR already, and the leader may have asked for the
-        // next one since: that has to count until it is answered.
+        // An AlterPartition response already delivered this ISR. Keep any proposal made since then
+        // pending.
         let is_known_isr = partition.partition_epoch() == self.partition_epoch;
         self.leader = partition.leader().known();
         self.leader_epoch = partition.leader_epoch();
@@ -204,13 +208,13 @@ impl Replica {
         if is_new_epoch || !matches!(self.role, Role::Follower(_)) {
             self.role = Role::Follower(Follower::default());
         }
-        // Without epochs nothing tells where logs part: only what is committed can be kept.
+        // Without leader epochs divergence is undetectable, so keep only committed records.
         if is_new_epoch && self.log.last_epoch().is_none() {
             self.truncate(self.log.high_watermark());
         }
     }
 
-    /// The log directory has failed, or a write has: the replica does nothing any more.
+    /// Takes the replica offline after a log directory or write failure.
     pub fn fail(&mut self) {
         self.refuse_waiters(ReplicaError::Offline);
         self.role = Role::Offline;
@@ -223,7 +227,7 @@ impl Replica {
         }
     }
 
-    /// Removes records from an offset on, here and, by an output, in the log.
+    /// Truncates the in-memory state and queues the truncation of the log.
     pub(crate) fn truncate(&mut self, end: Offset) {
         self.log.truncate(end);
         self.outputs.push_back(Output::Truncate(self.log.end()));
@@ -232,21 +236,22 @@ impl Replica {
         }
     }
 
-    /// The log was cut before the offset that [`Output::Truncate`] named, which was within a batch.
+    /// Reports that the log ends before the offset in [`Output::Truncate`], which was inside a
+    /// batch.
     pub fn truncated(&mut self, end: Offset) {
         if end < self.log.end() {
             self.truncate(end);
         }
     }
 
-    /// The records before an offset are gone, since they are old or the log is large.
+    /// Reports that retention advanced the log start offset.
     pub fn log_start_moved(&mut self, to: Offset) {
         if self.log.delete_before(to) {
             self.producers.log_start(to);
         }
     }
 
-    /// Checks a request's idea of the current leader epoch, and that the replica may answer it.
+    /// Validates a request's current leader epoch and the replica's role.
     pub(crate) fn check(
         &self,
         asked: Option<LeaderEpoch>,
@@ -270,8 +275,8 @@ impl Replica {
         }
     }
 
-    /// Looks for followers that have fallen behind, and proposes an ISR without them. One that was
-    /// out of the ISR and about to join is waited for no more.
+    /// Proposes removing lagging followers from the ISR. Also stops holding back the high watermark
+    /// for lagging followers that were about to join.
     pub fn tick(&mut self, now: Duration, brokers: &dyn Brokers) {
         let Role::Leader(leader) = &mut self.role else {
             return;
@@ -286,7 +291,7 @@ impl Replica {
         self.advance(now, brokers);
     }
 
-    /// What the controller has answered to a proposal, or what kept it from answering.
+    /// Handles the response to an ISR proposal, or the failure of the request.
     pub fn isr_answered(
         &mut self,
         id: ProposalId,
@@ -297,7 +302,7 @@ impl Replica {
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
-        // The metadata log may have overtaken the answer.
+        // The metadata update may have arrived before the response.
         let Some(proposal) = leader.isr.pending(id) else {
             return;
         };
@@ -311,12 +316,12 @@ impl Replica {
                 self.advance(now, brokers);
             }
             Ok(_) => {}
-            // The controller says that it has not carried it out, and knows this state.
+            // The controller rejected the proposal, and the committed state is still current.
             Err(ErrorCode::OPERATION_NOT_ATTEMPTED | ErrorCode::INELIGIBLE_REPLICA) => {
                 leader.isr.withdraw();
             }
-            // Something has changed that the metadata log will tell. Until then the proposal may
-            // have been carried out or not, and the larger ISR of both counts.
+            // Wait for the metadata update. Until then the proposal may or may not have been
+            // applied, so the maximal ISR stays in effect.
             Err(
                 ErrorCode::FENCED_LEADER_EPOCH
                 | ErrorCode::INVALID_UPDATE_VERSION
@@ -333,7 +338,7 @@ impl Replica {
         }
     }
 
-    /// Raises a leader's high watermark as far as its followers are, and answers who waits for it.
+    /// Advances the leader's high watermark and completes the requests waiting for it.
     pub(crate) fn advance(&mut self, now: Duration, brokers: &dyn Brokers) {
         let Role::Leader(leader) = &mut self.role else {
             return;

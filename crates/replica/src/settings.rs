@@ -1,12 +1,15 @@
+//! Configuration and broker metadata used by replication.
+
 use core::time::Duration;
 
 use klamm_metadata::{BrokerEpoch, Cluster};
 use klamm_protocol::BrokerId;
 
-/// What the configuration says of a partition.
+/// A partition's replication settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// `min.insync.replicas` as it is configured: where a partition has fewer replicas, all count.
+    /// The configured `min.insync.replicas`. The effective value is capped at the replication
+    /// factor.
     pub min_insync_replicas: usize,
     /// `replica.lag.time.max.ms`.
     pub lag_time_max: Duration,
@@ -22,18 +25,18 @@ impl Default for Settings {
     }
 }
 
-/// What a broker that is not fenced is known for.
+/// The registration state of an unfenced broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Standing {
-    /// Its epoch: a Fetch with an earlier one is of a run that has ended.
+    /// The broker epoch. A Fetch with an older epoch is from an earlier incarnation.
     pub epoch: BrokerEpoch,
-    /// Whether it is on its way out, so that it joins no ISR.
+    /// Whether the broker is in controlled shutdown and so cannot join an ISR.
     pub is_shutting_down: bool,
 }
 
-/// What the metadata says of brokers, as far as it decides on an ISR.
+/// The broker metadata that determines ISR eligibility.
 pub trait Brokers {
-    /// The broker's standing; `None` where it is fenced or not registered.
+    /// The broker's state, or `None` if it is fenced or not registered.
     fn standing(&self, broker: BrokerId) -> Option<Standing>;
 }
 

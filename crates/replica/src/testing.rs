@@ -1,4 +1,4 @@
-//! A log in memory, with the disk's part of what a replica wants done: for tests and simulations.
+//! An in-memory log that executes a replica's storage outputs, for tests and simulations.
 
 use core::time::Duration;
 
@@ -11,21 +11,21 @@ use crate::{
     ProduceError, Producers, Readable, Reader, Replica, Replication, Settings,
 };
 
-/// The log of a replica, which begins at offset 0. A machine that loses its power takes what was
-/// not flushed, or the end of it.
+/// An in-memory log that starts at offset 0. A simulated power loss drops a suffix of the unflushed
+/// batches.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryLog {
     batches: Vec<RecordBatch>,
     epochs: LeaderEpochs,
     /// How many batches are flushed.
     flushed: usize,
-    /// The high watermark that was written down last.
+    /// The last checkpointed high watermark.
     checkpoint: Offset,
 }
 
 impl MemoryLog {
-    /// The replica that a broker makes of it when it starts. An epoch in which nothing was written
-    /// is forgotten, as it is where files are opened.
+    /// Creates the replica as on broker startup. As with a real log, a trailing epoch without
+    /// records is dropped.
     pub fn open(&mut self, broker: BrokerId, settings: Settings) -> Replica {
         let end = self.end();
         self.epochs.truncate(end);
@@ -43,12 +43,12 @@ impl MemoryLog {
         &self.epochs
     }
 
-    /// The offset after the last record.
+    /// The log end offset: the offset of the next record to append.
     pub fn end(&self) -> Offset {
         self.batches.last().map_or(Offset(0), end_of)
     }
 
-    /// The batch after whose last record this offset is.
+    /// The batch whose last offset is `end - 1`.
     pub fn batch_before(&self, end: Offset) -> Option<&RecordBatch> {
         let last = self.count_before(end).checked_sub(1)?;
         Some(&self.batches[last]).filter(|batch| end_of(batch) == end)
@@ -59,18 +59,18 @@ impl MemoryLog {
         self.batches.partition_point(|batch| end_of(batch) <= end)
     }
 
-    /// What all batches come to.
+    /// Rebuilds the producer state from all batches.
     fn producers(&self) -> Producers {
         let mut producers = Producers::new(Offset(0));
         for batch in &self.batches {
             let replayed = producers.replay(batch);
-            replayed.expect("batches without markers of transactions");
+            replayed.expect("the log has no transaction markers");
         }
         producers
     }
 
-    /// Takes the next thing that the replica wants done, and does what concerns the log. The rest of
-    /// it is the caller's.
+    /// Polls the replica's next output, applies its effect on the log, and returns it for the
+    /// caller to handle further.
     pub fn carry_out(&mut self, replica: &mut Replica) -> Option<Output> {
         let output = replica.poll_output()?;
         match &output {
@@ -84,15 +84,15 @@ impl MemoryLog {
             }
             Output::RebuildProducers => replica.set_producers(self.producers()),
             Output::Restart(_) | Output::DeleteBefore(_) => {
-                panic!("a log that keeps everything is to delete: {output:?}")
+                panic!("MemoryLog does not support deletion: {output:?}")
             }
             Output::AlterPartition(_) | Output::Acked(_) | Output::HighWatermark(_) => {}
         }
         Some(output)
     }
 
-    /// Writes a batch of a client: where it ends, also if it was there already. What the replica
-    /// wants done comes before [`Replica::await_commit`].
+    /// Appends a produced batch and returns its end offset, or that of the original for a
+    /// duplicate. Drain the outputs before calling [`Replica::await_commit`].
     pub fn produce(
         &mut self,
         replica: &mut Replica,
@@ -112,7 +112,7 @@ impl MemoryLog {
         }
     }
 
-    /// A leader's answer to a follower, with this many batches at most.
+    /// Builds the leader's Fetch response, with at most `max_batches` batches.
     pub fn answer(
         &self,
         replica: &mut Replica,
@@ -160,7 +160,7 @@ impl MemoryLog {
         bytes.freeze()
     }
 
-    /// Writes what a leader sent, as [`Fetched::Append`](crate::Fetched::Append) asks.
+    /// Appends the batches from [`Fetched::Append`](crate::Fetched::Append).
     pub fn replicate(
         &mut self,
         replica: &mut Replica,
@@ -194,17 +194,17 @@ impl MemoryLog {
         self.flushed = self.batches.len();
     }
 
-    /// Writes down a high watermark, as brokers do from time to time and when they stop.
+    /// Checkpoints the high watermark, as brokers do periodically and on shutdown.
     pub fn checkpoint(&mut self, high_watermark: Offset) {
         self.checkpoint = high_watermark;
     }
 
-    /// How many batches the machine takes with it at most if it loses its power.
+    /// The number of unflushed batches.
     pub fn unflushed(&self) -> usize {
         self.batches.len() - self.flushed
     }
 
-    /// The machine loses its power, and with it this many of the batches that were not flushed.
+    /// Simulates a power loss that drops up to `count` unflushed batches.
     pub fn lose(&mut self, count: usize) {
         self.cut(self.batches.len() - count.min(self.unflushed()));
         self.flush();

@@ -1,21 +1,23 @@
+//! Epoch and sequence validation for one producer.
+
 use klamm_protocol::records::{BatchHeader, NO_PRODUCER_EPOCH, NO_SEQUENCE, NO_TIMESTAMP};
 use klamm_protocol::{Offset, SmallVec};
 
 use super::{ProducerId, Verdict};
 use crate::ProduceError;
 
-/// What is known of a producer.
+/// The state of one producer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Producer {
-    /// Its epoch; a batch of an earlier one is refused.
+    /// The producer epoch. Batches with an older epoch are rejected.
     pub epoch: i16,
     /// The epoch of the coordinator that ended its last transaction; -1 for none.
     pub coordinator_epoch: i32,
-    /// When it has written last, in milliseconds since 1970.
+    /// The timestamp of the last write, in milliseconds since the Unix epoch.
     pub last_timestamp: i64,
-    /// Where its transaction begins, if one goes on.
+    /// The first offset of the open transaction, if any.
     pub transaction_start: Option<Offset>,
-    /// Its last batches, the latest one last. Kafka's clients have five on their way at most.
+    /// The most recent batches, oldest first. Kafka clients have at most five in flight.
     pub(super) batches: SmallVec<[ProducerBatch; 1]>,
 }
 
@@ -26,9 +28,9 @@ pub struct ProducerBatch {
     pub last_sequence: i32,
     /// The last record's offset.
     pub last_offset: Offset,
-    /// The last record's offset less the first one's.
+    /// The last offset minus the first offset.
     pub offset_delta: i32,
-    /// The largest timestamp, in milliseconds since 1970.
+    /// The largest timestamp, in milliseconds since the Unix epoch.
     pub timestamp: i64,
 }
 
@@ -66,10 +68,10 @@ impl Default for Producer {
 }
 
 impl Producer {
-    /// How many batches are remembered.
+    /// The number of batches retained for duplicate detection.
     pub const BATCHES: usize = 5;
 
-    /// Its last batches, the latest one last.
+    /// The most recent batches, oldest first.
     pub fn batches(&self) -> &[ProducerBatch] {
         &self.batches
     }
@@ -93,7 +95,7 @@ impl Producer {
             Some(batch) if header.producer_epoch == self.epoch => batch.last_sequence,
             _ => NO_SEQUENCE,
         };
-        // An epoch begins at 0, which is what follows -1 and the last number too.
+        // Sequence 0 follows both -1 (a new epoch) and `i32::MAX`.
         let follows = last.wrapping_add(1) & i32::MAX;
         if header.base_sequence != follows && self.epoch != NO_PRODUCER_EPOCH {
             return Err(ProduceError::OutOfOrderSequence {

@@ -1,3 +1,5 @@
+//! The producer snapshot format.
+
 use bytes::{BufMut, Bytes, BytesMut};
 use klamm_protocol::data::storage::producer_snapshot::{ProducerEntry, ProducerSnapshot};
 use klamm_protocol::records::NO_SEQUENCE;
@@ -6,36 +8,36 @@ use thiserror::Error;
 
 use super::{Producer, ProducerBatch, ProducerId, Producers};
 
-/// A `.snapshot` file of producers cannot be read. An older one, or all records, have to do.
+/// A producer snapshot is unreadable. The caller must use an older one or replay the whole log.
 #[derive(Debug, Error)]
 pub enum SnapshotError {
     /// Too short for a version and a checksum.
-    #[error("a snapshot of producers has {0} bytes, which is too few")]
+    #[error("producer snapshot is too short: {0} bytes")]
     Short(usize),
     /// A version that no release of Kafka has written.
-    #[error("a snapshot of producers has version {0}; this release reads version {VERSION}")]
+    #[error("unsupported producer snapshot version {0}, expected {VERSION}")]
     Version(i16),
-    /// The checksum is of other bytes.
-    #[error("a snapshot of producers has checksum {said}, its bytes have {computed}")]
+    /// The stored checksum does not match the data.
+    #[error("producer snapshot checksum mismatch: stored {said}, computed {computed}")]
     Crc {
-        /// What the file says.
+        /// The stored checksum.
         said: u32,
-        /// What its bytes have.
+        /// The computed checksum.
         computed: u32,
     },
-    /// The bytes are no snapshot.
+    /// The snapshot cannot be decoded.
     #[error(transparent)]
     Decode(#[from] DecodeError),
 }
 
-/// The only version there is.
+/// The only snapshot format version.
 const VERSION: i16 = 1;
-/// The bytes in front of those that the checksum covers: the version and the checksum itself.
+/// The start of the checksummed data, after the version and the checksum.
 const COVERED_FROM: usize = 6;
 
 impl Producers {
-    /// Reads Kafka's file `<offset>.snapshot`, which holds what the records before that offset come
-    /// to. Of each producer it has the last batch alone.
+    /// Decodes Kafka's `<offset>.snapshot` file: the producer state at that offset, with only the
+    /// last batch of each producer.
     pub fn from_snapshot(file: &Bytes, offset: Offset) -> Result<Self, SnapshotError> {
         let (Some(&[a, b]), true) = (file.first_chunk(), file.len() >= COVERED_FROM) else {
             return Err(SnapshotError::Short(file.len()));
@@ -81,7 +83,7 @@ impl Producers {
         self.known.insert(id, producer);
     }
 
-    /// The bytes of Kafka's file `<end>.snapshot`.
+    /// Encodes the state as Kafka's `<end>.snapshot` file.
     pub fn to_snapshot(&self) -> Result<Bytes, EncodeError> {
         let body = ProducerSnapshot {
             producer_entries: self
