@@ -1,3 +1,5 @@
+//! Handling of Fetch, ListOffsets and OffsetForLeaderEpoch responses.
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -16,7 +18,7 @@ use crate::leaders::{Leadership, METADATA_MAX_AGE};
 use crate::{ClientError, TopicPartition};
 
 impl Consumer {
-    /// Takes in what a task has ended with.
+    /// Handles the result of a request task.
     pub(super) fn finish(&mut self, done: Done) {
         match done {
             Done::Asked(asked) => {
@@ -26,7 +28,7 @@ impl Consumer {
                         !self.leaders.is_stale()
                     }
                     Err(error) => {
-                        self.tell_if_final(&error);
+                        self.report_if_fatal(&error);
                         false
                     }
                 };
@@ -92,7 +94,7 @@ impl Consumer {
         }
     }
 
-    /// An answer, unless there is none: then the broker is left alone for a while.
+    /// Returns the response, or starts a backoff for the broker if the request failed.
     fn answered<T>(
         &mut self,
         leader: BrokerId,
@@ -119,13 +121,13 @@ impl Consumer {
                         self.leaders.invalidate(&partition.topic);
                     }
                 }
-                self.tell_if_final(&error);
+                self.report_if_fatal(&error);
                 None
             }
         }
     }
 
-    fn tell_if_final(&mut self, error: &ClientError) {
+    fn report_if_fatal(&mut self, error: &ClientError) {
         if matches!(
             error,
             ClientError::Unsupported { .. } | ClientError::NotAuthorized { .. }
@@ -216,10 +218,10 @@ impl Consumer {
         ) {
             Ok(read) => {
                 if read.next != from {
-                    // What was read just now is this leader's.
-                    position.agreed(asked.leadership.epoch);
+                    // These records came from the current leader and need no validation.
+                    position.mark_validated(asked.leadership.epoch);
                 }
-                position.go_on(read.next, read.epoch);
+                position.advance_to(read.next, read.epoch);
                 (!read.batches.is_empty()).then_some(PartitionRecords {
                     partition: key,
                     from,
@@ -241,8 +243,8 @@ impl Consumer {
         }
     }
 
-    /// Whether an answer is about where the consumer still is, and no error; what an error means
-    /// is done.
+    /// Whether a response is successful and still matches the consumer's position. Handles its
+    /// error otherwise.
     fn is_usable<T>(
         &mut self,
         key: &TopicPartition,
@@ -271,7 +273,7 @@ impl Consumer {
                 position.reset(self.options.offset_reset);
             }
             code if code.is_retriable() => {
-                // A leader that has been named is asked at once (KIP-951).
+                // Retry without backoff if the response names the new leader (KIP-951).
                 if !self.leaders.moved(key, moved) {
                     if code.is_invalid_metadata() {
                         self.leaders.invalidate(&key.topic);
@@ -296,8 +298,8 @@ impl Consumer {
             return;
         };
         match found {
-            Some(offset) => position.go_on(offset, None),
-            // No record is that late.
+            Some(offset) => position.advance_to(offset, None),
+            // No record has that timestamp or a later one.
             None => *position = super::Position::sought(SeekTo::End, asked.seek),
         }
     }
@@ -309,7 +311,7 @@ impl Consumer {
         let Some(at) = position.offset() else {
             return;
         };
-        position.agreed(asked.leadership.epoch);
+        position.mark_validated(asked.leadership.epoch);
         if end.is_some_and(|end| end >= at) {
             return;
         }
@@ -320,7 +322,7 @@ impl Consumer {
         }));
         match (self.options.offset_reset, end) {
             (OffsetReset::None, _) => position.stop(),
-            (_, Some(end)) => position.go_on(end, None),
+            (_, Some(end)) => position.advance_to(end, None),
             (reset, None) => position.reset(reset),
         }
     }

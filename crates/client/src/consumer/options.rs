@@ -1,3 +1,5 @@
+//! Consumer configuration and errors.
+
 use std::time::Duration;
 
 use klamm_net::ServerAddress;
@@ -13,8 +15,8 @@ pub enum IsolationLevel {
     /// `read_uncommitted`: all, up to the high watermark.
     #[default]
     ReadUncommitted,
-    /// `read_committed`: those of committed transactions and those of none, up to the first
-    /// transaction that is not decided yet (KIP-98).
+    /// `read_committed`: committed and non-transactional records, up to the last stable offset
+    /// (KIP-98).
     ReadCommitted,
 }
 
@@ -27,7 +29,7 @@ impl IsolationLevel {
     }
 }
 
-/// Where a consumer goes on whose position is not in the log.
+/// The policy for a position that is missing or out of range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OffsetReset {
     /// `earliest`: the beginning of the log.
@@ -35,42 +37,42 @@ pub enum OffsetReset {
     /// `latest`: the end of the log.
     #[default]
     Latest,
-    /// `none`: nowhere, until it is told by a seek.
+    /// `none`: stop reading the partition until the caller seeks.
     None,
 }
 
-/// A place in a partition.
+/// The target of a seek.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SeekTo {
     /// This offset.
     Offset(Offset),
-    /// The first offset that is there.
+    /// The log start offset.
     Beginning,
     /// After the last record that can be read.
     End,
-    /// The first record with this timestamp or a later one, in milliseconds since 1970; the end
-    /// where there is none.
+    /// The first record with this timestamp or a later one, in milliseconds since the Unix epoch;
+    /// the end where there is none.
     Timestamp(i64),
 }
 
-/// How a consumer works, with the names and defaults of Apache Kafka 4.4.0's.
+/// Consumer configuration. Names and defaults follow Apache Kafka 4.4.0.
 #[derive(Clone, Debug)]
 pub struct ConsumerOptions {
     /// `isolation.level`.
     pub isolation: IsolationLevel,
     /// `auto.offset.reset`: also where an assigned partition begins.
     pub offset_reset: OffsetReset,
-    /// `fetch.min.bytes`: how much a broker waits for before it answers.
+    /// `fetch.min.bytes`: the amount of data that a broker waits for before responding.
     pub fetch_min_bytes: i32,
-    /// `fetch.max.wait.ms`: for how long it waits.
+    /// `fetch.max.wait.ms`: the maximum time that a broker waits for data.
     pub fetch_max_wait: Duration,
-    /// `fetch.max.bytes`: the size of an answer. A consumer holds up to two of each broker, one
-    /// that is being read and one more.
+    /// `fetch.max.bytes`: the maximum response size. The consumer holds up to two responses per
+    /// broker: one being processed and one prefetched.
     pub fetch_max_bytes: i32,
-    /// `max.partition.fetch.bytes`: how much of it one partition has. A batch that is larger comes
-    /// alone.
+    /// `max.partition.fetch.bytes`: the maximum data per partition in a response. A larger batch is
+    /// returned on its own.
     pub max_partition_fetch_bytes: i32,
-    /// `check.crcs`: whether checksums are compared.
+    /// `check.crcs`: whether to verify batch checksums.
     pub check_crcs: bool,
 }
 
@@ -88,39 +90,38 @@ impl Default for ConsumerOptions {
     }
 }
 
-/// Why a consumer has nothing to give. After each of these `poll` may be called again; it goes on
-/// with the partitions that it can read.
+/// A consumer error. The caller may call `poll` again to continue with the unaffected partitions.
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum ConsumeError {
-    /// The consumer could not connect, or a broker does not offer what is needed.
+    /// The consumer failed to connect, or a broker does not support a required API.
     #[error(transparent)]
     Client(#[from] ClientError),
     /// The partition is not assigned.
     #[error("{0} is not assigned to this consumer; assign it first")]
     NotAssigned(TopicPartition),
-    /// The position is before or after what the log has, and `auto.offset.reset` is `none`.
-    #[error("{partition}: offset {offset} is not in the log; seek to one that is")]
+    /// The position is out of range and `auto.offset.reset` is `none`.
+    #[error("{partition}: offset {offset} is out of range; seek to a valid offset")]
     OutOfRange {
         /// The partition, which is not read until a seek.
         partition: TopicPartition,
         /// The position.
         offset: Offset,
     },
-    /// Records that were read are not in the log any more: a leader was elected that did not have
-    /// them (an unclean election, or a lost disk), KIP-320.
+    /// Records already consumed were truncated from the log, after an unclean election or a disk
+    /// loss (KIP-320).
     #[error(
         "{partition}: the log was truncated below offset {position}, which this consumer had \
          read to{}",
-        .diverges_at.map(|at| format!("; it agrees up to offset {at}")).unwrap_or_default()
+        .diverges_at.map(|at| format!("; it diverges at offset {at}")).unwrap_or_default()
     )]
     Truncated {
-        /// The partition. Where `auto.offset.reset` is `none` it is not read until a seek, else
-        /// reading goes on where the logs agree.
+        /// The partition. Consumption resumes at the divergence point, or stops until a seek if
+        /// `auto.offset.reset` is `none`.
         partition: TopicPartition,
-        /// The position before.
+        /// The position before the truncation.
         position: Offset,
-        /// Up to where what was read is still there, if that is known.
+        /// The first divergent offset, if known.
         diverges_at: Option<Offset>,
     },
     /// A batch cannot be read.
@@ -130,11 +131,11 @@ pub enum ConsumeError {
         partition: TopicPartition,
         /// The position.
         offset: Offset,
-        /// What is wrong with it.
+        /// The decoding error.
         error: RecordsError,
     },
-    /// The leader does not let this consumer read.
-    #[error("{partition}: {server} answered {code}")]
+    /// The leader rejected the request.
+    #[error("{partition}: {server} returned {code}")]
     Refused {
         /// The partition, which is not read until a seek.
         partition: TopicPartition,

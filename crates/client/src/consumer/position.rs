@@ -1,29 +1,31 @@
+//! Per-partition position tracking.
+
 use klamm_protocol::{LeaderEpoch, Offset};
 use tokio::time::Instant;
 
 use super::options::{OffsetReset, SeekTo};
 use crate::leaders::Leadership;
 
-/// Where a consumer is in a partition.
+/// The consumer's position in a partition.
 #[derive(Clone, Debug)]
 pub(super) struct Position {
     at: At,
-    /// The leader epoch of the batch before, where it was read.
+    /// The leader epoch of the last consumed batch, if any.
     last_epoch: Option<LeaderEpoch>,
-    /// Whose log is known to agree with what was read.
-    agrees_with: Option<LeaderEpoch>,
+    /// The leader epoch in which the position was last validated.
+    validated_epoch: Option<LeaderEpoch>,
     not_before: Option<Instant>,
-    /// Which seek led here: what was asked before the last one does not count.
+    /// The seek generation. Responses to requests from an earlier generation are ignored.
     pub(super) seek: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum At {
     Offset(Offset),
-    /// To be looked up.
+    /// The offset must be resolved with ListOffsets.
     Sought(SeekTo),
-    /// An error was told; a seek is waited for.
-    Nowhere,
+    /// Stopped until the caller seeks.
+    Stopped,
 }
 
 impl Position {
@@ -41,28 +43,28 @@ impl Position {
         Self {
             at,
             last_epoch: None,
-            agrees_with: None,
+            validated_epoch: None,
             not_before: None,
             seek,
         }
     }
 
-    /// Goes where the policy says.
+    /// Applies the offset reset policy.
     pub(super) fn reset(&mut self, reset: OffsetReset) {
         self.at = match reset {
             OffsetReset::Earliest => At::Sought(SeekTo::Beginning),
             OffsetReset::Latest => At::Sought(SeekTo::End),
-            OffsetReset::None => At::Nowhere,
+            OffsetReset::None => At::Stopped,
         };
         self.last_epoch = None;
     }
 
     pub(super) fn stop(&mut self) {
-        self.at = At::Nowhere;
+        self.at = At::Stopped;
     }
 
-    /// Goes on at an offset, after a batch of an epoch if one was read.
-    pub(super) fn go_on(&mut self, offset: Offset, after: Option<LeaderEpoch>) {
+    /// Moves to `offset`. `after` is the leader epoch of the last consumed batch, if any.
+    pub(super) fn advance_to(&mut self, offset: Offset, after: Option<LeaderEpoch>) {
         self.at = At::Offset(offset);
         self.last_epoch = after.or(self.last_epoch);
     }
@@ -74,23 +76,23 @@ impl Position {
         }
     }
 
-    pub(super) fn looked_for(&self) -> Option<SeekTo> {
+    pub(super) fn pending_seek(&self) -> Option<SeekTo> {
         match self.at {
             At::Sought(to) => Some(to),
             _ => None,
         }
     }
 
-    /// The epoch of what was read last, where a leader's log is to be compared with it.
-    pub(super) fn to_compare(&self, leadership: Leadership) -> Option<LeaderEpoch> {
+    /// The last consumed epoch, if the position must be validated against this leader.
+    pub(super) fn epoch_to_validate(&self, leadership: Leadership) -> Option<LeaderEpoch> {
         self.offset()?;
-        let is_known = leadership.epoch.is_none() || self.agrees_with == leadership.epoch;
+        let is_known = leadership.epoch.is_none() || self.validated_epoch == leadership.epoch;
         self.last_epoch.filter(|_| !is_known)
     }
 
-    /// A leader's log agrees with what was read.
-    pub(super) fn agreed(&mut self, epoch: Option<LeaderEpoch>) {
-        self.agrees_with = epoch;
+    /// Marks the position as validated in this leader epoch.
+    pub(super) fn mark_validated(&mut self, epoch: Option<LeaderEpoch>) {
+        self.validated_epoch = epoch;
     }
 
     pub(super) fn wait_until(&mut self, at: Option<Instant>) {

@@ -1,3 +1,5 @@
+//! Decoding and filtering of fetched records.
+
 use std::collections::HashSet;
 
 use klamm_protocol::messages::fetch::AbortedTransaction;
@@ -9,7 +11,7 @@ use klamm_protocol::{Bytes, LeaderEpoch, Offset};
 use super::options::{ConsumerOptions, IsolationLevel};
 use crate::TopicPartition;
 
-/// Records of one partition, in order, as views on the answer that they came in.
+/// Ordered records of one partition, which share the Fetch response's buffer.
 #[derive(Clone, Debug)]
 pub struct PartitionRecords {
     pub(super) partition: TopicPartition,
@@ -35,7 +37,8 @@ impl PartitionRecords {
         self.high_watermark
     }
 
-    /// The records. An error says that a batch's bytes make no record, and ends its batch.
+    /// Iterates over the records. A malformed record yields an error and skips the rest of its
+    /// batch.
     pub fn records(&self) -> impl Iterator<Item = Result<Record<'_>, RecordsError>> {
         let from = self.from;
         let records = self.batches.iter().flatten();
@@ -44,7 +47,7 @@ impl PartitionRecords {
     }
 }
 
-/// What a partition's part of an answer has.
+/// The decoded batches of one partition in a Fetch response.
 #[derive(Debug)]
 pub(super) struct Read {
     pub(super) batches: Vec<Records>,
@@ -53,8 +56,8 @@ pub(super) struct Read {
     pub(super) epoch: Option<LeaderEpoch>,
 }
 
-/// Reads batches from a position on: control batches and, where asked, those of aborted
-/// transactions are passed over.
+/// Decodes the batches from an offset, skipping control batches and, for `read_committed`, aborted
+/// transactions.
 pub(super) fn read(
     records: Bytes,
     from: Offset,
@@ -92,10 +95,10 @@ pub(super) fn read(
     Ok(read)
 }
 
-/// Which producers' records belong to aborted transactions, from an offset on.
+/// Filters out the batches of aborted transactions.
 struct AbortedFilter {
-    /// Those to come, the last one first.
-    to_come: Vec<AbortedTransaction>,
+    /// The aborted transactions not reached yet, in descending offset order.
+    upcoming: Vec<AbortedTransaction>,
     aborting: HashSet<i64>,
 }
 
@@ -103,7 +106,7 @@ impl AbortedFilter {
     fn new(mut aborted: Vec<AbortedTransaction>) -> Self {
         aborted.sort_by_key(|transaction| std::cmp::Reverse(transaction.first_offset));
         Self {
-            to_come: aborted,
+            upcoming: aborted,
             aborting: HashSet::new(),
         }
     }
@@ -113,11 +116,11 @@ impl AbortedFilter {
             return Ok(false);
         };
         let header = batch.header();
-        while let Some(next) = self.to_come.last()
+        while let Some(next) = self.upcoming.last()
             && next.first_offset <= header.last_offset().0
         {
             self.aborting.insert(next.producer_id);
-            self.to_come.pop();
+            self.upcoming.pop();
         }
         if header.attributes.is_control() {
             for record in &batch.records(DecompressLimit::DEFAULT)? {

@@ -1,3 +1,5 @@
+//! Requests from the consumer to partition leaders.
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -23,11 +25,11 @@ use crate::retry::Deadline;
 use crate::types::by_topic;
 use crate::{ClientError, ItemError, TopicPartition};
 
-/// ListOffsets' timestamps that stand for places.
+/// Sentinel timestamps of ListOffsets.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 
-/// What is asked of a broker, once at a time.
+/// A request type. At most one request of each type is in flight per broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Fetch,
@@ -35,7 +37,7 @@ pub(super) enum Kind {
     Compare,
 }
 
-/// What a partition was asked about: what an answer is for is only known from it.
+/// A partition's request parameters, kept to interpret the response.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Asked<T> {
     pub(super) seek: u64,
@@ -53,7 +55,7 @@ impl<T> Asked<T> {
     }
 }
 
-/// What a task has ended with.
+/// The result of a request task.
 pub(super) enum Done {
     Asked(Result<BTreeMap<SmallString, Result<TopicDescription, ItemError>>, ClientError>),
     Fetched {
@@ -74,18 +76,18 @@ pub(super) enum Done {
 }
 
 impl Consumer {
-    /// Asks a leader for what its partitions need.
+    /// Sends the requests that a leader's partitions need.
     pub(super) fn ask(&mut self, leader: BrokerId, now: Instant) {
         let may_seek = self.may_ask(leader, Kind::Seek);
         let may_compare = self.may_ask(leader, Kind::Compare);
-        // What came from this broker and was not given out yet comes first.
+        // Do not fetch until this broker's buffered records have been returned.
         let is_read = self.ready.iter().all(|ready| !self.is_from(leader, ready));
         let may_fetch = is_read && self.may_ask(leader, Kind::Fetch);
         if !may_seek && !may_compare && !may_fetch {
             return;
         }
         let mut to_seek = BTreeMap::new();
-        let mut to_compare = BTreeMap::new();
+        let mut to_validate = BTreeMap::new();
         let mut to_fetch = BTreeMap::new();
         for (partition, position) in &self.positions {
             let leadership = self.leaders.of(partition);
@@ -93,13 +95,13 @@ impl Consumer {
                 continue;
             }
             let seek = position.seek;
-            if let Some(what) = position.looked_for() {
+            if let Some(what) = position.pending_seek() {
                 if may_seek {
                     to_seek.insert(partition.clone(), Asked::new(seek, leadership, what));
                 }
-            } else if let Some(what) = position.to_compare(leadership) {
+            } else if let Some(what) = position.epoch_to_validate(leadership) {
                 if may_compare {
-                    to_compare.insert(partition.clone(), Asked::new(seek, leadership, what));
+                    to_validate.insert(partition.clone(), Asked::new(seek, leadership, what));
                 }
             } else if let Some(offset) = position.offset()
                 && may_fetch
@@ -116,9 +118,9 @@ impl Consumer {
             self.begin(leader, Kind::Seek);
             self.seek_at(leader, to_seek);
         }
-        if !to_compare.is_empty() {
+        if !to_validate.is_empty() {
             self.begin(leader, Kind::Compare);
-            self.compare_with(leader, to_compare);
+            self.compare_with(leader, to_validate);
         }
         if !to_fetch.is_empty() {
             self.begin(leader, Kind::Fetch);
@@ -138,7 +140,7 @@ impl Consumer {
         records.iter().any(|read| led(read) == Some(leader))
     }
 
-    /// Whether nothing of a kind is on its way to a broker.
+    /// Whether no request of this kind is in flight to the broker.
     fn may_ask(&self, leader: BrokerId, kind: Kind) -> bool {
         let broker = self.brokers.get(&leader);
         broker.is_none_or(|broker| !broker.asked.contains(&kind))
@@ -150,7 +152,7 @@ impl Consumer {
 
     fn call(&self, leader: BrokerId) -> Call {
         let config = self.client.config();
-        // A broker may wait with its answer to a Fetch.
+        // A broker may delay its Fetch response.
         let within = config.request_timeout + self.options.fetch_max_wait;
         Call::new(Route::Node(leader), Effect::Read, Deadline::after(within))
     }

@@ -1,3 +1,5 @@
+//! Incremental fetch sessions.
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -14,17 +16,16 @@ pub(super) const WITH_TOPIC_IDS: i16 = 13;
 /// The first version of Fetch with sessions (KIP-227).
 const WITH_SESSIONS: i16 = 7;
 
-/// What a broker remembers of what a consumer reads from it, so that a request only says what is
-/// new (KIP-227).
+/// An incremental fetch session, in which requests list only changed partitions (KIP-227).
 #[derive(Clone, Debug, Default)]
 pub(super) struct Session {
     id: i32,
-    /// 0 begins a session.
+    /// The session epoch; 0 creates a new session.
     epoch: i32,
     known: Arc<BTreeMap<TopicPartition, Asked<Wanted>>>,
 }
 
-/// How a partition is to be read.
+/// A partition's fetch parameters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Wanted {
     pub(super) topic_id: Option<Uuid>,
@@ -48,7 +49,7 @@ impl Session {
         }
     }
 
-    /// The broker has answered a request for these.
+    /// Advances the session after a successful response.
     pub(super) fn answered(
         &mut self,
         id: i32,
@@ -64,8 +65,8 @@ impl Session {
         self.known = if id == 0 { Arc::default() } else { wanted };
     }
 
-    /// The broker does not know the session, or nobody knows whether it does: the next request
-    /// begins another, and ends this one where it is still there.
+    /// Resets a session that is or may be invalid. The next request creates a new one, and closes
+    /// this one if it still exists.
     pub(super) fn lost(&mut self, is_known: bool) {
         if !is_known {
             self.id = 0;
@@ -111,7 +112,7 @@ impl FetchDraft {
                 ..Default::default()
             }
         });
-        // Of a topic that was made anew the broker knows the old partitions by the old id.
+        // If a topic was recreated, the session holds its old partitions under the old id.
         let id_of = |asked: &Asked<Wanted>| asked.what.topic_id.filter(|_| has_ids);
         let is_gone = |(partition, known): &(&TopicPartition, &Asked<Wanted>)| {
             let wanted = self.wanted.get(*partition);

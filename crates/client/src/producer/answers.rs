@@ -1,3 +1,5 @@
+//! Produce response handling, retries and batch expiry.
+
 use std::collections::HashMap;
 
 use klamm_net::{NetError, ServerAddress};
@@ -13,22 +15,22 @@ use crate::leaders::{Leaders, Leadership};
 use crate::retry::Backoff;
 use crate::{ClientError, TopicPartition};
 
-/// Ends batches whose answer came, and puts the others back.
-pub(super) fn settle(shared: &Shared, produced: Produced, backoff: &Backoff) {
+/// Handles the result of a Produce request: completes each batch or requeues it for retry.
+pub(super) fn handle_response(shared: &Shared, produced: Produced, backoff: &Backoff) {
     let mut state = shared.state();
     match produced.outcome {
         Ok(answer) => {
             let mut told = by_partition(&state.leaders, answer.response, shared);
             for (partition, batch) in produced.batches {
-                let settling = Settling {
+                let handler = PartitionHandler {
                     shared,
                     partition,
                     server: &answer.server,
                     backoff,
                 };
-                match told.remove(&settling.partition) {
-                    Some(told) => settling.told(&mut state, batch, told),
-                    None => settling.left_out(&mut state, batch),
+                match told.remove(&handler.partition) {
+                    Some(told) => handler.told(&mut state, batch, told),
+                    None => handler.handle_missing(&mut state, batch),
                 }
             }
         }
@@ -50,7 +52,7 @@ pub(super) fn settle(shared: &Shared, produced: Produced, backoff: &Backoff) {
     }
 }
 
-/// What an answer says of each partition, where topics may have names or ids.
+/// Indexes a response by partition, resolving topic ids to names.
 fn by_partition(
     leaders: &Leaders,
     response: ProduceResponse,
@@ -73,19 +75,19 @@ fn by_partition(
     told
 }
 
-/// One partition's part of an answer.
-struct Settling<'a> {
+/// The context for handling one partition of a Produce response.
+struct PartitionHandler<'a> {
     shared: &'a Shared,
     partition: TopicPartition,
     server: &'a ServerAddress,
     backoff: &'a Backoff,
 }
 
-impl Settling<'_> {
+impl PartitionHandler<'_> {
     fn told(&self, state: &mut State, mut batch: Batch, told: PartitionProduceResponse) {
         let code = ErrorCode(told.error_code);
         match code {
-            // The broker has it from a request whose answer was lost.
+            // A duplicate means that an earlier attempt succeeded but its response was lost.
             ErrorCode::NONE | ErrorCode::DUPLICATE_SEQUENCE_NUMBER => {
                 let offset = (told.base_offset >= 0).then_some(Offset(told.base_offset));
                 let append_time = (told.log_append_time_ms >= 0).then_some(told.log_append_time_ms);
@@ -97,10 +99,10 @@ impl Settling<'_> {
                 if self.shared.options.idempotence =>
             {
                 let queue = state.queue(&self.partition);
-                // Where batches before it are still on their way, they come first when it is sent
-                // again; else the leader waits for numbers that nobody will send.
+                // If earlier batches are outstanding, retrying in order closes the gap. Otherwise
+                // the leader expects sequence numbers that will never be sent.
                 if queue.is_lowest(batch.ordinal) {
-                    queue.refused_order();
+                    queue.confirm_gap();
                 }
                 self.again(state, batch, told);
             }
@@ -130,7 +132,7 @@ impl Settling<'_> {
 
     fn again(&self, state: &mut State, mut batch: Batch, told: PartitionProduceResponse) {
         batch.last = Some(Box::new(self.refused(&told)));
-        // A leader that has been named is asked at once (KIP-951).
+        // Retry without backoff if the response names the new leader (KIP-951).
         let is_led = state.leaders.of(&self.partition).epoch.map(|epoch| epoch.0)
             == Some(told.current_leader.leader_epoch);
         batch.not_before = (!is_led).then(|| Instant::now() + self.backoff.after(batch.attempts));
@@ -146,19 +148,19 @@ impl Settling<'_> {
         }
     }
 
-    fn left_out(&self, state: &mut State, mut batch: Batch) {
+    fn handle_missing(&self, state: &mut State, mut batch: Batch) {
         batch.may_be_written = true;
         let told = PartitionProduceResponse {
             error_code: ErrorCode::UNKNOWN_SERVER_ERROR.0,
-            error_message: Some(SmallString::from_static("the answer leaves it out")),
+            error_message: Some(SmallString::from_static("missing from the response")),
             ..Default::default()
         };
         self.again(state, batch, told);
     }
 }
 
-/// Whether a leader that answers so has not written the batch. With any other code it may have, and
-/// have waited in vain for its followers then, or have lost the lead.
+/// Whether this error guarantees that the batch was not appended. With other errors the leader may
+/// have appended it and then timed out or lost leadership.
 fn is_before_the_write(code: ErrorCode) -> bool {
     matches!(
         code,
@@ -166,7 +168,7 @@ fn is_before_the_write(code: ErrorCode) -> bool {
     )
 }
 
-/// Gives up what has waited for longer than `delivery.timeout.ms`.
+/// Fails the batches that have exceeded `delivery.timeout.ms`.
 pub(super) fn expire(shared: &Shared, state: &mut State, now: Instant) {
     let after = shared.options.delivery_timeout;
     let Some(before) = now.checked_sub(after) else {
@@ -196,7 +198,7 @@ pub(super) fn expire(shared: &Shared, state: &mut State, now: Instant) {
     }
 }
 
-/// Ends a batch that was taken out of its queue and will not be sent again.
+/// Permanently fails a batch that has been removed from its queue.
 pub(super) fn fail(
     shared: &Shared,
     state: &mut State,
@@ -212,7 +214,7 @@ pub(super) fn fail(
     shared.changed.notify_waiters();
 }
 
-/// Ends everything that is queued.
+/// Fails all queued batches.
 pub(super) fn fail_all(shared: &Shared, state: &mut State, error: &ProduceError) {
     for partition in std::mem::take(&mut state.waiting) {
         let batches: Vec<_> = state.queue(&partition).drain().collect();
@@ -225,7 +227,7 @@ pub(super) fn fail_all(shared: &Shared, state: &mut State, error: &ProduceError)
 }
 
 impl Shared {
-    /// Gives back what a batch has taken of the buffer, and counts it as ended.
+    /// Releases a batch's buffer space and marks it complete.
     fn release(&self, state: &mut State, batch: &Batch) {
         self.room.add_permits(batch.buffered);
         state.ended(batch.flush_id);

@@ -1,3 +1,5 @@
+//! Buffered record batches.
+
 use klamm_protocol::records::{
     Batch as AnyBatch, BatchBuilder, BatchOptions, Batches, BuildError, Codec, DecompressLimit,
     NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE, NewRecord,
@@ -9,7 +11,7 @@ use tokio::time::Instant;
 use super::{ProduceError, RecordMetadata};
 use crate::TopicPartition;
 
-/// Who a batch says it is from: an id and its epoch, and the first record's sequence number.
+/// A batch's producer id, producer epoch and base sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Origin {
     pub(super) producer_id: i64,
@@ -25,7 +27,7 @@ impl Origin {
         sequence: NO_SEQUENCE,
     };
 
-    /// The origin of what comes after so many records. After [`i32::MAX`] comes 0.
+    /// Advances the sequence number by `records`, wrapping from [`i32::MAX`] to 0.
     pub(super) fn after(self, records: usize) -> Self {
         if self.sequence == NO_SEQUENCE {
             return self;
@@ -45,27 +47,28 @@ impl Origin {
     }
 }
 
-/// Records of one partition that are sent together, and who waits for them.
+/// A batch of records for one partition, with their completion channels.
 #[derive(Debug)]
 pub(super) struct Batch {
-    /// How many records of the partition came before: the batches' order.
+    /// The number of earlier records for this partition, which orders the batches.
     pub(super) ordinal: u64,
-    /// When `flush` counts it as done: later ones come from later calls of `send`.
+    /// Orders batches across partitions, so that `flush` waits only for earlier ones.
     pub(super) flush_id: u64,
     content: Content,
     origin: Origin,
     codec: Codec,
     waiting: Vec<Waiting>,
-    /// What it takes of the buffer.
+    /// The buffer space held, in bytes.
     pub(super) buffered: usize,
     pub(super) opened: Instant,
     pub(super) attempts: u32,
-    /// How many batches of the partition were sent before it was, as long as it may be written.
+    /// The partition's send count at this batch's first attempt. Kept while the batch may have been
+    /// written.
     pub(super) first_sent: Option<u64>,
     pub(super) not_before: Option<Instant>,
-    /// What went wrong last.
+    /// The most recent error.
     pub(super) last: Option<Box<ProduceError>>,
-    /// Whether a request with it may have arrived and have been carried out.
+    /// Whether an earlier attempt may have appended the batch.
     pub(super) may_be_written: bool,
 }
 
@@ -73,7 +76,7 @@ pub(super) struct Batch {
 enum Content {
     Open(BatchBuilder),
     Closed(Bytes),
-    /// It could not be built; the error is told when it is to be sent.
+    /// Building the batch failed. The error is reported at send time.
     Broken(BuildError),
 }
 
@@ -117,7 +120,7 @@ impl Batch {
         }
     }
 
-    /// Adds a record, and gives what tells what becomes of it.
+    /// Adds a record and returns the handle for its result.
     pub(super) fn push(
         &mut self,
         record: &NewRecord<'_>,
@@ -138,7 +141,7 @@ impl Batch {
         self.waiting.len()
     }
 
-    /// Whether it takes no more records, having as many bytes as it is to have.
+    /// Whether the batch is closed or has reached `size` bytes.
     pub(super) fn is_full(&self, size: usize) -> bool {
         match &self.content {
             Content::Open(builder) => builder.len() >= size,
@@ -146,7 +149,7 @@ impl Batch {
         }
     }
 
-    /// The bytes to send. No record is added from now on.
+    /// Closes the batch and returns its encoded bytes.
     pub(super) fn bytes(&mut self) -> Result<Bytes, BuildError> {
         let content = std::mem::replace(&mut self.content, Content::Closed(Bytes::new()));
         self.content = match content {
@@ -163,7 +166,8 @@ impl Batch {
         }
     }
 
-    /// Makes it again as if from another origin: the broker does not have it.
+    /// Rebuilds the batch with a new producer id, epoch and sequence. It must not have been
+    /// written.
     pub(super) fn renumber(&mut self, origin: Origin) {
         let rebuilt = self.rebuilt(0, self.records(), origin);
         self.origin = origin;
@@ -171,7 +175,7 @@ impl Batch {
         self.content = rebuilt.map_or_else(Content::Broken, Content::Closed);
     }
 
-    /// Makes two of it, each with half of the records.
+    /// Splits the batch into two halves.
     pub(super) fn split(mut self) -> (Self, Self) {
         let origin = self.origin;
         let middle = self.records() / 2;
@@ -228,7 +232,7 @@ impl Batch {
         Ok(builder.finish()?.into_bytes())
     }
 
-    /// Tells every waiting caller that the records are written, from an offset on.
+    /// Completes each record's delivery successfully, with its offset.
     pub(super) fn acknowledge(
         self,
         partition: &TopicPartition,
@@ -241,12 +245,12 @@ impl Batch {
                 offset: base_offset.map(|base| Offset(base.0.saturating_add(at))),
                 timestamp: append_time.unwrap_or(waiting.timestamp),
             };
-            // Nobody may wait.
+            // The caller may have dropped the delivery.
             let _ = waiting.sender.send(Ok(metadata));
         }
     }
 
-    /// Tells every waiting caller what went wrong, and that it may be written all the same.
+    /// Fails each record's delivery, indicating whether the batch may have been written.
     pub(super) fn fail(self, error: &ProduceError) {
         let error = match self.may_be_written && !error.is_outcome_unknown() {
             true => ProduceError::Uncertain(Box::new(error.clone())),

@@ -1,3 +1,5 @@
+//! Producer errors.
+
 use std::time::Duration;
 
 use klamm_net::{ServerAddress, seconds};
@@ -11,11 +13,11 @@ use crate::{ClientError, ItemError, TopicPartition};
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum ProduceError {
-    /// The producer could not connect, or cannot go on: its id was refused.
+    /// The producer failed to connect or to obtain a producer id.
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// Options that do not go together.
-    #[error("the producer's options do not go together: {0}")]
+    /// The options are invalid or conflict with each other.
+    #[error("invalid producer options: {0}")]
     Options(&'static str),
     /// The record is larger than is allowed.
     #[error("a record of {bytes} bytes is more than max.request.size ({limit}); raise it")]
@@ -28,10 +30,10 @@ pub enum ProduceError {
     /// The record cannot be put into a batch.
     #[error(transparent)]
     Build(#[from] BuildError),
-    /// Acknowledgements did not come fast enough to make room.
+    /// Waiting for buffer space timed out.
     #[error(
         "the buffer of {limit} bytes (buffer.memory) stayed full for {} (max.block.ms): brokers \
-         acknowledge more slowly than records come",
+         acknowledge records more slowly than they are produced",
         seconds(*.after)
     )]
     BufferFull {
@@ -40,18 +42,18 @@ pub enum ProduceError {
         /// `max.block.ms`.
         after: Duration,
     },
-    /// Nothing was learned of the topic, or no producer id was given out, in time.
+    /// Waiting for topic metadata or a producer id timed out.
     #[error(
         "{topic}: not ready after {} (max.block.ms): {}",
         seconds(*.after),
-        .cause.as_ref().map_or_else(|| "no broker answered".to_owned(), ToString::to_string)
+        .cause.as_ref().map_or_else(|| "no broker responded".to_owned(), ToString::to_string)
     )]
     NotReady {
         /// The record's topic.
         topic: SmallString,
         /// `max.block.ms`.
         after: Duration,
-        /// What went wrong last.
+        /// The most recent error.
         cause: Option<Box<ProduceError>>,
     },
     /// The topic cannot be used.
@@ -59,20 +61,20 @@ pub enum ProduceError {
     Topic {
         /// The record's topic.
         topic: SmallString,
-        /// What a broker says of it.
+        /// The broker's error for the topic.
         error: ItemError,
     },
-    /// The topic has fewer partitions.
-    #[error("{partition}: the topic has {count} partitions, from 0")]
+    /// The partition does not exist.
+    #[error("{partition}: no such partition; the topic has {count} partitions")]
     NoPartition {
         /// The partition that the record names.
         partition: TopicPartition,
-        /// How many there are.
+        /// The topic's partition count.
         count: i32,
     },
     /// The leader refused the record's batch.
     #[error(
-        "{partition}: {server} answered {code}{}",
+        "{partition}: {server} returned {code}{}",
         .message.as_ref().map_or_else(String::new, |text| format!(": {text}"))
     )]
     Refused {
@@ -82,7 +84,7 @@ pub enum ProduceError {
         server: ServerAddress,
         /// The error code.
         code: ErrorCode,
-        /// What the server says about it.
+        /// The server's error message.
         message: Option<SmallString>,
     },
     /// The record was not acknowledged in time.
@@ -92,14 +94,14 @@ pub enum ProduceError {
         partition: TopicPartition,
         /// `delivery.timeout.ms`.
         after: Duration,
-        /// How often the record's batch was sent.
+        /// The number of send attempts.
         attempts: u32,
-        /// What went wrong last.
+        /// The most recent error.
         last: Option<Box<ProduceError>>,
-        /// Whether the record may have been written all the same.
+        /// Whether the record may have been written despite the timeout.
         outcome_unknown: bool,
     },
-    /// The record was refused when it was sent again, and an earlier request may have written it.
+    /// A retry was rejected, but an earlier attempt may have written the record.
     #[error("{0}; whether it was written before is unknown")]
     Uncertain(Box<ProduceError>),
     /// The producer was closed or dropped before the record was acknowledged.
@@ -108,7 +110,7 @@ pub enum ProduceError {
 }
 
 impl ProduceError {
-    /// The error code, where a server answered with one.
+    /// The error code, if a server returned one.
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
             Self::Client(error) => error.code(),
@@ -146,7 +148,7 @@ fn expired_text(error: &ProduceError) -> String {
     };
     let after = seconds(*after);
     let last = match last {
-        Some(last) => format!("; last: {last}"),
+        Some(last) => format!("; last error: {last}"),
         None if *attempts == 0 => "; it has no leader, or its leader does not keep up".to_owned(),
         None => String::new(),
     };

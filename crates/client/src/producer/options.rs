@@ -1,3 +1,5 @@
+//! Producer configuration.
+
 use std::time::Duration;
 
 use klamm_protocol::records::Codec;
@@ -13,7 +15,7 @@ pub enum Acks {
 }
 
 impl Acks {
-    /// The number in requests.
+    /// The wire value.
     pub(super) fn wire(self) -> i16 {
         match self {
             Self::All => -1,
@@ -22,38 +24,38 @@ impl Acks {
     }
 }
 
-/// How a producer works, with the names and defaults of Apache Kafka 4.4.0's.
+/// Producer configuration. Names and defaults follow Apache Kafka 4.4.0.
 #[derive(Clone, Debug)]
 pub struct ProducerOptions {
     /// `acks`.
     pub acks: Acks,
-    /// `enable.idempotence`: brokers keep records in order and drop those that come twice (KIP-98).
-    /// Needs [`Acks::All`]; without it a record whose answer was lost may be there twice.
+    /// `enable.idempotence`: brokers enforce ordering and discard duplicates (KIP-98). Requires
+    /// [`Acks::All`]. Without idempotence, a lost response can duplicate records.
     pub idempotence: bool,
     /// `linger.ms`: how long a batch that is not full waits for more records.
     pub linger: Duration,
     /// `batch.size`: the size of a full batch in bytes, before it is compressed. A larger record
     /// has a batch of its own.
     pub batch_size: usize,
-    /// `max.request.size`: the largest record, and about the largest request, in bytes.
+    /// `max.request.size`: the maximum record size and approximate maximum request size, in bytes.
     pub max_request_size: usize,
-    /// `buffer.memory`: how many bytes of records wait to be acknowledged at most; more wait in
-    /// [`Producer::send`](crate::Producer::send).
+    /// `buffer.memory`: the maximum bytes of unacknowledged records.
+    /// [`Producer::send`](crate::Producer::send) waits while the buffer is full.
     pub buffer_memory: usize,
     /// `max.block.ms`: how long `send` waits for room in the buffer, for the topic's metadata and
     /// for the producer's id.
     pub max_block: Duration,
-    /// `delivery.timeout.ms`: when a record that was neither acknowledged nor refused is given up.
+    /// `delivery.timeout.ms`: the time after which an unacknowledged record fails.
     pub delivery_timeout: Duration,
     /// `compression.type`, and the level of the codec.
     pub compression: Codec,
-    /// `max.in.flight.requests.per.connection`: how many requests wait for their answers at a
-    /// broker. With idempotence 5 is the most, since brokers know the last five batches of a
-    /// producer; without it a partition has one batch on its way at a time, so that order is kept.
+    /// `max.in.flight.requests.per.connection`. At most 5 with idempotence, because brokers
+    /// remember only a producer's last five batches. Without idempotence, each partition has one
+    /// batch in flight, to preserve order.
     pub max_in_flight: usize,
 }
 
-/// The most batches of a producer that a broker knows again.
+/// The number of batches per producer that a broker remembers for deduplication.
 pub(super) const MAX_IDEMPOTENT_IN_FLIGHT: usize = 5;
 
 impl Default for ProducerOptions {
@@ -74,10 +76,10 @@ impl Default for ProducerOptions {
 }
 
 impl ProducerOptions {
-    /// What does not go together, in words.
+    /// Validates the options.
     pub(super) fn check(&self) -> Result<(), &'static str> {
         if self.idempotence && self.acks != Acks::All {
-            return Err("enable.idempotence needs acks=all; set one of them");
+            return Err("enable.idempotence requires acks=all; change one of them");
         }
         if self.idempotence && self.max_in_flight > MAX_IDEMPOTENT_IN_FLIGHT {
             return Err(

@@ -1,12 +1,14 @@
+//! Key hashing and sticky partitioning.
+
 use std::collections::HashMap;
 
 use klamm_protocol::{PartitionIndex, SmallString};
 
-/// Which partition a record goes to that names none.
+/// Chooses partitions for records that do not specify one.
 ///
-/// A record with a key goes where Java's producer puts it, so that the records of a key are in one
-/// partition whoever sends them. One without a key goes to the topic's current partition, which
-/// changes by chance when about a batch was put there (KIP-480, KIP-794): batches are then full.
+/// Keys are hashed as in the Java producer, so both clients map a key to the same partition.
+/// Records without a key go to a sticky partition, which switches randomly after about one full
+/// batch (KIP-480, KIP-794).
 #[derive(Debug, Default)]
 pub(super) struct Partitioner {
     current: HashMap<SmallString, Current>,
@@ -45,7 +47,7 @@ impl Partitioner {
         partition
     }
 
-    /// Has the next record without a key go elsewhere: the partition has no leader.
+    /// Drops the topic's sticky partition, because its leader is unavailable.
     pub(super) fn leave(&mut self, topic: &SmallString) {
         self.current.remove(topic);
     }

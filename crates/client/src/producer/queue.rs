@@ -1,3 +1,5 @@
+//! Per-partition batch ordering.
+
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -6,47 +8,46 @@ use tokio::time::Instant;
 use super::batch::{Batch, Origin};
 use super::options::ProducerOptions;
 
-/// The batches of one partition on their way to its leader, and their numbers.
+/// One partition's queued and in-flight batches, and their sequence numbers.
 ///
-/// With idempotence a leader takes a partition's batches in the order of their sequence numbers
-/// only. What was sent and not acknowledged therefore keeps its number and is sent again before
-/// anything else, one batch at a time. Where a number will never come, the batches after it are
-/// numbered anew in the producer's next epoch: but none that may have been written already, since
-/// the leader would take it for another one.
+/// With idempotence, the leader accepts batches only in sequence order. Sequence numbers are
+/// assigned when a batch is opened. Unacknowledged batches keep them and are retried first, one at
+/// a time. After a permanent gap, the remaining batches are renumbered in the next producer epoch.
+/// A batch that may have been written is never renumbered, because the leader could not deduplicate
+/// it.
 #[derive(Debug, Default)]
 pub(super) struct PartitionQueue {
-    /// In order; those in front were sent before perhaps, the last one may be open.
+    /// In send order. Retries are at the front, and the last batch may be open.
     queue: VecDeque<Batch>,
-    /// The ordinals of the batches whose answers are waited for, each with how many were sent
-    /// before it was sent first.
+    /// Maps each in-flight batch's ordinal to the send count at its first attempt.
     in_flight: BTreeMap<u64, u64>,
     sent: u64,
     next_ordinal: u64,
-    /// The origin of the next batch that is opened.
+    /// The producer id, epoch and base sequence for the next batch.
     next: Option<Origin>,
-    /// A sent batch was given up: the leader may wait for its numbers.
+    /// A batch failed permanently, which may have left a sequence gap.
     gap: bool,
-    /// The leader does wait for numbers that do not come.
+    /// The leader has confirmed a sequence gap.
     stuck: bool,
-    /// A batch of the producer's epoch is acknowledged: every leader knows the epoch's numbers. One that
-    /// does not takes any number for the first, so that until then batches go one at a time.
+    /// A batch has been acknowledged in this producer epoch. Until then a leader may accept any
+    /// sequence number as the first, so batches are sent one at a time.
     known: bool,
 }
 
 /// Why a partition has nothing to send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Idle {
-    /// Nothing is queued, or an answer is waited for.
+    /// The queue is empty or is waiting for a response.
     Waiting,
-    /// A batch lingers, or is not to be sent again yet.
+    /// The next batch is lingering or in retry backoff until this time.
     Until(Instant),
     /// The epochs of this producer id are used up: it needs another id.
     NeedsId(i64),
 }
 
-/// What makes a batch ready that is neither full nor has lingered.
+/// The conditions that override `linger.ms`.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Hurry {
+pub(super) struct LingerOverride {
     /// Batches that a `flush` waits for: those up to this id.
     pub(super) flush_through: Option<u64>,
     /// Records wait for room in the buffer.
@@ -58,7 +59,7 @@ impl PartitionQueue {
         self.queue.is_empty()
     }
 
-    /// The batch that the next record goes to, opened where there is none with room.
+    /// Returns the open batch, starting a new one if the record does not fit.
     pub(super) fn open_batch(
         &mut self,
         options: &ProducerOptions,
@@ -78,7 +79,7 @@ impl PartitionQueue {
                 size,
             ));
         }
-        self.queue.back_mut().expect("one was pushed")
+        self.queue.back_mut().expect("a batch was just pushed")
     }
 
     /// Counts a record that was put into the open batch.
@@ -94,14 +95,14 @@ impl PartitionQueue {
         }
     }
 
-    /// Where the numbers go on. A partition keeps the id and epoch that it has; epochs are counted
-    /// by each partition for itself, as leaders do.
+    /// The next sequence position. Each partition keeps its own producer id and epoch, since
+    /// leaders track them per partition.
     fn next_origin(&mut self, origin: Origin) -> Origin {
         *self.next.get_or_insert(origin)
     }
 
-    /// Numbers what is queued anew, with a new producer id.
-    pub(super) fn start_over(&mut self, origin: Origin) {
+    /// Renumbers all queued batches, starting at `origin`.
+    pub(super) fn renumber_all(&mut self, origin: Origin) {
         let mut next = origin;
         for batch in &mut self.queue {
             batch.renumber(next);
@@ -117,7 +118,7 @@ impl PartitionQueue {
     pub(super) fn take(
         &mut self,
         options: &ProducerOptions,
-        hurry: Hurry,
+        hurry: LingerOverride,
         now: Instant,
     ) -> Result<Batch, Idle> {
         let front = self.queue.front().ok_or(Idle::Waiting)?;
@@ -130,8 +131,9 @@ impl PartitionQueue {
                 true => options.max_in_flight,
                 false => 1,
             };
-            // What was sent since counts, also if it was answered: a new leader may answer while
-            // an old one hangs, and leaders only know the last batches of a producer again.
+            // Count all batches sent since the oldest in-flight one, even acknowledged ones: a new
+            // leader may respond while the old one hangs, and leaders deduplicate only the last
+            // five batches.
             if sent_before || self.gap || self.stuck || self.sent - first >= most as u64 {
                 return Err(Idle::Waiting);
             }
@@ -150,7 +152,7 @@ impl PartitionQueue {
         if self.in_flight.is_empty() && (self.stuck || self.gap && !sent_before) {
             self.next_epoch()?;
         }
-        let mut batch = self.queue.pop_front().expect("there is a front");
+        let mut batch = self.queue.pop_front().expect("the queue is not empty");
         let first_sent = *batch.first_sent.get_or_insert(self.sent);
         self.sent = self.sent.max(first_sent + 1);
         self.in_flight.insert(batch.ordinal, first_sent);
@@ -165,7 +167,7 @@ impl PartitionQueue {
         if next.producer_epoch == i16::MAX {
             return Err(Idle::NeedsId(next.producer_id));
         }
-        self.start_over(Origin {
+        self.renumber_all(Origin {
             producer_epoch: next.producer_epoch + 1,
             sequence: 0,
             ..next
@@ -173,36 +175,35 @@ impl PartitionQueue {
         Ok(())
     }
 
-    /// Whether everything before a batch has been answered, so that the leader's view of it counts.
+    /// Whether no earlier batch is queued or in flight.
     pub(super) fn is_lowest(&self, ordinal: u64) -> bool {
         let queued = self.queue.front();
         self.in_flight.range(..ordinal).next().is_none()
             && queued.is_none_or(|front| front.ordinal > ordinal)
     }
 
-    /// A batch is written on every replica in sync.
+    /// Records that a batch was acknowledged.
     pub(super) fn acknowledged(&mut self, ordinal: u64) {
         self.known = true;
         self.answered(ordinal);
     }
 
-    /// A batch's answer came, and ended it.
+    /// Removes a completed batch from the in-flight set.
     pub(super) fn answered(&mut self, ordinal: u64) {
         self.in_flight.remove(&ordinal);
     }
 
-    /// A batch of which it is unknown whether it was written, or that was not, will not be sent
-    /// again.
+    /// Records that a batch failed permanently, which may leave a sequence gap.
     pub(super) fn lost(&mut self) {
         self.gap = true;
     }
 
-    /// The leader waits for numbers before the lowest batch.
-    pub(super) fn refused_order(&mut self) {
+    /// Records that the leader rejected the oldest batch as out of sequence.
+    pub(super) fn confirm_gap(&mut self) {
         self.stuck = true;
     }
 
-    /// Puts a batch back to be sent again, where it belongs.
+    /// Requeues a batch for retry, preserving order.
     pub(super) fn again(&mut self, batch: Batch) {
         self.in_flight.remove(&batch.ordinal);
         let at = self
@@ -211,21 +212,21 @@ impl PartitionQueue {
         self.queue.insert(at, batch);
     }
 
-    /// Puts a batch back as two, each with half of its records and the same numbers.
+    /// Splits a batch and requeues both halves, keeping their sequence numbers.
     pub(super) fn halve(&mut self, batch: Batch) {
         let (first, second) = batch.split();
         self.again(second);
         self.again(first);
     }
 
-    /// Takes out what was opened before a time.
+    /// Removes and returns the batches opened before `before`.
     pub(super) fn expired(&mut self, before: Instant) -> Vec<Batch> {
         let mut expired = Vec::new();
         while let Some(front) = self.queue.front()
             && front.opened <= before
         {
             expired.extend(self.queue.pop_front());
-            // Numbers were given when it was opened: those after it have no one before them now.
+            // The expired batch already had sequence numbers, so it leaves a gap.
             self.gap = true;
         }
         expired
@@ -236,7 +237,7 @@ impl PartitionQueue {
         self.queue.front().map(|batch| batch.opened)
     }
 
-    /// Takes everything out.
+    /// Removes all queued batches.
     pub(super) fn drain(&mut self) -> impl Iterator<Item = Batch> {
         self.queue.drain(..)
     }

@@ -1,3 +1,5 @@
+//! Records and their delivery results.
+
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -14,15 +16,15 @@ use crate::TopicPartition;
 pub struct ProducerRecord {
     /// The topic.
     pub topic: SmallString,
-    /// The partition; without one the key decides, and without a key chance does.
+    /// The partition. If `None`, it is derived from the key, or chosen randomly if there is no key.
     pub partition: Option<PartitionIndex>,
     /// The key.
     pub key: Option<Bytes>,
-    /// The value; none makes a tombstone.
+    /// The value, or `None` for a tombstone.
     pub value: Option<Bytes>,
     /// The headers, in order.
     pub headers: Vec<(SmallString, Option<Bytes>)>,
-    /// Milliseconds since 1970; now, where there is none.
+    /// The timestamp in milliseconds since the Unix epoch. Defaults to the current time.
     pub timestamp: Option<i64>,
 }
 
@@ -39,42 +41,42 @@ impl ProducerRecord {
         }
     }
 
-    /// The record for a partition.
+    /// Sets the partition.
     #[must_use]
     pub fn partition(mut self, partition: impl Into<PartitionIndex>) -> Self {
         self.partition = Some(partition.into());
         self
     }
 
-    /// The record with a key.
+    /// Sets the key.
     #[must_use]
     pub fn key(mut self, key: impl Into<Bytes>) -> Self {
         self.key = Some(key.into());
         self
     }
 
-    /// The record with a value.
+    /// Sets the value.
     #[must_use]
     pub fn value(mut self, value: impl Into<Bytes>) -> Self {
         self.value = Some(value.into());
         self
     }
 
-    /// The record with one more header.
+    /// Adds a header.
     #[must_use]
     pub fn header(mut self, key: impl Into<SmallString>, value: impl Into<Bytes>) -> Self {
         self.headers.push((key.into(), Some(value.into())));
         self
     }
 
-    /// The record with a timestamp in milliseconds since 1970.
+    /// Sets the timestamp, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn timestamp(mut self, timestamp: i64) -> Self {
         self.timestamp = Some(timestamp);
         self
     }
 
-    /// What the record takes in the buffer: its bytes, and what is kept beside them.
+    /// The buffer space charged for this record: its size plus bookkeeping overhead.
     pub(super) fn buffered_bytes(&self) -> usize {
         const BESIDE: usize = 64;
         let headers = self.headers.iter().fold(0, |len, (key, value)| {
@@ -84,7 +86,7 @@ impl ProducerRecord {
         BESIDE + len(&self.key) + len(&self.value) + headers
     }
 
-    /// Calls `each` with the record as batches take it.
+    /// Calls `each` with this record borrowed as a `NewRecord`.
     pub(super) fn with<T>(&self, timestamp: i64, each: impl FnOnce(&NewRecord<'_>) -> T) -> T {
         let headers: Vec<Header<'_>> = self
             .headers
@@ -103,7 +105,7 @@ impl ProducerRecord {
     }
 }
 
-/// Milliseconds since 1970.
+/// Milliseconds since the Unix epoch.
 pub(super) fn now_millis() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     since.map_or(0, |since| {
@@ -116,16 +118,16 @@ pub(super) fn now_millis() -> i64 {
 pub struct RecordMetadata {
     /// The partition.
     pub partition: TopicPartition,
-    /// The record's offset. `None` where the broker had the record already from a request whose
-    /// answer was lost, and does not tell where.
+    /// The record's offset, or `None` if the broker reported a duplicate without the original
+    /// offset.
     pub offset: Option<Offset>,
-    /// The record's timestamp, or the time of its append where the topic is set so, in
-    /// milliseconds since 1970.
+    /// The record's timestamp, or the append time if the topic uses `LogAppendTime`, in
+    /// milliseconds since the Unix epoch.
     pub timestamp: i64,
 }
 
-/// What becomes of a record that was sent: a future that ends when it is acknowledged or given up.
-/// It may be dropped; the record is sent all the same.
+/// A future that resolves when a record is acknowledged or fails. Dropping it does not cancel the
+/// send.
 #[derive(Debug)]
 #[must_use = "whether the record was written is only known from this"]
 pub struct Delivery(pub(super) oneshot::Receiver<Result<RecordMetadata, ProduceError>>);

@@ -1,3 +1,5 @@
+//! Produce and InitProducerId requests.
+
 use std::collections::HashMap;
 use std::time::Duration;
 
@@ -20,7 +22,7 @@ const WITH_TOPIC_IDS: i16 = 13;
 /// The first version of Produce that takes batches compressed with zstd (KIP-110).
 const WITH_ZSTD: i16 = 7;
 
-/// A request for one leader, in the versions that it can be sent in.
+/// A Produce request for one leader, before its version is chosen.
 #[derive(Debug)]
 pub(super) struct Draft {
     topics: HashMap<SmallString, (Option<Uuid>, Vec<PartitionProduceData>)>,
@@ -48,7 +50,7 @@ impl Draft {
         });
     }
 
-    /// Sends it once.
+    /// Sends the request, without retries.
     pub(super) async fn send(
         self,
         client: Client,
@@ -87,7 +89,7 @@ impl Draft {
     }
 }
 
-/// Asks for a producer id (KIP-98). Any broker gives one out.
+/// Requests a producer id from any broker (KIP-98).
 pub(super) async fn identify(client: Client) -> Result<Origin, ClientError> {
     let deadline = Deadline::after(client.config().default_api_timeout);
     let call = Call::new(Route::Any, Effect::Repeatable, deadline);
@@ -95,7 +97,7 @@ pub(super) async fn identify(client: Client) -> Result<Origin, ClientError> {
         .make(
             &client,
             |_version, _timeout_ms| InitProducerIdRequest {
-                // The schema's default, an empty one, is an error.
+                // Brokers reject the schema's default, an empty string.
                 transactional_id: None,
                 transaction_timeout_ms: i32::MAX,
                 ..Default::default()

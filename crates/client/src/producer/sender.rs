@@ -1,3 +1,5 @@
+//! The background sender task.
+
 use std::collections::{BTreeMap, HashMap};
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -23,10 +25,9 @@ use crate::{ClientError, ItemError, TopicPartition};
 /// How long the task sleeps when nothing is to be done.
 const IDLE: Duration = Duration::from_secs(3600);
 
-/// Sends batches until the producer is gone.
+/// Runs the sender task until the producer is dropped.
 ///
-/// One task decides; each request, and what has to be learned, is a task of its own that this one
-/// waits for.
+/// This task does all scheduling. Each request runs in a separate task.
 pub(super) async fn run(shared: Arc<Shared>) {
     let backoff = Backoff::between_retries(shared.client.config());
     let mut sender = Sender {
@@ -38,7 +39,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
         backoff,
     };
     loop {
-        let next = sender.send_what_is_ready().await;
+        let next = sender.send_ready_batches().await;
         if sender.shared.state().abandoned {
             return sender.give_up();
         }
@@ -65,25 +66,25 @@ struct Sender {
     backoff: Backoff,
 }
 
-/// Requests on their way to a broker.
+/// Per-broker in-flight and backoff state.
 #[derive(Debug, Default)]
 struct Lane {
     in_flight: usize,
-    /// It has answered since it failed last. Until then it gets one request at a time: several
-    /// that wait for one connection could overtake each other.
+    /// Whether the broker has responded since its last failure. Until then only one request is in
+    /// flight, because requests waiting for a connection could be reordered.
     is_warm: bool,
     failures: u32,
     not_before: Option<Instant>,
 }
 
-/// What a task has ended with.
+/// The result of a request task.
 enum Done {
     Produced(Produced),
     Asked(Result<BTreeMap<SmallString, Result<TopicDescription, ItemError>>, ClientError>),
     Identified(Result<Origin, ClientError>),
 }
 
-/// An answer to a request, or why there is none, with the batches that were in it.
+/// The result of a Produce request, with its batches.
 pub(super) struct Produced {
     pub(super) leader: BrokerId,
     pub(super) batches: Vec<(TopicPartition, Batch)>,
@@ -103,13 +104,13 @@ impl Lane {
 }
 
 impl Sender {
-    /// Sends every batch that is ready and has a way to go; gives when to look again.
-    async fn send_what_is_ready(&mut self) -> Instant {
+    /// Sends each ready batch whose leader is available. Returns the next wake-up time.
+    async fn send_ready_batches(&mut self) -> Instant {
         loop {
             let now = Instant::now();
             let mut next = now + IDLE;
             let requests = self.take_ready(now, &mut next);
-            self.ask_what_is_missing(now, &mut next);
+            self.request_missing_state(now, &mut next);
             if requests.is_empty() {
                 return next;
             }
@@ -133,8 +134,8 @@ impl Sender {
         if !state.waiting.is_empty() {
             answers::expire(&shared, &mut state, now);
         }
-        let hurry = state.hurried();
-        // Who comes first changes by chance: a request may be full before the last one's turn.
+        let hurry = state.linger_override();
+        // Start at a random partition for fairness, because a request may fill up.
         let mut waiting: Vec<_> = state.waiting.iter().cloned().collect();
         let turn = fastrand::usize(0..waiting.len().max(1));
         waiting.rotate_left(turn);
@@ -172,7 +173,7 @@ impl Sender {
                 Err(Idle::Until(at)) => *next = at.min(*next),
                 Err(Idle::NeedsId(used)) => match renewed.filter(|o| o.producer_id != used) {
                     Some(origin) => {
-                        queue.start_over(origin);
+                        queue.renumber_all(origin);
                         *next = now;
                     }
                     None => state.origin = None,
@@ -183,7 +184,7 @@ impl Sender {
         requests
     }
 
-    fn ask_what_is_missing(&mut self, now: Instant, next: &mut Instant) {
+    fn request_missing_state(&mut self, now: Instant, next: &mut Instant) {
         let mut state = self.shared.state();
         let client = &self.shared.client;
         if state.origin.is_none() && state.fatal.is_none() && self.identity.starts(true, now, next)
@@ -240,7 +241,7 @@ impl Sender {
                 outcome,
             })
         });
-        // Polled here once, requests get in line in this order, whichever thread has them later.
+        // Polling once here enqueues requests in order, whichever thread runs them later.
         let first = poll_fn(|context| Poll::Ready(task.as_mut().poll(context)));
         match unconstrained(first).await {
             Poll::Ready(done) => self.finish(done),
@@ -265,7 +266,7 @@ impl Sender {
                     lane.failures = lane.failures.saturating_add(1);
                     lane.not_before = Some(Instant::now() + self.backoff.after(lane.failures));
                 }
-                answers::settle(&shared, produced, &self.backoff);
+                answers::handle_response(&shared, produced, &self.backoff);
             }
             Done::Asked(asked) => {
                 let mut state = shared.state();
@@ -301,7 +302,7 @@ impl Sender {
     }
 }
 
-/// Whether an id will not be given out, however often it is asked for.
+/// Whether retrying the producer id request cannot succeed.
 pub(super) fn is_final(error: &ClientError) -> bool {
     matches!(
         error,

@@ -1,3 +1,5 @@
+//! The record accumulator.
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use klamm_protocol::{PartitionIndex, SmallString};
@@ -6,13 +8,13 @@ use tokio::sync::oneshot;
 use super::batch::{Batch, Origin};
 use super::options::ProducerOptions;
 use super::partitioner::{Partitioner, of_key};
-use super::queue::{Hurry, PartitionQueue};
+use super::queue::{LingerOverride, PartitionQueue};
 use super::record::now_millis;
 use super::{ProduceError, ProducerRecord, RecordMetadata};
 use crate::TopicPartition;
 use crate::leaders::Leaders;
 
-/// What is queued, and what is known. It knows no clock but the batches' and does no IO.
+/// The producer's queues and cached metadata. It performs no I/O.
 #[derive(Debug)]
 pub(super) struct State {
     pub(super) leaders: Leaders,
@@ -20,19 +22,19 @@ pub(super) struct State {
     pub(super) queues: HashMap<TopicPartition, PartitionQueue>,
     /// The partitions with something in their queue.
     pub(super) waiting: BTreeSet<TopicPartition>,
-    /// What new partitions' numbers begin with, once it is known.
+    /// The initial producer id, epoch and sequence for new partitions, once known.
     pub(super) origin: Option<Origin>,
-    /// Why this producer cannot go on.
+    /// The fatal error that stopped the producer.
     pub(super) fatal: Option<ProduceError>,
-    /// What went wrong last with what callers wait for.
+    /// The last error from a metadata or producer id request.
     pub(super) trouble: Option<Box<ProduceError>>,
-    /// How many batches have not ended, by their flush id.
+    /// The number of incomplete batches per flush id.
     incomplete: BTreeMap<u64, usize>,
     next_flush_id: u64,
     flush_through: Option<u64>,
     /// How many records wait for room in the buffer.
     pub(super) wait_for_room: usize,
-    /// No more records are taken.
+    /// The producer no longer accepts records.
     pub(super) closing: bool,
     /// The last handle is gone.
     pub(super) abandoned: bool,
@@ -42,7 +44,7 @@ pub(super) struct State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Readiness {
     Ready,
-    /// Something is not known yet.
+    /// Waiting for metadata or a producer id.
     Asking,
 }
 
@@ -73,7 +75,8 @@ impl State {
         }
     }
 
-    /// Whether a topic's record can be put into a batch; has asked for what is missing.
+    /// Checks whether a topic's records can be batched, and schedules requests for missing
+    /// metadata.
     pub(super) fn readiness(&mut self, topic: &SmallString) -> Result<Readiness, ProduceError> {
         self.usable()?;
         match self.leaders.partitions(topic) {
@@ -81,7 +84,7 @@ impl State {
             Some(Ok(count)) if count > 0 => {}
             Some(Err(error)) if !error.code.is_retriable() => {
                 let topic = topic.clone();
-                // Somebody may put it right: who sends again asks again.
+                // The cause may be fixed later, so refresh the metadata on the next send.
                 self.leaders.invalidate(&topic);
                 self.leaders.forget(&topic);
                 return Err(ProduceError::Topic { topic, error });
@@ -96,8 +99,8 @@ impl State {
         Ok(Readiness::Asking)
     }
 
-    /// Puts a record into its partition's batch. True where that is news for the sending task: a
-    /// batch was begun or is full.
+    /// Appends a record to its partition's batch. Returns `true` if the sender must be woken,
+    /// because a batch was opened or filled.
     pub(super) fn append(
         &mut self,
         options: &ProducerOptions,
@@ -173,38 +176,38 @@ impl State {
         }
     }
 
-    /// Has records without a key go to other partitions than one whose leader does not answer.
+    /// Switches the topic's sticky partition, because its leader is not responding.
     pub(super) fn avoid(&mut self, topic: &SmallString) {
         self.partitioner.leave(topic);
     }
 
-    /// Has everything that is queued sent without lingering, and gives the last batch's flush id.
+    /// Disables lingering for all queued batches and returns the last flush id.
     pub(super) fn hurry(&mut self) -> Option<u64> {
         let last = *self.incomplete.last_key_value()?.0;
         self.flush_through = self.flush_through.max(Some(last));
         Some(last)
     }
 
-    /// Whether every batch up to a flush id has ended.
+    /// Whether all batches up to `flush_id` have completed.
     pub(super) fn has_ended(&self, flush_id: u64) -> bool {
         let first = self.incomplete.first_key_value();
         first.is_none_or(|(first, _)| *first > flush_id)
     }
 
-    /// What makes batches ready.
-    pub(super) fn hurried(&self) -> Hurry {
-        Hurry {
+    /// The conditions that override `linger.ms`.
+    pub(super) fn linger_override(&self) -> LingerOverride {
+        LingerOverride {
             flush_through: self.flush_through,
             for_room: self.wait_for_room > 0,
         }
     }
 
-    /// One more batch waits, of one that was split.
+    /// Counts the extra batch created by a split.
     pub(super) fn split(&mut self, flush_id: u64) {
         *self.incomplete.entry(flush_id).or_default() += 1;
     }
 
-    /// A batch has ended.
+    /// Records that a batch has completed.
     pub(super) fn ended(&mut self, flush_id: u64) {
         if let Some(count) = self.incomplete.get_mut(&flush_id) {
             *count -= 1;
@@ -214,12 +217,12 @@ impl State {
         }
     }
 
-    /// The queue of a partition that something was sent to.
+    /// Returns a partition's queue, creating it if necessary.
     pub(super) fn queue(&mut self, partition: &TopicPartition) -> &mut PartitionQueue {
         self.queues.entry(partition.clone()).or_default()
     }
 
-    /// Puts a batch back, to be sent again.
+    /// Requeues a batch for retry, preserving order.
     pub(super) fn again(&mut self, partition: &TopicPartition, batch: Batch) {
         self.queue(partition).again(batch);
         self.waiting.insert(partition.clone());

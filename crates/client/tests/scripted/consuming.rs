@@ -219,7 +219,7 @@ async fn a_truncated_log_is_said() {
         assert_eq!(
             error.to_string(),
             "a-0: the log was truncated below offset 3, which this consumer had read to; it \
-             agrees up to offset 1"
+             diverges at offset 1"
         );
         assert_eq!(consumer.position(&partition("a", 0)), expected);
     }
@@ -286,7 +286,7 @@ async fn offsets_out_of_range_are_said_or_reset() {
         match reset {
             OffsetReset::None => assert_eq!(
                 read.unwrap_err().to_string(),
-                "a-0: offset 99 is not in the log; seek to one that is"
+                "a-0: offset 99 is out of range; seek to a valid offset"
             ),
             _ => assert_eq!(read.unwrap(), ["0"]),
         }

@@ -238,7 +238,7 @@ async fn records_wait_for_room_and_then_fail() {
     assert_eq!(
         error.to_string(),
         "the buffer of 10000 bytes (buffer.memory) stayed full for 60 s (max.block.ms): brokers \
-         acknowledge more slowly than records come"
+         acknowledge records more slowly than they are produced"
     );
 }
 
@@ -347,7 +347,10 @@ async fn unknown_topics_and_partitions_are_said() {
     let error = producer.send(ProducerRecord::new("b")).await.unwrap_err();
     assert!(matches!(error, ProduceError::NotReady { .. }), "{error}");
     let error = producer.send(record("1").partition(1)).await.unwrap_err();
-    assert_eq!(error.to_string(), "a-1: the topic has 1 partitions, from 0");
+    assert_eq!(
+        error.to_string(),
+        "a-1: no such partition; the topic has 1 partitions"
+    );
     producer.clone().close().await;
     let error = producer.send(record("1")).await.unwrap_err();
     assert!(matches!(error, ProduceError::Closed), "{error}");
