@@ -42,8 +42,8 @@ async fn a_broker_without_a_controller_says_whom_it_asked() {
     let said = |asked: String| {
         format!(
             "error: the broker has stopped\n  cause: node 1 could not register with a controller \
-             within 1 s (initial.broker.registration.timeout.ms): no controller is known to \
-             lead; check that the controllers run and can be reached\n    asked {asked}\n  next \
+             within 1 s (initial.broker.registration.timeout.ms): no active controller is \
+             known; check that the controllers are running and reachable\n    asked {asked}\n  next \
              step: start the controllers, or correct where the broker looks for them \
              (controller.quorum.bootstrap.servers or controller.quorum.voters), and start it again\n"
         )

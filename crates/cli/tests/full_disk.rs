@@ -94,8 +94,8 @@ async fn a_broker_with_a_full_disk_ends() {
     let data = dir.path().join("data");
     let data = data.display();
     let said = format!(
-        "error: the broker has stopped\n  cause: all log directories have failed; make room on the \
-         disk, or mend it, and start the broker again\n    {data}: cannot write \
+        "error: the broker has stopped\n  cause: all log directories have failed; free disk space \
+         or repair the disk, then restart the broker\n    {data}: cannot write \
          {data}/{TOPIC}-0/00000000000000000000.log: File too large (os error 27)\n"
     );
     assert!(finished.stderr.ends_with(&said), "{finished}");

@@ -93,7 +93,7 @@ async fn a_node_is_formatted_and_shown() {
         --- stderr
         warning: DIR/server.properties:8: log.retention.hour is not a known key: ignored (did you mean log.retention.hours?)
         error: failed to format the directories
-        cause: DIR/a is formatted already, for node 1 of cluster MkU3OEVBNTcwNTJENDM2Qg; --ignore-formatted passes over such directories and formats the others
+        cause: DIR/a is already formatted for node 1 of cluster MkU3OEVBNTcwNTJENDM2Qg; use --ignore-formatted to skip it and format the other directories
         --- exit 1
     "#]].assert_eq(&node.klamm(&words).await);
     let again = format!("{words} --ignore-formatted");
@@ -148,7 +148,7 @@ async fn directories_that_are_not_as_they_should_be() {
         DIR/a  formatted  x  7  -
         DIR/b  unusable  -  -  -
 
-        DIR/a is of node 7, and node.id is 1
+        DIR/a belongs to node 7, but node.id is 1
         DIR/b: not a directory
         2 problems
         --- stderr
@@ -159,7 +159,7 @@ async fn directories_that_are_not_as_they_should_be() {
     expect![[r#"
         --- stderr
         error: failed to format the directories
-        cause: DIR/a is of cluster x, not of MkU3OEVBNTcwNTJENDM2Qg; format with that cluster id, or give the node other directories
+        cause: DIR/a belongs to cluster x, not MkU3OEVBNTcwNTJENDM2Qg; format with that cluster id, or use other directories
         --- exit 1
     "#]].assert_eq(&node.klamm(&words).await);
 }
@@ -195,7 +195,7 @@ async fn misuse_of_format() {
     expect![[r#"
         --- stderr
         error: failed to format the directories
-        cause: the file has no controller.quorum.voters, so this controller must be told who the first voters are: --standalone for itself alone, --initial-controllers for several, or --no-initial-controllers where it joins a quorum that is there already
+        cause: controller.quorum.voters is not set, so the initial voters must be specified: --standalone for this controller alone, --initial-controllers for several, or --no-initial-controllers to join an existing quorum
         --- exit 2
     "#]].assert_eq(&node.klamm(&format).await);
     let words = format!("{format} --standalone --add-scram SCRAM-SHA-1=[name=a,password=hunter2]");

@@ -1,24 +1,28 @@
-//! A broker: it observes the metadata, keeps replicas, serves clients.
+//! The broker: follows the metadata log, hosts partition replicas and serves clients.
 //!
-//! The observer follows the metadata log on a thread of its own; where the node is a controller as
-//! well, it reads that one's log. What it knows goes through a feed to the publisher, which has the
-//! replicas act on it before anything else of the broker sees it. The keeper tells the controller how
-//! the broker does.
+//! The observer replicates the metadata log on its own thread; a combined node reads its
+//! controller's log instead. Committed metadata passes through a feed to the publisher, which
+//! applies it to the replicas before request handlers can see it. The lifecycle manager registers
+//! the broker with the controller and sends heartbeats. It has its own thread, so a slow disk does
+//! not get the broker fenced.
+//!
+//! Graceful shutdown moves leaderships away first, then closes the listeners, and finally closes
+//! the logs and marks their directories clean.
 
 mod apis;
 mod channel;
 pub(crate) mod combined;
+pub(crate) mod controller_requests;
 pub(crate) mod feed;
 mod follower;
 pub(crate) mod lifecycle;
 pub(crate) mod observer;
 mod published;
 pub(crate) mod publisher;
-pub(crate) mod questions;
 pub(crate) mod replicas;
 
 pub(crate) use apis::{ApiContext, BrokerService};
 pub(crate) use channel::{ControllerChannel, Controllers};
 pub(crate) use lifecycle::Signals;
 pub use lifecycle::{LifecycleError, UnsupportedFeature};
-pub(crate) use published::{Changes, Published, Touched};
+pub(crate) use published::{Changes, MetadataDelta, Published};

@@ -1,8 +1,8 @@
-//! The directories that a node starts on, as the storage tool of Apache Kafka makes them.
+//! Formats a node's storage directories, like `kafka-storage.sh format`.
 //!
-//! [`Plan::new`] looks at everything before anything is written: the request, the node's settings,
-//! and every directory. [`Plan::carry_out`] then writes; a directory counts as formatted when its
-//! `meta.properties` is there, which is written last.
+//! [`Plan::new`] validates the request, the node's settings and every directory without writing.
+//! [`Plan::carry_out`] then writes the files. `meta.properties` is written last and marks a
+//! directory as formatted.
 
 mod checkpoint;
 mod directories;
@@ -34,38 +34,38 @@ pub use problems::problems;
 pub use scram::{NewScramCredential, ParseScramError};
 pub use voters::{InitialController, ParseInitialControllerError};
 
-/// What directories are to be formatted for.
+/// The options for formatting a node.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// The cluster's id; not empty.
+    /// The cluster id; must not be empty.
     pub cluster_id: String,
-    /// The `metadata.version` to begin with, the latest for production if not said.
+    /// The initial `metadata.version`; defaults to the latest production version.
     pub release: Option<MetadataVersion>,
-    /// Levels of features to begin with; those of the version for features that are not named.
+    /// Initial feature levels. Other features use the release's defaults.
     pub features: Vec<FeatureLevel>,
-    /// Who the first voters of the quorum are.
+    /// The initial voters.
     pub quorum: InitialQuorum,
-    /// Users that are there from the start.
+    /// Initial SCRAM credentials.
     pub scram: Vec<NewScramCredential>,
-    /// Whether directories that are formatted already are passed over.
+    /// Whether to skip formatted directories instead of failing.
     pub ignore_formatted: bool,
 }
 
-/// Who the first voters of the quorum are.
+/// How the quorum's initial voters are chosen.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum InitialQuorum {
-    /// Not said: those of `controller.quorum.voters`, or the node is a broker.
+    /// Unspecified: `controller.quorum.voters` applies, or the node is a broker.
     #[default]
     Unsaid,
-    /// This controller alone.
+    /// This controller is the only voter.
     Standalone,
-    /// These.
+    /// The listed controllers are the voters.
     Controllers(Vec<InitialController>),
-    /// Not known here: the node finds a quorum that is there already, or that others make.
+    /// The node joins a quorum that other nodes bootstrap.
     Elsewhere,
 }
 
-/// What is to be done, all of it checked.
+/// A validated plan for formatting a node.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// The cluster's id.
@@ -74,49 +74,49 @@ pub struct Plan {
     pub node_id: BrokerId,
     /// The directories in the order of the configuration.
     pub directories: Vec<PlannedDirectory>,
-    /// What the cluster begins with; `None` where that is not written: the node is no controller, or
-    /// the directory of its metadata log is formatted already.
+    /// The bootstrap metadata; `None` if the node is not a controller or its metadata directory is
+    /// already formatted.
     pub beginning: Option<Beginning>,
 }
 
-/// What a cluster begins with.
+/// A cluster's bootstrap metadata.
 #[derive(Clone, Debug)]
 pub struct Beginning {
     /// The `metadata.version`.
     pub metadata_version: MetadataVersion,
-    /// Levels of the other features, in the order of their names; none of them 0.
+    /// The other features' non-zero levels, sorted by name.
     pub features: Vec<(&'static str, i16)>,
     /// Whether the quorum's voters can change: `kraft.version` 1.
     pub dynamic: bool,
-    /// The first voters; `None` where they are not dynamic, or not known here.
+    /// The initial voters; `None` for a static quorum or when joining an existing one.
     pub voters: Option<VoterSet>,
-    /// The records.
+    /// The bootstrap records.
     records: Vec<Record>,
 }
 
 /// A directory of a [`Plan`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlannedDirectory {
-    /// Where it is.
+    /// The directory's path.
     pub path: std::path::PathBuf,
-    /// What it is for.
+    /// The directory's purpose.
     pub kind: DirectoryKind,
-    /// Its id; of one that is formatted already what it has.
+    /// The new `directory.id`, or the existing one if already formatted.
     pub id: Option<Uuid>,
-    /// Whether it is formatted already, and left as it is.
+    /// Whether the directory is already formatted and will be skipped.
     pub is_formatted: bool,
 }
 
-/// What a directory is for, in the words of Apache Kafka's tool.
+/// A directory's purpose, as `kafka-storage.sh` names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DirectoryKind {
-    /// Logs of partitions.
+    /// Partition logs.
     Data,
-    /// The metadata log, of a broker or of a quorum that is known from the configuration or later.
+    /// The metadata log of a node formatted without initial voters.
     Metadata,
-    /// The metadata log of a controller that is none of the first voters.
+    /// The metadata log of a controller that is not an initial voter.
     DynamicMetadata,
-    /// The metadata log of one of the first voters.
+    /// The metadata log of an initial voter.
     DynamicMetadataVoter,
 }
 
@@ -132,7 +132,7 @@ impl std::fmt::Display for DirectoryKind {
 }
 
 impl Plan {
-    /// Checks what is asked for, and looks at the directories. Writes nothing.
+    /// Validates the request and inspects the directories. Writes nothing.
     pub fn new(node: &NodeSettings, request: &Request) -> Result<Self, FormatError> {
         if request.cluster_id.trim().is_empty() {
             return Err(FormatError::NoClusterId);

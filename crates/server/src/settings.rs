@@ -1,8 +1,8 @@
-//! `server.properties`: which keys nodes know, and what they say.
+//! Parses and validates `server.properties`.
 //!
-//! [`ControllerSettings`] is what a controller runs by, [`BrokerSettings`] a broker, [`ServerSettings`]
-//! a node of whatever roles, [`NodeSettings`] what the directories of any node are made from. All name
-//! everything that is wrong with a file at once.
+//! [`ControllerSettings`] configures a controller, [`BrokerSettings`] a broker and
+//! [`ServerSettings`] a node with any roles. [`NodeSettings`] is the common part, which is enough
+//! for formatting. Each parser reports all of a file's errors at once.
 
 mod authorization;
 mod broker;
@@ -41,45 +41,44 @@ pub use quorum::{QuorumSettings, Voter};
 pub use replicas::{ReplicaFetchSettings, ReplicaSettings};
 pub use server::ServerSettings;
 
-/// The keys of `server.properties` that a controller of klamm reads.
+/// The `server.properties` keys that a controller reads.
 pub fn server_keys() -> &'static KeyTable {
     &keys::KEYS
 }
 
-/// What `server.properties` says to a controller, defaults included.
+/// A controller's configuration, with defaults applied.
 #[derive(Clone, Debug)]
 pub struct ControllerSettings {
-    /// Who the node is, where it listens and what its directories are.
+    /// The node's identity, listeners and directories.
     pub node: NodeSettings,
-    /// What it does with connections.
+    /// Connection limits and timeouts.
     pub connections: ConnectionSettings,
-    /// How the metadata log is kept.
+    /// Metadata log and snapshot settings.
     pub metadata_log: MetadataLogSettings,
-    /// What decisions go by where no dynamic config does.
+    /// The static defaults that dynamic configs override.
     pub controller: ControllerConfig,
-    /// `broker.session.timeout.ms`: a broker that was not heard of for so long is fenced.
+    /// `broker.session.timeout.ms`: a broker is fenced after this long without a heartbeat.
     pub broker_session_timeout: Duration,
-    /// `klamm.broker.connection.loss.grace.ms`: so is one that had no connection for so long; `None`
-    /// turns that off.
+    /// `klamm.broker.connection.loss.grace.ms`: a broker is fenced after this long without a
+    /// connection; `None` disables early fencing.
     pub connection_loss_grace: Option<Duration>,
-    /// How often preferred leaders are elected where others lead, if
-    /// `auto.leader.rebalance.enable` says so.
+    /// Interval between preferred leader elections; `None` unless `auto.leader.rebalance.enable`.
     pub leader_rebalance_interval: Option<Duration>,
-    /// `unclean.leader.election.interval.ms`: how often leaderless partitions are looked at that may
-    /// have an unclean election.
+    /// `unclean.leader.election.interval.ms`: interval between unclean election attempts for
+    /// leaderless partitions that allow them.
     pub unclean_election_interval: Duration,
-    /// `klamm.http.listener`: where the node tells of itself by HTTP.
+    /// `klamm.http.listener`: the address of the health and metrics endpoint.
     pub http_listener: Option<ServerAddress>,
     /// `delete.topic.enable`.
     pub delete_topics: bool,
-    /// What allows and denies, if `authorizer.class.name` says so.
+    /// The ACL authorizer's settings, if `authorizer.class.name` is set.
     pub authorizer: Option<AuthorizerConfig>,
     /// Delegation tokens.
     pub tokens: TokenSettings,
 }
 
 impl ControllerSettings {
-    /// Reads the file of a node that is a controller and nothing else.
+    /// Parses the configuration of a controller-only node.
     pub fn read(properties: &Properties) -> Result<(Self, Vec<Warning>), ConfigError> {
         let mut reading = keys::KEYS.begin(properties);
         let node = NodeSettings::parse(&mut reading);
@@ -132,7 +131,7 @@ impl ControllerSettings {
     }
 }
 
-/// What of a controller's file needs more than a look at one value.
+/// The controller settings that need validation beyond the key table.
 struct Checked {
     node: NodeSettings,
     connections: ConnectionSettings,
@@ -162,18 +161,16 @@ fn controller_config(
     }
 }
 
-/// Whoever relies on a policy or on a value from elsewhere must not find it passed over.
+/// Rejects Java policies and unresolved config providers, which would be unsafe to ignore.
 fn refuse_plugins(reading: &mut Reading<'_>) {
     const LACKS: [(&str, &str); 3] = [
         (
             "create.topic.policy.class.name",
-            "klamm cannot load a policy written in Java, and would let every topic pass; remove \
-             the key if that is meant",
+            "klamm cannot load a Java policy; remove the key to create topics without it",
         ),
         (
             "alter.config.policy.class.name",
-            "klamm cannot load a policy written in Java, and would let every config pass; remove \
-             the key if that is meant",
+            "klamm cannot load a Java policy; remove the key to alter configs without it",
         ),
         (
             "config.providers",
@@ -187,7 +184,7 @@ fn refuse_plugins(reading: &mut Reading<'_>) {
         }
     }
     if flag(reading.values(), "controller.quorum.auto.join.enable") {
-        let what = "klamm's controllers do not join a quorum by themselves yet; must be false";
+        let what = "must be false: klamm's controllers do not support auto-join";
         reading.wrong("controller.quorum.auto.join.enable", what);
     }
 }
@@ -198,7 +195,7 @@ fn http_listener(reading: &mut Reading<'_>) -> Option<ServerAddress> {
     if address.is_empty() {
         return None;
     }
-    // Port 0 is any that is free.
+    // Port 0 selects a free port.
     let parsed = match address.strip_suffix(":0") {
         Some(host) => format!("{host}:1")
             .parse::<ServerAddress>()
@@ -215,7 +212,7 @@ fn http_listener(reading: &mut Reading<'_>) -> Option<ServerAddress> {
     }
 }
 
-/// A broker that is heard of too rarely is fenced now and then although it is well.
+/// Warns if the heartbeat interval is so long that healthy brokers may be fenced.
 fn check_heartbeats(reading: &mut Reading<'_>) {
     let values = reading.values();
     let session = millis(values, "broker.session.timeout.ms");
@@ -225,13 +222,13 @@ fn check_heartbeats(reading: &mut Reading<'_>) {
             .iter()
             .find_map(|key| reading.properties().get(key))
     {
-        let what = "lets brokers be fenced that are well: broker.session.timeout.ms should be at \
-                    least twice broker.heartbeat.interval.ms";
+        let what = "may fence healthy brokers: broker.session.timeout.ms should be at least twice \
+         broker.heartbeat.interval.ms";
         reading.warn(entry, what);
     }
 }
 
-/// Every entry of the file that is no secret: what DescribeConfigs shows, and what topics inherit.
+/// The file's non-secret entries, for DescribeConfigs and topic defaults.
 fn configured(properties: &Properties) -> BTreeMap<String, String> {
     properties
         .effective()
@@ -257,12 +254,12 @@ fn millis(values: &Values, key: &str) -> Duration {
     duration.expect("the table has a default for it")
 }
 
-/// The duration of a key of 64 bits; what is negative is none at all.
+/// Reads a 64-bit duration; negative values become zero.
 fn long_millis(values: &Values, key: &str) -> Duration {
     Duration::from_millis(u64::try_from(long(values, key)).unwrap_or(0))
 }
 
-/// The same where -1 means without end.
+/// Reads a duration for which -1 means unlimited.
 fn bounded_millis(values: &Values, key: &str) -> Option<Duration> {
     let millis = u64::try_from(long(values, key)).ok()?;
     Some(Duration::from_millis(millis))

@@ -1,4 +1,4 @@
-//! Requests of a broker to the active controller.
+//! Sends a broker's requests to the active controller, with retries.
 
 use std::fmt;
 use std::sync::Arc;
@@ -21,14 +21,14 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use crate::quorum::LastErrors;
 use crate::quorum::shared::ActiveController;
 
-/// The least and the longest pause before a request is sent again.
+/// The bounds of the retry backoff.
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// A request that brokers send to the active controller, again if its answer is lost: what is in an
-/// envelope may then be done already, and answered so, as with Apache Kafka's brokers.
+/// A request from a broker to the active controller. It is resent if the response is lost, so a
+/// forwarded request may fail because it was already applied, as in Apache Kafka.
 pub(crate) trait ToController: Request {
-    /// The code for the request as a whole.
+    /// The response's top-level error code.
     fn code(response: &Self::Response) -> ErrorCode;
 }
 
@@ -51,38 +51,38 @@ to_controller! {
     EnvelopeRequest,
 }
 
-/// The active controller gave no answer that counts.
+/// A request to the active controller failed.
 #[derive(Debug, Error)]
 pub(crate) enum ChannelError {
-    /// Nobody is known to lead.
-    #[error("no controller is known to lead; check that the controllers run and can be reached")]
+    /// The quorum leader is unknown.
+    #[error("no active controller is known; check that the controllers are running and reachable")]
     NoController,
-    /// It has no version of the API that can carry the request.
+    /// The controller supports no API version that can encode the request.
     #[error(
-        "{server}: the controller offers {api} in the versions {offered}, and klamm needs one of \
+        "{server}: the controller supports {api} versions {offered}, but klamm needs one of \
          {needed}"
     )]
     Unsupported {
         /// The controller.
         server: ServerAddress,
-        /// What was to be asked.
+        /// The request's API.
         api: ApiKey,
-        /// The versions that it offers.
+        /// The versions that the controller supports.
         offered: VersionRange,
-        /// Those that klamm has.
+        /// The versions that klamm can use.
         needed: VersionRange,
     },
-    /// It was asked until the deadline, or trying again would not help.
+    /// The connection failed until the deadline, or with a non-retriable error.
     #[error(transparent)]
     Net(#[from] VersionsError),
-    /// Every controller that was asked said that another one leads.
-    #[error("{0}: the controller does not lead any more, and no other is known to")]
+    /// The controller is no longer active.
+    #[error("{0}: the controller is no longer active, and its successor is unknown")]
     NotController(ServerAddress),
 }
 
 impl ChannelError {
-    /// Whether the same request may succeed a moment later.
-    fn is_passing(&self) -> bool {
+    /// Whether a retry may succeed.
+    fn is_retriable(&self) -> bool {
         match self {
             Self::NoController | Self::NotController(_) => true,
             Self::Unsupported { .. } => false,
@@ -92,7 +92,7 @@ impl ChannelError {
     }
 }
 
-/// How a broker reaches the active controller: what all of its channels have in common.
+/// The state shared by all of a broker's controller channels.
 #[derive(Clone)]
 pub(crate) struct Controllers {
     active: watch::Receiver<Option<ActiveController>>,
@@ -100,7 +100,7 @@ pub(crate) struct Controllers {
     options: ConnectionOptions,
     timeout: Duration,
     last_errors: LastErrors,
-    /// What the one that was connected to last offers.
+    /// The API versions of the most recently connected controller.
     offered: Arc<watch::Sender<Option<ServerVersions>>>,
 }
 
@@ -113,8 +113,8 @@ impl fmt::Debug for Controllers {
 }
 
 impl Controllers {
-    /// `timeout` is the longest wait for one answer, `controller.socket.timeout.ms`. `last_errors` are
-    /// those of the observer, who looks for the one that leads.
+    /// `timeout` is `controller.socket.timeout.ms`, the limit for each response. `last_errors`
+    /// holds the observer's errors from leader discovery.
     pub(crate) fn new(
         active: watch::Receiver<Option<ActiveController>>,
         connector: Arc<dyn Connector>,
@@ -132,7 +132,7 @@ impl Controllers {
         }
     }
 
-    /// A channel with a connection of its own.
+    /// Creates a channel with its own connection.
     pub(crate) fn channel(&self) -> ControllerChannel {
         ControllerChannel {
             controllers: self.clone(),
@@ -141,7 +141,7 @@ impl Controllers {
     }
 }
 
-/// A lasting connection to the active controller, whichever that is. Clones share it.
+/// A persistent connection that follows the active controller. Clones share it.
 #[derive(Clone, Debug)]
 pub(crate) struct ControllerChannel {
     controllers: Controllers,
@@ -157,20 +157,20 @@ struct Link {
 }
 
 impl ControllerChannel {
-    /// The versions of an API that the controller offers, as far as it is known.
+    /// The versions of an API that the controller supports, if known.
     pub(crate) fn offered(&self, api: ApiKey) -> Option<VersionRange> {
         let offered = self.controllers.offered.borrow();
         offered.as_ref().map(|versions| versions.offered(api))
     }
 
-    /// What is wrong with the controllers that were asked who leads.
+    /// The last error from each controller contacted during leader discovery.
     pub(crate) fn last_errors(&self) -> Vec<(ServerAddress, String)> {
         self.controllers.last_errors.all()
     }
 
-    /// Asks the active controller until it answers, in the latest version that both have. A
-    /// request whose answer is lost, or that reached a controller that leads no more, is sent again.
-    pub(crate) async fn ask<R: ToController>(
+    /// Sends a request to the active controller in the highest common version. Retries until the
+    /// deadline if the response is lost or the controller is no longer active.
+    pub(crate) async fn send<R: ToController>(
         &self,
         request: &R,
         deadline: Instant,
@@ -182,15 +182,15 @@ impl ControllerChannel {
                 Err(failed) => failed,
             };
             let again = Instant::now() + backoff / 2 + backoff.mul_f64(fastrand::f64() / 2.0);
-            if !error.is_passing() || again >= deadline {
+            if !error.is_retriable() || again >= deadline {
                 return Err(error);
             }
-            tracing::debug!(api = %R::KEY, %error, "asking the controller again");
-            self.leave(asked.as_ref()).await;
+            tracing::debug!(api = %R::KEY, %error, "retrying request to the controller");
+            self.disconnect(asked.as_ref()).await;
             let mut active = self.controllers.active.clone();
             tokio::select! {
                 () = sleep_until(again) => backoff = (backoff * 2).min(BACKOFF_MAX),
-                // Another leads: it need not be left alone.
+                // The active controller changed, so skip the backoff.
                 Ok(_) = active.wait_for(|active| asked.is_some() && *active != asked) => {
                     backoff = BACKOFF_MIN;
                 }
@@ -198,7 +198,7 @@ impl ControllerChannel {
         }
     }
 
-    /// Says whom it has asked when it fails.
+    /// Makes one attempt. The error includes the controller that was tried.
     async fn try_once<R: ToController>(
         &self,
         request: &R,
@@ -207,7 +207,7 @@ impl ControllerChannel {
         let mut active = self.controllers.active.clone();
         let to = match timeout_at(deadline, active.wait_for(Option::is_some)).await {
             Ok(Ok(to)) => to.clone(),
-            // Time is up, or the node stops.
+            // The deadline passed, or the node is shutting down.
             _ => None,
         };
         let Some(to) = to else {
@@ -233,9 +233,9 @@ impl ControllerChannel {
             answer = answer => answer.map_err(|error| {
                 failed(VersionsError::from(error).into())
             })?,
-            // What one that was replaced has to say does not come, or does not count. Where nobody is
-            // known to lead, or the same one in a later epoch, it may have been asked in that already:
-            // it answers, or its connection ends.
+            // Abandon the request only if a different node becomes active. If the leader is unknown
+            // or was re-elected, it may already be processing the request, and will respond or
+            // disconnect.
             _ = active.wait_for(|now| now.as_ref().is_some_and(|now| !now.is_same_node(&to))) => {
                 return Err(failed(ChannelError::NotController(to.address.clone())));
             }
@@ -248,7 +248,7 @@ impl ControllerChannel {
         }
     }
 
-    /// The connection to a controller, made now if there is none.
+    /// Returns the connection to a controller, opening it if necessary.
     async fn link(
         &self,
         to: &ActiveController,
@@ -282,8 +282,8 @@ impl ControllerChannel {
         Ok(made)
     }
 
-    /// Closes the connection to a controller that gave no good answer.
-    async fn leave(&self, asked: Option<&ActiveController>) {
+    /// Closes the connection to a controller after a failed request.
+    async fn disconnect(&self, asked: Option<&ActiveController>) {
         let mut link = self.link.lock().await;
         if link.as_ref().map(|link| &link.to) == asked {
             *link = None;

@@ -1,5 +1,4 @@
-//! The metadata as a broker follows it whose node is a controller as well: it reads the controller's
-//! log.
+//! The metadata source of a combined node's broker, which reads the local controller's log.
 
 use klamm_protocol::Offset;
 use tokio::sync::oneshot;
@@ -9,11 +8,11 @@ use super::follower::Follower;
 use crate::quorum::shared::LocalLog;
 use crate::quorum::{Loaded, StoreError};
 
-/// Follows the log of its own node's controller.
+/// Follows the local controller's metadata log.
 #[derive(Debug)]
 pub(crate) struct Combined {
     shared: LocalLog,
-    /// Nothing until the files were read for the first time.
+    /// `None` until the snapshot and log are loaded.
     follower: Option<Follower>,
     feed: Feed,
 }
@@ -27,7 +26,7 @@ impl Combined {
         }
     }
 
-    /// Runs until it is told to stop, or cannot go on.
+    /// Runs until stopped or until a storage error occurs.
     pub(crate) async fn run(mut self, mut stop: oneshot::Receiver<()>) -> Result<(), StoreError> {
         loop {
             self.follow()?;
@@ -37,20 +36,20 @@ impl Combined {
                 changed = self.shared.progress.changed() => changed,
             };
             if changed.is_err() {
-                // The controller has ended, and it is the controller's to say why.
+                // The controller has exited and reports its own error.
                 let _ = stop.await;
                 return Ok(());
             }
         }
     }
 
-    /// Takes what is committed, and hands it on.
+    /// Replays newly committed records and publishes the result.
     fn follow(&mut self) -> Result<(), StoreError> {
         loop {
             let progress = *self.shared.progress.borrow_and_update();
             let start = self.start();
             if progress.committed < start {
-                // A snapshot takes the place of the log, which is told in a moment.
+                // A snapshot is replacing the log; another notification follows.
                 return Ok(());
             }
             let followed = match &mut self.follower {
@@ -72,7 +71,7 @@ impl Combined {
             };
             match followed {
                 Ok(true) => {}
-                // What was to be read was removed meanwhile: a later snapshot has it.
+                // The records were deleted concurrently; reload from a newer snapshot.
                 Ok(false) => {
                     self.follower = None;
                     continue;
@@ -84,13 +83,13 @@ impl Combined {
                 Err(error) => return Err(error),
             }
             if let Some(follower) = &mut self.follower {
-                follower.tell(progress.kraft_version, &self.feed);
+                follower.publish(progress.kraft_version, &self.feed);
             }
             return Ok(());
         }
     }
 
-    /// Where the log begins. It moves before what is no more needed goes.
+    /// The log start offset. It advances before old files are deleted.
     fn start(&self) -> Offset {
         self.shared.store.log().start()
     }

@@ -1,34 +1,35 @@
+//! Passes metadata updates from the observer to the publisher.
+
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::Notify;
 
-use super::{Published, Touched};
+use super::{MetadataDelta, Published};
 
-/// What the observer has for the rest of the broker. What is not taken in time is joined with what
-/// comes after it, so that it is never more than one image.
+/// A mailbox of metadata updates. Unread updates are merged, so it holds at most one image.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Feed(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
-    next: Mutex<Option<(Published, Touched)>>,
+    next: Mutex<Option<(Published, MetadataDelta)>>,
     filled: Notify,
 }
 
 impl Feed {
-    /// Hands over what is known now, and what changed since the last time.
-    pub(crate) fn put(&self, published: Published, touched: Touched) {
+    /// Stores the latest image and the changes since the previous call.
+    pub(crate) fn put(&self, published: Published, delta: MetadataDelta) {
         {
             let mut next = self.0.next.lock().unwrap_or_else(PoisonError::into_inner);
-            let mut all = next.take().map(|(_, touched)| touched).unwrap_or_default();
-            all.merge(touched);
+            let mut all = next.take().map(|(_, delta)| delta).unwrap_or_default();
+            all.merge(delta);
             *next = Some((published, all));
         }
         self.0.filled.notify_one();
     }
 
-    /// Waits for news.
-    pub(crate) async fn next(&self) -> (Published, Touched) {
+    /// Waits for the next update.
+    pub(crate) async fn next(&self) -> (Published, MetadataDelta) {
         loop {
             let next = {
                 let mut next = self.0.next.lock().unwrap_or_else(PoisonError::into_inner);
@@ -55,16 +56,16 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_not_taken_is_joined() {
+    async fn unread_updates_are_merged() {
         let feed = Feed::default();
-        feed.put(published(1), Touched::All);
-        feed.put(published(2), Touched::default());
-        let (news, touched) = feed.next().await;
-        assert_eq!((news.end, touched), (Offset(2), Touched::All));
+        feed.put(published(1), MetadataDelta::All);
+        feed.put(published(2), MetadataDelta::default());
+        let (news, delta) = feed.next().await;
+        assert_eq!((news.end, delta), (Offset(2), MetadataDelta::All));
         let (waits, ()) = tokio::join!(feed.next(), async {
-            feed.put(published(3), Touched::default());
+            feed.put(published(3), MetadataDelta::default());
         });
         assert_eq!(waits.0.end, Offset(3));
-        assert!(waits.1.is_nothing());
+        assert!(waits.1.is_empty());
     }
 }

@@ -1,3 +1,5 @@
+//! Replay of committed metadata on a broker.
+
 use std::sync::Arc;
 
 use klamm_metadata::{Image, Loader};
@@ -5,29 +7,29 @@ use klamm_protocol::Offset;
 use klamm_protocol::records::RecordBatch;
 
 use super::feed::Feed;
-use super::{Published, Touched};
+use super::{MetadataDelta, Published};
 use crate::quorum::{self, ReplayError};
 
-/// What committed records add up to.
+/// Builds the metadata image and delta from committed records.
 #[derive(Debug, Default)]
 pub(super) struct Follower {
     loader: Loader,
-    /// The offset after the last record that the loader has.
+    /// The offset after the last replayed record.
     end: Offset,
-    /// What they touched since it was told.
-    touched: Touched,
-    /// What was told last.
+    /// The changes since the last publication.
+    delta: MetadataDelta,
+    /// The last published image.
     image: Arc<Image>,
     told: Option<(Offset, i16)>,
 }
 
 impl Follower {
-    /// Begins anew with what files have up to an offset.
+    /// Starts from a loader that has replayed the records before `end`.
     pub(super) fn new(loader: Loader, end: Offset) -> Self {
         Self {
             loader,
             end,
-            touched: Touched::All,
+            delta: MetadataDelta::All,
             ..Self::default()
         }
     }
@@ -37,15 +39,15 @@ impl Follower {
         self.end
     }
 
-    /// What the records add up to, without those of a transaction that is open.
+    /// The replayed state, excluding any open metadata transaction.
     pub(super) fn loader(&self) -> &Loader {
         &self.loader
     }
 
-    /// Takes the next batch, which is committed.
+    /// Replays the next committed batch.
     pub(super) fn take(&mut self, batch: &RecordBatch) -> Result<(), ReplayError> {
         for (offset, record) in quorum::records(batch)? {
-            self.touched.note(&record);
+            self.delta.note(&record);
             let applied = self.loader.apply(record);
             applied.map_err(|source| ReplayError::Apply { offset, source })?;
         }
@@ -53,14 +55,14 @@ impl Follower {
         Ok(())
     }
 
-    /// Hands over what is new. What a transaction has is told when that has ended.
-    pub(super) fn tell(&mut self, kraft_version: i16, feed: &Feed) {
+    /// Publishes the changes. A metadata transaction is published only when it ends.
+    pub(super) fn publish(&mut self, kraft_version: i16, feed: &Feed) {
         let is_told = self.told == Some((self.end, kraft_version));
         if is_told || self.loader.in_transaction() || self.end == Offset(0) {
             return;
         }
         self.told = Some((self.end, kraft_version));
-        if !self.touched.is_nothing() {
+        if !self.delta.is_empty() {
             self.image = Arc::new(self.loader.image().clone());
         }
         let published = Published {
@@ -68,6 +70,6 @@ impl Follower {
             end: self.end,
             kraft_version,
         };
-        feed.put(published, std::mem::take(&mut self.touched));
+        feed.put(published, std::mem::take(&mut self.delta));
     }
 }

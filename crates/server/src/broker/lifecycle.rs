@@ -1,4 +1,4 @@
-//! The life of a broker as the controller sees it: registered, caught up, unfenced, on its way out.
+//! The broker lifecycle state machine: registration, catch-up, unfencing and controlled shutdown.
 
 mod run;
 
@@ -12,33 +12,33 @@ use klamm_protocol::messages::broker_registration::BrokerRegistrationResponse;
 use klamm_protocol::{BrokerId, ErrorCode, Offset, Uuid, VersionRange};
 use thiserror::Error;
 
-pub(crate) use run::Keeper;
+pub(crate) use run::LifecycleManager;
 pub(crate) use run::Signals;
 
-/// How soon the next heartbeat follows while something is waited for.
-const SOON: Duration = Duration::from_millis(10);
+/// The heartbeat interval while a state transition is pending.
+const FAST_HEARTBEAT: Duration = Duration::from_millis(10);
 
-/// Where a broker is in its life.
+/// A broker's lifecycle state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Stage {
-    /// The controller does not know it yet.
+    /// Not yet registered with the controller.
     Registering,
-    /// It has still to see the record of its own registration.
+    /// Replaying metadata up to its own registration record.
     CatchingUp,
-    /// It makes ready to serve, or waits to be unfenced.
+    /// Preparing to serve clients, or waiting to be unfenced.
     Starting,
-    /// It is unfenced.
+    /// Unfenced and serving clients.
     Running,
-    /// Others are to lead what it leads.
+    /// In controlled shutdown, waiting for its leaderships to move.
     ShuttingDown,
-    /// It may stop.
+    /// Ready to exit.
     Stopped,
 }
 
-/// Why a broker cannot go on.
+/// A fatal error in a broker's lifecycle.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum LifecycleError {
-    /// The controller did not take it in time.
+    /// Registration with the controller timed out.
     #[error(
         "node {node} could not register with a controller within {} \
          (initial.broker.registration.timeout.ms): {last}{}",
@@ -47,51 +47,52 @@ pub enum LifecycleError {
     NotRegistered {
         /// The broker.
         node: BrokerId,
-        /// How long it tried.
+        /// The registration timeout.
         after: Duration,
-        /// What went wrong last.
+        /// The last error.
         last: String,
-        /// The controllers that were asked who leads, and what is wrong with them.
+        /// The last error from each controller contacted during leader discovery.
         asked: Vec<(ServerAddress, String)>,
     },
-    /// The cluster has features at levels that klamm's brokers do not have.
+    /// The cluster has finalized feature levels that klamm's brokers do not support.
     #[error(
-        "klamm's brokers do not support what this cluster has: {}; lower the levels with \
-         kafka-features downgrade, or format the cluster with them (klamm format --feature {})",
+        "klamm's brokers do not support this cluster's feature levels: {}; lower the levels \
+         with kafka-features downgrade, or format the cluster with supported levels (klamm \
+         format --feature {})",
         features_text(.0), flags_text(.0)
     )]
     Features(Vec<UnsupportedFeature>),
-    /// The controller refuses for good.
-    #[error("the controller does not take node {node}: {code}; {}", refused_text(*.code))]
+    /// The controller rejected the broker with a non-retriable error.
+    #[error("the controller rejected node {node}: {code}; {}", refused_text(*.code))]
     Refused {
         /// The broker.
         node: BrokerId,
-        /// The controller's answer.
+        /// The controller's error code.
         code: ErrorCode,
     },
     /// Every log directory has failed.
     #[error(
-        "all log directories have failed; make room on the disk, or mend it, and start the broker \
-         again{}",
+        "all log directories have failed; free disk space or repair the disk, then restart \
+         the broker{}",
         failed_text(.0)
     )]
     NoLogDir(Vec<(PathBuf, String)>),
     /// Another process has registered with the same id.
     #[error(
-        "another process has registered as node {0}, so this one stops; give each broker a node.id \
-         of its own"
+        "another process has registered as node {0}, so this one stops; give each broker a \
+         unique node.id"
     )]
     Replaced(BrokerId),
 }
 
-/// A feature that the cluster has finalized at a level that klamm does not have.
+/// A feature finalized at a level that klamm does not support.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnsupportedFeature {
-    /// Its name.
+    /// The feature name.
     pub name: String,
     /// The finalized level.
     pub level: i16,
-    /// The highest that klamm's brokers have.
+    /// The highest level that klamm's brokers support.
     pub max: i16,
 }
 
@@ -125,16 +126,17 @@ fn flags_text(features: &[UnsupportedFeature]) -> String {
 fn refused_text(code: ErrorCode) -> &'static str {
     match code {
         ErrorCode::INCONSISTENT_CLUSTER_ID => {
-            "its directories were formatted for another cluster: give it directories of its own"
+            "its directories were formatted for another cluster; use directories formatted \
+             for this one"
         }
         ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
             "brokers must be allowed CLUSTER_ACTION on the cluster, or be super.users"
         }
-        _ => "the controller's log says why",
+        _ => "see the controller's log for the reason",
     }
 }
 
-/// The features of a cluster that brokers with these levels do not support.
+/// Returns the finalized features outside the supported ranges.
 pub(crate) fn unsupported(
     finalized: &Features,
     supported: &[(&'static str, VersionRange)],
@@ -151,25 +153,25 @@ pub(crate) fn unsupported(
     found.collect()
 }
 
-/// What to do about an answer.
+/// The action to take after a controller response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
-    /// Ask again after so long.
+    /// Send the next request after this delay.
     After(Duration),
-    /// Ask again after a pause: something is wrong, which is said.
+    /// Report the error and retry after a backoff.
     Failed(ErrorCode),
-    /// Stop, for nothing will get better.
+    /// Stop the broker; the error is not retriable.
     Fatal(LifecycleError),
 }
 
-/// A broker's place in its life. It decides what the next request says, and what an answer means.
+/// The lifecycle state machine. Builds heartbeats and interprets responses, without I/O.
 #[derive(Debug)]
 pub(crate) struct Lifecycle {
     id: BrokerId,
     heartbeat_interval: Duration,
     stage: Stage,
     epoch: Option<BrokerEpoch>,
-    /// Whether everything is there to serve clients.
+    /// Whether the broker is ready to serve clients.
     is_ready: bool,
     wants_shutdown: bool,
 }
@@ -194,22 +196,22 @@ impl Lifecycle {
         self.epoch
     }
 
-    /// Everything is there to serve clients: the broker need not be fenced any longer.
+    /// Marks the broker ready, so that heartbeats request unfencing.
     pub(crate) fn ready(&mut self) {
         self.is_ready = true;
     }
 
-    /// Others are to lead what this broker leads, so that it can stop.
+    /// Starts controlled shutdown.
     pub(crate) fn shut_down(&mut self) {
         self.wants_shutdown = true;
         self.stage = match self.stage {
-            // It leads nothing.
+            // The broker leads no partitions.
             Stage::Registering | Stage::CatchingUp | Stage::Stopped => Stage::Stopped,
             Stage::Starting | Stage::Running | Stage::ShuttingDown => Stage::ShuttingDown,
         };
     }
 
-    /// Takes the answer to a registration.
+    /// Handles a BrokerRegistration response.
     pub(crate) fn registered(&mut self, response: &BrokerRegistrationResponse) -> Next {
         match ErrorCode(response.error_code) {
             ErrorCode::NONE => {
@@ -227,17 +229,17 @@ impl Lifecycle {
                 let node = self.id;
                 Next::Fatal(LifecycleError::Refused { node, code })
             }
-            // An earlier run of this broker may count as alive for a while.
+            // The previous incarnation's session may not have expired yet.
             code => Next::Failed(code),
         }
     }
 
-    /// The next heartbeat: the broker has metadata up to `end`, and these directories have failed.
+    /// Builds a heartbeat that reports metadata up to `end` and the offline directories.
     pub(crate) fn heartbeat(&self, end: Offset, offline_dirs: Vec<Uuid>) -> BrokerHeartbeatRequest {
         BrokerHeartbeatRequest {
             broker_id: self.id.0,
             broker_epoch: self.epoch.map_or(-1, |epoch| epoch.0),
-            // Brokers tell the offset of the last record that they know.
+            // The protocol wants the last replayed offset, not the end offset.
             current_metadata_offset: end.0 - 1,
             want_fence: !self.is_ready,
             want_shut_down: self.wants_shutdown,
@@ -246,8 +248,8 @@ impl Lifecycle {
         }
     }
 
-    /// Takes the answer to a heartbeat.
-    pub(crate) fn heard(&mut self, response: &BrokerHeartbeatResponse) -> Next {
+    /// Handles a BrokerHeartbeat response.
+    pub(crate) fn handle_heartbeat(&mut self, response: &BrokerHeartbeatResponse) -> Next {
         match ErrorCode(response.error_code) {
             ErrorCode::NONE => {}
             ErrorCode::STALE_BROKER_EPOCH => {
@@ -268,7 +270,7 @@ impl Lifecycle {
             Stage::Registering | Stage::Running | Stage::Stopped => false,
         };
         Next::After(match is_waiting {
-            true => SOON.min(self.heartbeat_interval),
+            true => FAST_HEARTBEAT.min(self.heartbeat_interval),
             false => self.heartbeat_interval,
         })
     }

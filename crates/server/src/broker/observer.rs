@@ -1,4 +1,4 @@
-//! The metadata as a broker observes it that has its own copy of the log.
+//! The metadata source of a broker-only node: a Raft observer with its own copy of the log.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ pub(crate) struct Observer {
     feed: Feed,
 }
 
-/// What comes in to the observer's task.
+/// The channels that the observer receives on.
 #[derive(Debug)]
 pub(crate) struct Inputs {
     pub(crate) disk: mpsc::UnboundedReceiver<DiskEvent>,
@@ -36,7 +36,7 @@ pub(crate) struct Inputs {
     pub(crate) stop: oneshot::Receiver<()>,
 }
 
-/// Where an observer says what it sees.
+/// The channels that the observer publishes to.
 #[derive(Debug)]
 pub(crate) struct Outputs {
     pub(crate) active: watch::Sender<Option<ActiveController>>,
@@ -61,16 +61,16 @@ impl Observer {
             active: outputs.active,
             feed: outputs.feed,
         };
-        // A snapshot has committed records alone; of the log the leader has to say what is.
+        // Only the snapshot is known to be committed until the leader sends its high watermark.
         let committed = observer.quorum.raft().high_watermark();
         observer.reload(committed.unwrap_or_default())?;
         Ok(observer)
     }
 
-    /// Runs until it is told to stop, or cannot go on.
+    /// Runs until stopped or until a storage error occurs.
     pub(crate) async fn run(mut self, mut inputs: Inputs) -> Result<(), StoreError> {
         loop {
-            self.settle()?;
+            self.drain_outputs()?;
             let deadline = self.deadline().map(|at| self.clock.instant(at).into());
             let time_comes = async {
                 match deadline {
@@ -99,8 +99,8 @@ impl Observer {
             .handle_disk_event(event, self.clock.now().into())
     }
 
-    /// Carries out what the quorum wants done, until there is nothing left.
-    fn settle(&mut self) -> Result<(), StoreError> {
+    /// Processes Raft outputs until none remain.
+    fn drain_outputs(&mut self) -> Result<(), StoreError> {
         let now = self.clock.now().into();
         while let Some(effect) = self.quorum.raft.poll(&mut self.quorum.storage, now)? {
             match self.quorum.dispatch(effect, now) {
@@ -110,12 +110,12 @@ impl Observer {
                 _ => {}
             }
         }
-        self.tell();
+        self.publish();
         self.make_snapshot();
         Ok(())
     }
 
-    /// Begins anew with what the files have up to an offset.
+    /// Reloads the image from the snapshot and log, up to `end`.
     fn reload(&mut self, end: Offset) -> Result<(), StoreError> {
         let Loaded { loader, log_bytes } = self.quorum.store().load(end)?;
         self.snapshots = snapshot_policy(&self.settings);
@@ -138,12 +138,12 @@ impl Observer {
         Ok(())
     }
 
-    /// Tells who leads, and what is new.
-    fn tell(&mut self) {
+    /// Publishes the active controller and any new metadata.
+    fn publish(&mut self) {
         let raft = self.quorum.raft();
         set(&self.active, ActiveController::of(raft));
         let kraft_version = raft.kraft_version().0;
-        self.follower.tell(kraft_version, &self.feed);
+        self.follower.publish(kraft_version, &self.feed);
     }
 
     fn make_snapshot(&mut self) {
@@ -156,7 +156,7 @@ impl Observer {
         }
     }
 
-    /// Whether all of the log is committed and in the image: a snapshot is of nothing less.
+    /// Whether the whole log is committed and replayed, as a snapshot requires.
     fn may_make_snapshot(&self) -> bool {
         let follower = &self.follower;
         !follower.loader().in_transaction() && follower.end() == self.quorum.raft().log().end()

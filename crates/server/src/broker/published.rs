@@ -1,59 +1,61 @@
+//! The metadata image and delta that a broker applies.
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use klamm_metadata::{ConfigResourceKind, Image, Place, Record};
 use klamm_protocol::{Offset, PartitionIndex, Uuid};
 
-/// What a broker knows of the cluster: committed records up to an offset.
+/// A broker's view of the cluster: the committed metadata up to an offset.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Published {
-    /// What the records add up to.
+    /// The metadata image.
     pub(crate) image: Arc<Image>,
-    /// The offset after the last of them.
+    /// The offset after the last record in the image.
     pub(crate) end: Offset,
-    /// The level of `kraft.version`, which is the quorum's own and not in the image.
+    /// The `kraft.version` level, which Raft tracks outside the image.
     pub(crate) kraft_version: i16,
 }
 
-/// What records touched since the last [`Published`].
+/// The metadata changes since the last [`Published`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Touched {
-    /// Anything may have changed: a snapshot took the place of what was known.
+pub(crate) enum MetadataDelta {
+    /// The image was reloaded, so anything may have changed.
     All,
-    /// These.
+    /// Only the listed entities changed.
     Some(Changes),
 }
 
-/// What records name. What they say of it is in the image.
+/// The entities that changed. Their new state is in the image.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Changes {
     /// Partitions that are new or changed.
     pub(crate) partitions: BTreeSet<Place>,
-    /// Topics that are gone with all of their partitions.
+    /// Deleted topics.
     pub(crate) removed_topics: BTreeSet<Uuid>,
-    /// Topics by name whose configs changed.
+    /// Names of the topics whose configs changed.
     pub(crate) topic_configs: BTreeSet<Box<str>>,
-    /// Whether configs of nodes changed, from which topics take theirs.
+    /// Whether broker configs, which topics inherit, changed.
     pub(crate) node_configs: bool,
-    /// Whether brokers registered, left, or are fenced or unfenced.
+    /// Whether a broker's registration or fencing changed.
     pub(crate) brokers: bool,
-    /// Whether anything else did.
+    /// Whether any other metadata changed.
     pub(crate) others: bool,
 }
 
-impl Default for Touched {
+impl Default for MetadataDelta {
     fn default() -> Self {
         Self::Some(Changes::default())
     }
 }
 
-impl Touched {
+impl MetadataDelta {
     /// Whether the image is the same as before.
-    pub(crate) fn is_nothing(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Takes note of what a record touches.
+    /// Adds the entities that a record changes.
     pub(crate) fn note(&mut self, record: &Record) {
         let Self::Some(changes) = self else {
             return;
@@ -62,7 +64,7 @@ impl Touched {
             Record::Partition(record) => changes.touch(record.topic_id, record.partition_id),
             Record::PartitionChange(record) => changes.touch(record.topic_id, record.partition_id),
             Record::RemoveTopic(record) => {
-                // One of the same name may come after it, with another id.
+                // The topic may be recreated with the same name and a new id.
                 changes.removed_topics.insert(record.topic_id);
             }
             Record::Config(record) => match ConfigResourceKind(record.resource_type) {
@@ -82,7 +84,7 @@ impl Touched {
         }
     }
 
-    /// Adds what later records touched.
+    /// Merges a later delta into this one.
     pub(crate) fn merge(&mut self, later: Self) {
         match (&mut *self, later) {
             (Self::Some(changes), Self::Some(later)) => changes.merge(later),
@@ -134,18 +136,18 @@ mod tests {
         .into()
     }
 
-    fn touched(records: &[Record]) -> Touched {
-        let mut touched = Touched::default();
+    fn delta(records: &[Record]) -> MetadataDelta {
+        let mut delta = MetadataDelta::default();
         for record in records {
-            touched.note(record);
+            delta.note(record);
         }
-        touched
+        delta
     }
 
     #[test]
-    fn records_say_what_they_touch() {
-        assert!(touched(&[NoOpRecord::default().into()]).is_nothing());
-        let Touched::Some(changes) = touched(&[
+    fn delta_lists_the_changed_entities() {
+        assert!(delta(&[NoOpRecord::default().into()]).is_empty());
+        let MetadataDelta::Some(changes) = delta(&[
             change(1),
             change(3),
             change(1),
@@ -158,25 +160,25 @@ mod tests {
         assert_eq!(indexes, [1, 3]);
         assert!(changes.brokers && changes.topic_configs.contains("t"));
         assert!(!changes.node_configs && !changes.others);
-        let node = touched(&[config(ConfigResourceKind::BROKER, "1")]);
-        assert_ne!(node, touched(&[config(ConfigResourceKind::GROUP, "g")]));
+        let node = delta(&[config(ConfigResourceKind::BROKER, "1")]);
+        assert_ne!(node, delta(&[config(ConfigResourceKind::GROUP, "g")]));
         let removed = RemoveTopicRecord {
             topic_id: TOPIC,
             ..RemoveTopicRecord::default()
         };
-        let Touched::Some(changes) = touched(&[removed.into()]) else {
+        let MetadataDelta::Some(changes) = delta(&[removed.into()]) else {
             panic!("no snapshot came");
         };
         assert!(changes.removed_topics.contains(&TOPIC));
     }
 
     #[test]
-    fn what_comes_later_is_added() {
-        let mut all = touched(&[change(1)]);
-        all.merge(touched(&[change(2)]));
-        assert_eq!(all, touched(&[change(1), change(2)]));
-        all.merge(Touched::All);
-        all.merge(touched(&[change(3)]));
-        assert_eq!(all, Touched::All);
+    fn deltas_merge() {
+        let mut all = delta(&[change(1)]);
+        all.merge(delta(&[change(2)]));
+        assert_eq!(all, delta(&[change(1), change(2)]));
+        all.merge(MetadataDelta::All);
+        all.merge(delta(&[change(3)]));
+        assert_eq!(all, MetadataDelta::All);
     }
 }

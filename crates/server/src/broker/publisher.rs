@@ -1,3 +1,5 @@
+//! Applies metadata updates to the broker.
+
 use std::sync::Arc;
 
 use tokio::sync::watch;
@@ -5,11 +7,11 @@ use tokio::sync::watch;
 use super::BrokerService;
 use super::feed::Feed;
 use super::lifecycle::{Signals, Stage};
-use super::{Published, Touched};
+use super::{MetadataDelta, Published};
 use crate::rpc::{BoundListener, ListenerRegistry, listen};
 use crate::settings::max_request_memory;
 
-/// Hands on what the observer sees: first to the replicas, then to everything else.
+/// Publishes each metadata update to the replicas first, then to the rest of the broker.
 #[derive(Debug)]
 pub(crate) struct Publisher {
     pub(crate) feed: Feed,
@@ -25,7 +27,7 @@ impl Publisher {
     /// Runs until the broker stops.
     pub(crate) async fn run(mut self) {
         self.catch_up().await;
-        // Nothing of it may be served before the controller says that it is all that counts.
+        // Serve no metadata until the controller confirms that the broker has caught up.
         let broker = Arc::clone(&self.service.0);
         let mut epoch = self.signals.epoch.subscribe();
         if let Ok(epoch) = epoch.wait_for(Option::is_some).await
@@ -34,7 +36,7 @@ impl Publisher {
             broker.replicas.set_broker_epoch(epoch);
         }
         let known = broker.published();
-        broker.replicas.publish(&known, &Touched::All).await;
+        broker.replicas.publish(&known, &MetadataDelta::All).await;
         let listeners = std::mem::take(&mut self.listeners);
         let settings = &broker.settings.connections;
         let (listener_registry, closing) = (&self.listener_registry, &self.closing);
@@ -49,15 +51,15 @@ impl Publisher {
         );
         self.signals.ready.send_replace(true);
         loop {
-            let (published, touched) = self.feed.next().await;
-            if !touched.is_nothing() {
-                broker.replicas.publish(&published, &touched).await;
+            let (published, delta) = self.feed.next().await;
+            if !delta.is_empty() {
+                broker.replicas.publish(&published, &delta).await;
             }
             self.published.send_replace(published);
         }
     }
 
-    /// Notes what the observer has, for the heartbeats, until the controller finds it enough.
+    /// Tracks the metadata offset for heartbeats until the broker has caught up.
     async fn catch_up(&mut self) {
         let mut stage = self.signals.stage.subscribe();
         loop {

@@ -1,6 +1,17 @@
-//! The data of a broker: a log and a `Replica` for each partition that the metadata places here.
+//! The replica manager: a log and a `Replica` for each partition assigned to this broker.
+//!
+//! - One lock guards each replica's log and state machine. The outputs of an input are executed
+//!   before the next input, so a batch is admitted, appended and reported atomically.
+//! - Produce, Fetch and the fetchers do their disk I/O on the runtime's threads, because a page
+//!   cache access costs less than a thread handoff. Timestamp lookups, opening, closing and
+//!   periodic tasks use the blocking pool.
+//! - The first disk error takes a whole directory offline: its replicas return KAFKA_STORAGE_ERROR
+//!   and heartbeats report it. Other log errors fail only the request.
+//! - After a crash, logs are scanned from their recovery points, and producer state is rebuilt from
+//!   the snapshot written at the last segment roll or clean shutdown.
 
 mod closing;
+mod controller_requests;
 mod describe_log_dirs;
 mod dir_assignments;
 mod fetch;
@@ -14,13 +25,12 @@ mod isr;
 mod list_offsets;
 mod log_dir;
 mod opening;
+mod periodic;
 mod produce;
 mod producer_ids;
 mod producers;
-mod questions;
 mod records;
 mod removal;
-mod rounds;
 mod topic;
 mod watchers;
 
@@ -40,17 +50,17 @@ use tokio::sync::{mpsc, watch};
 use crate::os::{Clock, joined};
 use crate::settings::ReplicaSettings;
 use fetchers::Fetchers;
-use hosted::{Hosted, Moment, State, Unusable};
-use opening::Found;
+use hosted::{HostedReplica, ReplicaContext, State, Unusable};
+use opening::UnassignedLog;
 use topic::{NodeConfigs, TopicSettings};
 
+pub(crate) use controller_requests::ControllerRequest;
 pub(crate) use log_dir::{FailedDir, LogDir};
 pub use opening::OpenError;
-pub(crate) use opening::Opening;
+pub(crate) use opening::ReplicasConfig;
 pub(crate) use produce::Produced;
-pub(crate) use questions::Question;
 
-/// The replicas of a broker. Clones are the same.
+/// A handle to the replica manager. Clones share state.
 #[derive(Clone, Debug)]
 pub(crate) struct Replicas(Arc<Shared>);
 
@@ -60,47 +70,47 @@ struct Shared {
     settings: ReplicaSettings,
     clock: Clock,
     dirs: Vec<Arc<LogDir>>,
-    /// Directories of the configuration that could not be opened at the start.
+    /// Configured directories that failed to open at startup.
     unusable: Vec<PathBuf>,
     open_files: Arc<OpenFiles>,
-    /// What the metadata said last.
+    /// The latest metadata image.
     image: RwLock<Arc<Image>>,
-    hosted: RwLock<HashMap<Place, Arc<Hosted>>>,
-    /// Logs that were in the directories at the start, and that the metadata has yet to ask for.
-    found: Mutex<HashMap<Place, Found>>,
-    /// The broker epoch of the last run, if all of its logs were closed.
+    hosted: RwLock<HashMap<Place, Arc<HostedReplica>>>,
+    /// Logs loaded at startup that metadata has not assigned to this broker yet.
+    found: Mutex<HashMap<Place, UnassignedLog>>,
+    /// The previous broker epoch, if the last shutdown was clean.
     previous_epoch: Option<BrokerEpoch>,
     broker_epoch: AtomicI64,
     offline: watch::Sender<Vec<FailedDir>>,
     proposals: mpsc::UnboundedSender<isr::Proposal>,
-    /// Replicas in other directories than the metadata says.
+    /// Replicas whose directory differs from the one in the metadata.
     assignments: mpsc::UnboundedSender<(Place, Uuid)>,
-    questions: mpsc::Sender<Question>,
+    controller_requests: mpsc::Sender<ControllerRequest>,
     fetchers: Fetchers,
     flushes: Arc<flush::FlushQueue>,
     sessions: Mutex<fetch::Sessions>,
     recalls: fetch::Recalls,
-    runs: fetch::Runs,
+    regions: fetch::RegionBudget,
     producer_ids: producer_ids::ProducerIds,
     closing: watch::Sender<bool>,
-    /// Held while the metadata is taken over; whether it is not any more.
-    publishing_is_over: Mutex<bool>,
-    /// Held while a round goes on; whether there is to be none any more.
-    rounds_are_over: Mutex<bool>,
-    /// Done when it was warned that this broker leads what it cannot coordinate.
+    /// Held while metadata is applied; `true` after shutdown.
+    publishing_stopped: Mutex<bool>,
+    /// Held while a periodic task runs; `true` after shutdown.
+    periodic_stopped: Mutex<bool>,
+    /// Ensures a single warning about leading a coordinator's internal topic.
     has_no_coordinators: Once,
-    /// The directories are this process's as long as something may still write there.
+    /// Keeps the directories locked while any task can still write to them.
     _locked_dirs: Option<Arc<dyn std::fmt::Debug + Send + Sync>>,
 }
 
 impl Replicas {
-    /// The epoch that this broker had in its last run, if that ended cleanly in every directory: the
-    /// controller knows then that nothing was lost (KIP-966).
+    /// The previous broker epoch, if every directory was shut down cleanly. It proves to the
+    /// controller that no data was lost (KIP-966).
     pub(crate) fn previous_epoch(&self) -> Option<BrokerEpoch> {
         self.0.previous_epoch
     }
 
-    /// The broker has registered.
+    /// Sets the epoch assigned at registration.
     pub(crate) fn set_broker_epoch(&self, epoch: BrokerEpoch) {
         self.0.broker_epoch.store(epoch.0, Ordering::Release);
     }
@@ -110,7 +120,7 @@ impl Replicas {
         self.0.offline.subscribe()
     }
 
-    /// Does what may take long on a thread of its own.
+    /// Runs a closure on the blocking thread pool.
     async fn blocking<T: Send + 'static>(
         &self,
         act: impl FnOnce(&Arc<Shared>) -> T + Send + 'static,
@@ -130,9 +140,9 @@ impl Shared {
         BrokerEpoch(self.broker_epoch.load(Ordering::Acquire))
     }
 
-    fn moment(&self) -> Moment {
+    fn context(&self) -> ReplicaContext {
         let now = self.clock.now();
-        Moment {
+        ReplicaContext {
             now: now.elapsed,
             now_ms: now.timestamp_ms,
             image: self.image(),
@@ -140,23 +150,23 @@ impl Shared {
         }
     }
 
-    fn hosted(&self, place: Place) -> Option<Arc<Hosted>> {
+    fn hosted(&self, place: Place) -> Option<Arc<HostedReplica>> {
         let hosted = self.hosted.read();
         let hosted = hosted.unwrap_or_else(PoisonError::into_inner);
         hosted.get(&place).cloned()
     }
 
-    fn all_hosted(&self) -> Vec<Arc<Hosted>> {
+    fn all_hosted(&self) -> Vec<Arc<HostedReplica>> {
         let hosted = self.hosted.read();
         let hosted = hosted.unwrap_or_else(PoisonError::into_inner);
         hosted.values().cloned().collect()
     }
 
-    fn found(&self) -> MutexGuard<'_, HashMap<Place, Found>> {
+    fn found(&self) -> MutexGuard<'_, HashMap<Place, UnassignedLog>> {
         self.found.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What holds for a topic.
+    /// Resolves a topic's effective configuration.
     fn topic(&self, image: &Image, name: &str) -> Arc<TopicSettings> {
         let node = NodeConfigs {
             broker: self.broker,
@@ -166,20 +176,25 @@ impl Shared {
         Arc::new(TopicSettings::new(image, name, node))
     }
 
-    /// Finds the replica that a request names by its topic's name.
+    /// Looks up a replica by topic name and partition.
     fn find_by_name(
         &self,
         image: &Image,
         topic: &str,
         index: i32,
-    ) -> Result<Arc<Hosted>, ErrorCode> {
+    ) -> Result<Arc<HostedReplica>, ErrorCode> {
         let topic = image.topics().by_name(topic);
         let topic = topic.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
         self.find(image, topic.id(), index)
     }
 
-    /// Finds the replica that a request names by its topic's id.
-    fn find(&self, image: &Image, topic: Uuid, index: i32) -> Result<Arc<Hosted>, ErrorCode> {
+    /// Looks up a replica by topic id and partition.
+    fn find(
+        &self,
+        image: &Image,
+        topic: Uuid,
+        index: i32,
+    ) -> Result<Arc<HostedReplica>, ErrorCode> {
         let index = PartitionIndex(index);
         let place = Place { topic, index };
         if let Some(hosted) = self.hosted(place) {
@@ -197,19 +212,19 @@ impl Shared {
             true if !self.unusable.is_empty() || self.dirs.iter().any(has_failed) => {
                 ErrorCode::KAFKA_STORAGE_ERROR
             }
-            // It is being made.
+            // The replica is still being created.
             true => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
         })
     }
 
-    /// Holds a replica and does something with it. Where the disk fails, so does its directory.
+    /// Runs a closure with the replica locked. A disk error takes its directory offline.
     fn with<T>(
         &self,
-        hosted: &Hosted,
-        moment: &Moment,
+        hosted: &HostedReplica,
+        context: &ReplicaContext,
         act: impl FnOnce(&mut State) -> Result<T, LogError>,
     ) -> Result<T, ErrorCode> {
-        match hosted.with(moment, act) {
+        match hosted.with(context, act) {
             Ok(done) => Ok(done),
             Err(Unusable::Gone) => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
             Err(Unusable::Failed(error)) => {
@@ -229,12 +244,12 @@ impl Shared {
         let path = dir.path().display();
         tracing::error!(
             dir = %path, %error,
-            "log directory is offline; mend it and start the broker again"
+            "log directory is offline; repair it and restart the broker"
         );
-        let moment = self.moment();
+        let context = self.context();
         for hosted in self.all_hosted() {
             if Arc::ptr_eq(&hosted.dir, dir) {
-                hosted.fail(&moment);
+                hosted.fail(&context);
                 self.fetchers.forget(hosted.place);
             }
         }

@@ -1,10 +1,12 @@
+//! The bootstrap snapshot.
+
 use bytes::Bytes;
 use klamm_protocol::LeaderEpoch;
 use klamm_raft::{ControlRecord, KRaftVersion};
 
 use super::{Beginning, SnapshotBatches};
 
-/// The snapshot that a cluster begins with: what KRaft has to know, then the first records.
+/// Builds the bootstrap snapshot: KRaft control records, then the initial metadata records.
 pub(super) fn bootstrap(beginning: &Beginning, timestamp_ms: i64) -> [Bytes; 3] {
     let Beginning {
         metadata_version,
@@ -20,10 +22,10 @@ pub(super) fn bootstrap(beginning: &Beginning, timestamp_ms: i64) -> [Bytes; 3] 
         .iter()
         .map(|record| record.encode(record.version(*metadata_version)))
         .collect::<Result<_, _>>()
-        .expect("features and credentials fit their versions");
+        .expect("features and credentials are encodable");
     let epoch = LeaderEpoch(0);
     let (mut batches, begin) = SnapshotBatches::begin(epoch, &control, timestamp_ms, timestamp_ms);
     let records = batches.records(&values);
-    let records = records.expect("metadata.version is always among them, and they are few");
+    let records = records.expect("the bootstrap records form one non-empty batch");
     [begin, records, batches.end()]
 }

@@ -1,3 +1,5 @@
+//! Inspects and validates a node's storage directories.
+
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,31 +11,31 @@ use super::{DirectoryKind, FormatError, METADATA_DIR, PlannedDirectory, Request}
 use crate::os::random_uuid;
 use crate::settings::NodeSettings;
 
-/// A directory of a node, and what is in it.
+/// A storage directory and its state.
 #[derive(Debug)]
 pub struct Inspected {
-    /// Where it is.
+    /// The directory's path.
     pub path: PathBuf,
-    /// What was found there.
+    /// The directory's state.
     pub state: DirectoryState,
 }
 
-/// What there is at the path of a directory.
+/// The state of a configured storage directory.
 #[derive(Debug)]
 pub enum DirectoryState {
-    /// Nothing.
+    /// The path does not exist.
     Missing,
     /// A directory that is not formatted.
     Unformatted,
-    /// A formatted one.
+    /// A formatted directory.
     Formatted(MetaProperties),
-    /// Something that is no directory, or cannot be looked at.
+    /// The path is inaccessible or not a directory.
     Unusable(io::Error),
     /// A directory whose `meta.properties` cannot be read.
     Unreadable(LogError),
 }
 
-/// Looks at every directory of a node.
+/// Inspects every storage directory of a node.
 pub fn inspect(node: &NodeSettings) -> Vec<Inspected> {
     let paths = node.directories();
     paths
@@ -57,7 +59,7 @@ fn state(path: &Path) -> DirectoryState {
     }
 }
 
-/// What is to become of each directory, if every one of them is as it should be.
+/// Validates all directories and decides which to format.
 pub(super) fn plan(
     node: &NodeSettings,
     request: &Request,
@@ -134,7 +136,7 @@ fn check_none_is_formatted(
 ) -> Result<(), FormatError> {
     match planned.iter().find(|dir| dir.is_formatted) {
         None => Ok(()),
-        // Those of other nodes and clusters were refused before.
+        // Directories of other nodes and clusters were rejected earlier.
         Some(dir) => Err(FormatError::Formatted {
             path: dir.path.clone(),
             node_id: node.id,
@@ -158,7 +160,7 @@ fn check_ids(planned: &[PlannedDirectory]) -> Result<(), FormatError> {
     Ok(())
 }
 
-/// The directory, or the nearest one above it that is there, must take new names.
+/// Checks that the directory, or its nearest existing ancestor, is writable.
 fn check_writable(path: &Path) -> Result<(), FormatError> {
     let above = path
         .ancestors()
@@ -178,8 +180,7 @@ fn check_writable(path: &Path) -> Result<(), FormatError> {
     })
 }
 
-/// A metadata log without `meta.properties` is somebody's whose file was lost: a second beginning
-/// beside it would hide it.
+/// Rejects a metadata log whose `meta.properties` was lost; formatting would mask its origin.
 fn check_no_log(path: &Path) -> Result<(), FormatError> {
     let path = path.join(METADATA_DIR);
     let dir = match OsDir::open(&path) {
@@ -192,7 +193,7 @@ fn check_no_log(path: &Path) -> Result<(), FormatError> {
         path: path.clone(),
         source,
     })?;
-    // A format that did not end leaves this one.
+    // An interrupted format leaves the bootstrap snapshot behind.
     let own = klamm_log::SnapshotId::BOOTSTRAP.file_name();
     match names.into_iter().find(|name| !name.starts_with(&own)) {
         Some(file) => Err(FormatError::StrayLog { path, file }),

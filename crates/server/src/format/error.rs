@@ -1,3 +1,5 @@
+//! Formatting errors.
+
 use std::io;
 use std::path::PathBuf;
 
@@ -6,46 +8,46 @@ use klamm_metadata::MetadataVersion;
 use klamm_protocol::{BrokerId, Uuid};
 use thiserror::Error;
 
-/// Why directories are not formatted. Unless the variant says otherwise, nothing was written.
+/// Formatting failed. Unless the variant says otherwise, nothing was written.
 #[derive(Debug, Error)]
-#[expect(missing_docs, reason = "the texts say what the fields are")]
+#[expect(missing_docs, reason = "the error messages describe the fields")]
 pub enum FormatError {
     /// The cluster's id is empty.
     #[error("the cluster id is empty; klamm random-uuid prints one to use for all nodes")]
     NoClusterId,
-    /// A controller needs to know who the voters are, or that it need not.
+    /// A controller has neither static voters nor an initial quorum option.
     #[error(
-        "the file has no controller.quorum.voters, so this controller must be told who the first \
-         voters are: --standalone for itself alone, --initial-controllers for several, or \
-         --no-initial-controllers where it joins a quorum that is there already"
+        "controller.quorum.voters is not set, so the initial voters must be specified: \
+         --standalone for this controller alone, --initial-controllers for several, or \
+         --no-initial-controllers to join an existing quorum"
     )]
     VotersUnsaid,
-    /// The voters are in the file, so they are not dynamic.
+    /// Initial voters were given for a static quorum.
     #[error(
-        "controller.quorum.voters is given, which makes the voters static; for voters that can \
-         change, remove it and set controller.quorum.bootstrap.servers, else leave out \
-         --standalone and --initial-controllers"
+        "controller.quorum.voters configures a static quorum; for a dynamic quorum, replace \
+         it with controller.quorum.bootstrap.servers, otherwise omit --standalone and \
+         --initial-controllers"
     )]
     VotersAreStatic,
-    /// Only a controller can be the first voter.
-    #[error("node {0} is no controller by process.roles, so it cannot be the first voter")]
+    /// Only a controller can be an initial voter.
+    #[error("node {0} cannot be an initial voter: process.roles lacks controller")]
     NoController(BrokerId),
     /// An initial controller is given twice.
-    #[error("node {0} is there twice among the initial controllers")]
+    #[error("duplicate node {0} in the initial controllers")]
     InitialControllerTwice(BrokerId),
-    /// Two initial controllers have one directory id.
-    #[error("the directory id {0} is there twice among the initial controllers")]
+    /// Two initial controllers have the same directory id.
+    #[error("duplicate directory id {0} in the initial controllers")]
     InitialDirectoryTwice(Uuid),
-    /// Others could not reach the only voter.
+    /// The standalone voter has no fixed port to advertise.
     #[error(
-        "the listener {0} has port 0, and others are told where this controller listens: give it \
-         a port in listeners or advertised.listeners"
+        "listener {0} has port 0, but a voter must advertise a fixed port; set one in \
+         listeners or advertised.listeners"
     )]
     NoPort(String),
-    /// There is no such feature.
-    #[error("there is no feature {name}; there are {known}")]
+    /// The feature is unknown.
+    #[error("unknown feature {name}; known features: {known}")]
     UnknownFeature { name: String, known: String },
-    /// There is no such level.
+    /// The feature level is out of range.
     #[error("{name} has no level {level}; it has levels {min} to {max}")]
     UnknownLevel {
         name: String,
@@ -56,40 +58,37 @@ pub enum FormatError {
     /// A feature is given twice.
     #[error("the level of {0} is given twice")]
     FeatureTwice(String),
-    /// The version is not for production.
+    /// The metadata version is unstable.
     #[error(
-        "metadata.version {0} is not for production; the latest that is is {latest}",
+        "metadata.version {0} is not for production; the latest production version is {latest}",
         latest = MetadataVersion::LATEST_PRODUCTION
     )]
     Unstable(MetadataVersion),
     /// A feature's level needs a later version.
-    #[error("{name} {level} needs metadata.version {needs} or later, and it is {is}")]
+    #[error("{name} {level} requires metadata.version {needs} or later, not {is}")]
     FeatureNeeds {
         name: &'static str,
         level: i16,
         needs: MetadataVersion,
         is: MetadataVersion,
     },
-    /// `kraft.version` follows from the voters.
-    #[error(
-        "kraft.version is {needs}, as the voters are {kind}: leave it out, or change how the \
-         voters are given"
-    )]
+    /// The requested `kraft.version` conflicts with the kind of quorum.
+    #[error("kraft.version must be {needs} for {kind}; omit it, or change the quorum options")]
     KRaftVersion { needs: i16, kind: &'static str },
     /// SCRAM credentials need a later version.
-    #[error("users with SCRAM need metadata.version 3.5-IV2 or later, and it is {0}")]
+    #[error("SCRAM credentials require metadata.version 3.5-IV2 or later, not {0}")]
     ScramNeeds(MetadataVersion),
     /// A user is given twice.
-    #[error("the user {user} is there twice with {mechanism}")]
+    #[error("user {user} has more than one {mechanism} credential")]
     ScramTwice {
         user: String,
         mechanism: &'static str,
     },
-    /// A directory cannot be looked at.
+    /// A directory is inaccessible.
     #[error("{} cannot be used: {source}; make it a directory that this user may write to, or \
              change log.dirs and metadata.log.dir", path.display())]
     Dir { path: PathBuf, source: io::Error },
-    /// A small file of a directory cannot be read or written.
+    /// Reading or writing a file in a directory failed.
     #[error(transparent)]
     Log(#[from] LogError),
     /// A directory is in use.
@@ -97,17 +96,17 @@ pub enum FormatError {
     Lock(#[from] LockError),
     /// A directory is formatted already.
     #[error(
-        "{} is formatted already, for node {node_id} of cluster {cluster_id}; --ignore-formatted \
-         passes over such directories and formats the others", path.display()
+        "{} is already formatted for node {node_id} of cluster {cluster_id}; use \
+         --ignore-formatted to skip it and format the other directories", path.display()
     )]
     Formatted {
         path: PathBuf,
         node_id: BrokerId,
         cluster_id: String,
     },
-    /// A directory is of another cluster.
+    /// A directory belongs to another cluster.
     #[error(
-        "{} is of cluster {found}, not of {wanted}; format with that cluster id, or give the node \
+        "{} belongs to cluster {found}, not {wanted}; format with that cluster id, or use \
          other directories", path.display()
     )]
     OtherCluster {
@@ -115,17 +114,16 @@ pub enum FormatError {
         found: String,
         wanted: String,
     },
-    /// A directory is of another node.
+    /// A directory belongs to another node.
     #[error(
-        "{} is of node {found}, not of {wanted}; correct node.id, or give the node other \
-         directories", path.display()
+        "{} belongs to node {found}, not {wanted}; correct node.id, or use other directories", path.display()
     )]
     OtherNode {
         path: PathBuf,
         found: BrokerId,
         wanted: BrokerId,
     },
-    /// Two directories have one id.
+    /// Two directories have the same id.
     #[error(
         "{} and {} have the same directory.id {id}: one is a copy of the other; remove one of \
          them from log.dirs", first.display(), second.display()
@@ -135,25 +133,25 @@ pub enum FormatError {
         second: PathBuf,
         id: Uuid,
     },
-    /// A metadata log is there although the directory is not formatted.
+    /// An unformatted directory contains a metadata log.
     #[error(
-        "{} has files of a metadata log ({file}), but no meta.properties says whose they are: put \
-         that file back, or move the log away", path.display()
+        "{} contains a metadata log ({file}), but meta.properties is missing; restore that \
+         file, or move the log away", path.display()
     )]
     StrayLog { path: PathBuf, file: String },
-    /// A directory was formatted in the meantime. Others may have been written.
+    /// A directory was formatted concurrently. Other directories may have been written.
     #[error(
-        "{} was formatted in the meantime: another process does the same, or it is named twice in \
-         log.dirs", .0.display()
+        "{} was formatted in the meantime: another process is formatting it, or log.dirs \
+         lists it twice", .0.display()
     )]
     Meanwhile(PathBuf),
-    /// The system gives no random bytes.
-    #[error("the system gives no random bytes: {0}")]
+    /// The system's random source failed.
+    #[error("failed to generate random bytes: {0}")]
     Chance(#[source] io::Error),
 }
 
 impl FormatError {
-    /// Whether the request or the configuration is at fault, and no directory.
+    /// Whether the error is in the request or configuration rather than in a directory.
     pub fn is_misuse(&self) -> bool {
         !matches!(
             self,

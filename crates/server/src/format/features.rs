@@ -1,3 +1,5 @@
+//! Resolves a cluster's initial feature levels.
+
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
@@ -17,7 +19,7 @@ pub struct FeatureLevel {
     pub level: i16,
 }
 
-/// A text is no feature's level.
+/// A string is not a valid `FEATURE=LEVEL`.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("{0:?} must be FEATURE=LEVEL, such as group.version=1")]
 pub struct ParseFeatureLevelError(String);
@@ -37,12 +39,12 @@ impl FromStr for FeatureLevel {
     }
 }
 
-/// What a cluster begins with.
+/// A cluster's initial feature levels.
 #[derive(Debug)]
 pub(super) struct Levels {
     pub(super) version: MetadataVersion,
-    /// Of the other features, in the order of their names; none of them 0. `kraft.version` is not
-    /// among them: it is in control records.
+    /// The other features' non-zero levels, sorted by name. Excludes `kraft.version`, which is
+    /// stored in control records.
     pub(super) others: Vec<(&'static str, i16)>,
 }
 
@@ -138,12 +140,9 @@ fn latest(node: &NodeSettings) -> MetadataVersion {
 
 fn check_kraft_version(level: i16, dynamic: bool) -> Result<(), FormatError> {
     let (needs, kind) = if dynamic {
-        (1, "not those of controller.quorum.voters")
+        (1, "a dynamic quorum")
     } else {
-        (
-            0,
-            "those of controller.quorum.voters, or the node is a broker",
-        )
+        (0, "a static quorum or a broker")
     };
     if level == needs {
         Ok(())
@@ -160,7 +159,7 @@ fn known() -> String {
 }
 
 impl Levels {
-    /// `metadata.version` comes first: how the others are read depends on it.
+    /// Builds the feature records. `metadata.version` comes first, as the others depend on it.
     pub(super) fn records(&self) -> Vec<Record> {
         let first = (MetadataVersion::FEATURE, self.version.level());
         let all = std::iter::once(first).chain(self.others.iter().copied());

@@ -1,9 +1,11 @@
+//! Consistency checks across a node's storage directories.
+
 use klamm_log::MetaProperties;
 
 use super::{DirectoryState, Inspected};
 use crate::settings::NodeSettings;
 
-/// What is wrong with a node's directories, a sentence each.
+/// Returns a message for each problem with a node's directories.
 pub fn problems(node: &NodeSettings, directories: &[Inspected]) -> Vec<String> {
     let mut problems = Vec::new();
     let mut formatted: Vec<(&Inspected, &MetaProperties)> = Vec::new();
@@ -18,7 +20,9 @@ pub fn problems(node: &NodeSettings, directories: &[Inspected]) -> Vec<String> {
                 if properties.node_id != node.id {
                     let found = properties.node_id;
                     let is = node.id;
-                    problems.push(format!("{path} is of node {found}, and node.id is {is}"));
+                    problems.push(format!(
+                        "{path} belongs to node {found}, but node.id is {is}"
+                    ));
                 }
                 let twin = formatted.iter().find(|(_, other)| {
                     other.directory_id.is_some() && other.directory_id == properties.directory_id
@@ -31,7 +35,7 @@ pub fn problems(node: &NodeSettings, directories: &[Inspected]) -> Vec<String> {
                     && other.cluster_id != properties.cluster_id
                 {
                     let first = first.path.display();
-                    problems.push(format!("{path} and {first} are of different clusters"));
+                    problems.push(format!("{path} and {first} belong to different clusters"));
                 }
                 formatted.push((dir, properties));
             }

@@ -1,3 +1,5 @@
+//! Initial SCRAM credentials.
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
@@ -13,13 +15,12 @@ use thiserror::Error;
 use super::FormatError;
 use crate::os::random_bytes;
 
-/// The fewest rounds of hashing, which is also the default.
+/// The minimum and default iteration count.
 const MIN_ITERATIONS: i32 = ScramMechanism::MIN_ITERATIONS;
 const MAX_ITERATIONS: i32 = ScramMechanism::MAX_ITERATIONS;
 const SALT_LEN: usize = 32;
 
-/// A user that is there from the start, written
-/// `SCRAM-SHA-256=[name=alice,password=alice-secret]`.
+/// An initial SCRAM credential, written `SCRAM-SHA-256=[name=alice,password=alice-secret]`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct NewScramCredential {
     mechanism: ScramMechanism,
@@ -45,7 +46,7 @@ impl fmt::Debug for NewScramCredential {
     }
 }
 
-/// A text is no SCRAM credential. The text is not repeated: there is a password in it.
+/// A string is not a valid SCRAM credential. The error omits the input, which has a password.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
     "{0}; write SCRAM-SHA-256=[name=alice,password=...] or \
@@ -58,7 +59,9 @@ impl FromStr for NewScramCredential {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let fail = |problem: &str| ParseScramError(problem.to_owned());
-        let (mechanism, rest) = text.split_once('=').ok_or(fail("it has no ="))?;
+        let (mechanism, rest) = text
+            .split_once('=')
+            .ok_or(fail("missing '=' after the mechanism"))?;
         let mechanism = ScramMechanism::from_name(mechanism.trim());
         let unknown = "the mechanism must be SCRAM-SHA-256 or SCRAM-SHA-512";
         let mechanism = mechanism.ok_or(fail(unknown))?;
@@ -84,15 +87,19 @@ impl FromStr for NewScramCredential {
         let secret = match (take("password"), take("saltedpassword")) {
             (Some(password), None) if !password.is_empty() => Secret::Password(password),
             (None, Some(_)) if salt.is_none() => {
-                return Err(fail("saltedpassword needs the salt that belongs to it"));
+                return Err(fail("saltedpassword requires salt"));
             }
             (None, Some(text)) => {
                 Secret::Salted(bytes(&text).ok_or(fail("saltedpassword is not base64"))?)
             }
-            _ => return Err(fail("there must be either password or saltedpassword")),
+            _ => {
+                return Err(fail(
+                    "exactly one of password and saltedpassword is required",
+                ));
+            }
         };
         if let Some(name) = fields.into_keys().next() {
-            return Err(ParseScramError(format!("there is no {name:?} in it")));
+            return Err(ParseScramError(format!("unknown field {name:?}")));
         }
         Ok(Self {
             mechanism,
@@ -114,7 +121,7 @@ fn fields(text: &str) -> Result<BTreeMap<String, String>, ParseScramError> {
     let mut fields = BTreeMap::new();
     let mut rest = text.trim();
     while !rest.is_empty() {
-        let (name, after) = rest.split_once('=').ok_or(fail("a part has no ="))?;
+        let (name, after) = rest.split_once('=').ok_or(fail("missing '=' in a field"))?;
         let after = after.trim_start();
         let (value, after) = match after.strip_prefix('"') {
             Some(quoted) => quoted
@@ -127,7 +134,7 @@ fn fields(text: &str) -> Result<BTreeMap<String, String>, ParseScramError> {
         };
         let name = name.trim().to_owned();
         if fields.insert(name, value.to_owned()).is_some() {
-            return Err(fail("a part is there twice"));
+            return Err(fail("duplicate field"));
         }
         rest = after.trim_start();
         if !rest.is_empty() {
@@ -140,7 +147,7 @@ fn fields(text: &str) -> Result<BTreeMap<String, String>, ParseScramError> {
     Ok(fields)
 }
 
-/// The records of users that are there from the start.
+/// Builds the records for the initial credentials.
 pub(super) fn records(
     users: &[NewScramCredential],
     version: MetadataVersion,
@@ -215,9 +222,9 @@ mod tests {
         bytes.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    /// The example of RFC 7677, section 3: its server signature is what its server key gives.
+    /// The server key must reproduce the server signature in RFC 7677, section 3.
     #[test]
-    fn keys_are_those_of_the_rfc() {
+    fn keys_match_the_rfc_example() {
         let text = "SCRAM-SHA-256=[name=user,iterations=4096,password=pencil,\
                     salt=\"W22ZaJ0SNY7soEsUEjb6gQ==\"]";
         let record = record(text);
@@ -257,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_that_are_no_users() {
+    fn invalid_credentials_are_rejected() {
         for text in [
             "",
             "foo",

@@ -15,7 +15,7 @@ const CLUSTER: &str = "MkU3OEVBNTcwNTJENDM2Qg";
 const OTHER_CLUSTER: &str = "W2X7vRaMSHauCfKw7b_Z8Q";
 const NOW_MS: i64 = 1_700_000_000_000;
 
-/// A node whose directories are in one of the tests' own.
+/// A node with directories under a temporary directory.
 struct Fixture {
     dir: TempDir,
 }
@@ -30,7 +30,7 @@ impl Fixture {
         self.dir.path().join(name)
     }
 
-    /// A controller with the directories `a` and `b`, and what is changed by further lines.
+    /// A controller with directories `a` and `b` and the extra properties `more`.
     fn node(&self, more: &str) -> NodeSettings {
         let (a, b) = (self.path("a"), self.path("b"));
         let text = format!(
@@ -54,7 +54,7 @@ impl Fixture {
         Ok(plan)
     }
 
-    /// What the checkpoint says, record by record.
+    /// The records of the bootstrap snapshot, as text.
     fn checkpoint(&self, name: &str) -> Vec<String> {
         let dir = OsDir::open(&self.path(name).join("__cluster_metadata-0")).expect("there");
         let snapshots = Snapshots::open(dir).expect("readable");
@@ -135,7 +135,7 @@ fn refused(node: &NodeSettings, request: &Request, fixture: &Fixture, expected: 
 }
 
 #[test]
-fn a_quorum_of_one() {
+fn formats_a_standalone_controller() {
     let fixture = Fixture::new();
     let plan = fixture.format(&fixture.node(""), &standalone());
     let plan = plan.expect("formatted");
@@ -194,7 +194,7 @@ fn static_voters_need_no_control_records() {
 }
 
 #[test]
-fn several_first_voters() {
+fn formats_several_initial_voters() {
     let fixture = Fixture::new();
     let controllers = |text: &str| -> Vec<InitialController> {
         let each = text
@@ -233,7 +233,7 @@ fn several_first_voters() {
 }
 
 #[test]
-fn texts_that_are_no_initial_controllers() {
+fn invalid_initial_controllers_are_rejected() {
     for text in [
         "",
         "1",
@@ -262,12 +262,12 @@ fn brokers_have_no_checkpoint() {
         &node,
         &standalone(),
         &fixture,
-        &expect!["node 1 is no controller by process.roles, so it cannot be the first voter"],
+        &expect!["node 1 cannot be an initial voter: process.roles lacks controller"],
     );
 }
 
 #[test]
-fn users_are_there_from_the_start() {
+fn scram_credentials_are_bootstrapped() {
     let fixture = Fixture::new();
     let user = |text: &str| text.parse::<NewScramCredential>().expect("a user");
     let request = Request {
@@ -295,7 +295,7 @@ fn users_are_there_from_the_start() {
         &fixture.node(""),
         &old,
         &fixture,
-        &expect!["users with SCRAM need metadata.version 3.5-IV2 or later, and it is 3.4-IV0"],
+        &expect!["SCRAM credentials require metadata.version 3.5-IV2 or later, not 3.4-IV0"],
     );
     let twice = Request {
         scram: vec![request.scram[0].clone(), request.scram[0].clone()],
@@ -305,12 +305,12 @@ fn users_are_there_from_the_start() {
         &fixture.node(""),
         &twice,
         &fixture,
-        &expect!["the user bob is there twice with SCRAM-SHA-512"],
+        &expect!["user bob has more than one SCRAM-SHA-512 credential"],
     );
 }
 
 #[test]
-fn others_must_be_able_to_reach_the_only_voter() {
+fn standalone_voter_needs_a_fixed_port() {
     let fixture = Fixture::new();
     let node = fixture.node("listeners=CONTROLLER://localhost:0");
     refused(
@@ -318,7 +318,7 @@ fn others_must_be_able_to_reach_the_only_voter() {
         &standalone(),
         &fixture,
         &expect![
-            "the listener CONTROLLER has port 0, and others are told where this controller listens: give it a port in listeners or advertised.listeners"
+            "listener CONTROLLER has port 0, but a voter must advertise a fixed port; set one in listeners or advertised.listeners"
         ],
     );
     let everywhere = fixture.node("listeners=CONTROLLER://:9093");
@@ -330,7 +330,7 @@ fn others_must_be_able_to_reach_the_only_voter() {
 }
 
 #[test]
-fn an_empty_cluster_id_is_none() {
+fn empty_cluster_id_is_rejected() {
     let fixture = Fixture::new();
     for cluster_id in ["", "  "] {
         let request = Request {

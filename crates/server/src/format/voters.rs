@@ -1,3 +1,5 @@
+//! The initial voters of a dynamic quorum.
+
 use std::collections::BTreeSet;
 use std::str::FromStr;
 
@@ -11,18 +13,18 @@ use super::{FormatError, InitialQuorum};
 use crate::os::host_name;
 use crate::settings::{KRAFT_VERSIONS, NodeSettings};
 
-/// One of the first voters, written `id@host:port:directory`.
+/// An initial voter, written `id@host:port:directory`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialController {
-    /// Its node id.
+    /// The voter's node id.
     pub id: BrokerId,
-    /// Where it listens for controllers.
+    /// The address of its controller listener.
     pub address: ServerAddress,
-    /// The id of the directory that its metadata log is in.
+    /// The id of its metadata log directory.
     pub directory: Uuid,
 }
 
-/// A text is no initial controller.
+/// A string is not a valid initial controller.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error(
     "{text:?} must be ID@HOST:PORT:DIRECTORY-ID, such as \
@@ -41,17 +43,18 @@ impl FromStr for InitialController {
             text: text.to_owned(),
             problem: problem.to_owned(),
         };
-        let (id, rest) = text.trim().split_once('@').ok_or(fail("it has no @"))?;
+        let (id, rest) = text.trim().split_once('@').ok_or(fail("missing '@'"))?;
         let parts = rest.rsplit_once(':');
-        let (address, directory) = parts.ok_or(fail("it has no directory id"))?;
+        let (address, directory) = parts.ok_or(fail("missing directory id"))?;
         let id = id.parse().ok().filter(|id| *id >= 0);
         let directory = directory.parse::<Uuid>();
-        let directory = directory.map_err(|error| fail(&format!("of a directory, {error}")))?;
+        let directory =
+            directory.map_err(|error| fail(&format!("invalid directory id: {error}")))?;
         if directory::is_reserved(directory) {
-            return Err(fail("the directory id is one of Kafka's own"));
+            return Err(fail("the directory id is reserved"));
         }
         Ok(Self {
-            id: BrokerId(id.ok_or(fail("the id is no number from 0 on"))?),
+            id: BrokerId(id.ok_or(fail("the node id must be a non-negative integer"))?),
             address: address
                 .parse()
                 .map_err(|error: klamm_net::ParseAddressError| fail(&error.to_string()))?,
@@ -60,7 +63,7 @@ impl FromStr for InitialController {
     }
 }
 
-/// Whether the voters can change, which is so unless the file has them.
+/// Whether the quorum is dynamic rather than fixed by `controller.quorum.voters`.
 pub(super) fn is_dynamic(node: &NodeSettings, quorum: &InitialQuorum) -> Result<bool, FormatError> {
     let is_static = !node.quorum.static_voters.is_empty();
     match quorum {
@@ -78,8 +81,7 @@ pub(super) fn is_dynamic(node: &NodeSettings, quorum: &InitialQuorum) -> Result<
     }
 }
 
-/// The first voters, if they are said here. `own_directory` is the id of this node's directory, for
-/// the case that it is the only one.
+/// The initial voters, if specified. `own_directory` is the directory id for a standalone voter.
 pub(super) fn first_voters(
     node: &NodeSettings,
     quorum: &InitialQuorum,
@@ -113,7 +115,7 @@ fn several(
         return Err(FormatError::NoController(node.id));
     }
     let listener = node.controller_listener_names.first();
-    let listener = listener.expect("settings have one");
+    let listener = listener.expect("validated settings have a controller listener");
     let voters = controllers.iter().map(|controller| {
         let host = controller.address.host().to_owned();
         let port = controller.address.port();
@@ -134,7 +136,7 @@ fn voter(key: ReplicaKey, endpoints: Endpoints) -> Voter {
     }
 }
 
-/// Controllers reach each other by the first of their listeners.
+/// This node's voter endpoints. Controllers connect to each other on the first listener.
 fn own_endpoints(node: &NodeSettings) -> Result<Endpoints, FormatError> {
     let first = node.controller_listeners.first();
     let listener = first.ok_or(FormatError::NoController(node.id))?;

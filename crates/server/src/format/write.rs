@@ -1,3 +1,5 @@
+//! Writes the files of a format plan.
+
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -10,10 +12,10 @@ use super::{Beginning, DirectoryKind, FormatError, Plan, PlannedDirectory, check
 pub(crate) const METADATA_DIR: &str = "__cluster_metadata-0";
 
 impl Plan {
-    /// Writes what is planned. `timestamp_ms` is what the records carry, in milliseconds since 1970.
+    /// Formats the directories. `timestamp_ms` is the Unix timestamp of the bootstrap records.
     ///
-    /// Every directory is locked before the first is written, so that none of them is in use. Where
-    /// this fails, directories that are done stay so; what was begun is no formatted directory.
+    /// All directories are locked before the first write. On failure, completed directories stay
+    /// formatted, and a partly written one still counts as unformatted.
     pub fn carry_out(&self, timestamp_ms: i64) -> Result<(), FormatError> {
         let new: Vec<&PlannedDirectory> = self
             .directories
@@ -63,7 +65,7 @@ impl Beginning {
     }
 }
 
-/// Makes a directory and those above it that are missing; their names are durable then.
+/// Creates a directory and its missing ancestors durably.
 fn create_all(path: &Path) -> io::Result<Arc<OsDir>> {
     if let Some(above) = path.parent().filter(|above| !above.as_os_str().is_empty())
         && !above.is_dir()

@@ -1,3 +1,5 @@
+//! Authorizer and delegation token settings.
+
 use std::time::Duration;
 
 use klamm_config::{Reading, Values};
@@ -7,13 +9,13 @@ use klamm_metadata::AuthorizerConfig;
 use super::keys::STANDARD_AUTHORIZER;
 use super::{flag, long, long_millis};
 
-/// How delegation tokens are made (KIP-48), and when expired ones go.
+/// Delegation token settings (KIP-48).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TokenSettings {
-    /// `delegation.token.secret.key`, without which there are no tokens,
-    /// `delegation.token.max.lifetime.ms` and `delegation.token.expiry.time.ms`.
+    /// `delegation.token.secret.key`, which enables tokens, `delegation.token.max.lifetime.ms` and
+    /// `delegation.token.expiry.time.ms`.
     pub config: DelegationTokenConfig,
-    /// `delegation.token.expiry.check.interval.ms`: how often expired ones are removed.
+    /// `delegation.token.expiry.check.interval.ms`: how often expired tokens are removed.
     pub expiry_check_interval: Duration,
 }
 
@@ -31,7 +33,7 @@ impl TokenSettings {
     }
 }
 
-/// What allows and denies; nothing does where no authorizer is named.
+/// Parses the authorizer's settings; `None` if no authorizer is configured.
 pub(super) fn authorizer(reading: &mut Reading<'_>) -> Option<AuthorizerConfig> {
     let mut config = AuthorizerConfig {
         allow_everyone_if_no_acl_found: flag(reading.values(), "allow.everyone.if.no.acl.found"),
@@ -60,8 +62,8 @@ pub(super) fn authorizer(reading: &mut Reading<'_>) -> Option<AuthorizerConfig> 
         STANDARD_AUTHORIZER => Some(config),
         _ => {
             let what = format!(
-                "klamm loads no authorizer written in Java, but has the rules of \
-                 {STANDARD_AUTHORIZER}: name that one, or none"
+                "klamm cannot load a Java authorizer; use the built-in {STANDARD_AUTHORIZER}, \
+                 or remove the key"
             );
             reading.wrong("authorizer.class.name", what);
             None

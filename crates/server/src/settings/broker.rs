@@ -1,3 +1,5 @@
+//! Broker settings.
+
 use std::time::Duration;
 
 use klamm_config::{ConfigError, Properties, Reading, Values, Warning};
@@ -9,40 +11,40 @@ use super::{
     check_heartbeats, controller_config, effects, flag, millis, refuse_plugins,
 };
 
-/// What `server.properties` says to a broker, defaults included.
+/// A broker's configuration, with defaults applied.
 #[derive(Clone, Debug)]
 pub struct BrokerSettings {
-    /// Who the node is and what its directories are.
+    /// The node's identity, listeners and directories.
     pub node: NodeSettings,
-    /// The name of the listener by which brokers reach each other.
+    /// The inter-broker listener name.
     pub inter_broker_listener: String,
-    /// What it does with connections.
+    /// Connection limits and timeouts.
     pub connections: ConnectionSettings,
-    /// How its copy of the metadata log is kept.
+    /// Settings for the broker's copy of the metadata log.
     pub metadata_log: MetadataLogSettings,
-    /// How replicas are kept.
+    /// Replication and log settings.
     pub replicas: ReplicaSettings,
-    /// What holds for topics and nodes where no dynamic config does.
+    /// The static defaults that dynamic topic and broker configs override.
     pub configs: ControllerConfig,
     /// `broker.rack`.
     pub rack: Option<String>,
     /// `broker.heartbeat.interval.ms`.
     pub heartbeat_interval: Duration,
-    /// `broker.session.timeout.ms`: how long the controller may not hear of it.
+    /// `broker.session.timeout.ms`: how long the broker's session lasts without a heartbeat.
     pub session_timeout: Duration,
-    /// `initial.broker.registration.timeout.ms`: how long it tries to register.
+    /// `initial.broker.registration.timeout.ms`: the timeout for registering at startup.
     pub registration_timeout: Duration,
-    /// `klamm.controlled.shutdown.timeout.ms`: how long a broker that stops waits until others lead;
-    /// `None` where `controlled.shutdown.enable` says that it does not.
+    /// `klamm.controlled.shutdown.timeout.ms`: the timeout for controlled shutdown; `None` if
+    /// `controlled.shutdown.enable` is false.
     pub controlled_shutdown: Option<Duration>,
-    /// `controller.socket.timeout.ms`: how long an answer of the controller is waited for.
+    /// `controller.socket.timeout.ms`: the timeout for a controller response.
     pub controller_timeout: Duration,
     /// `request.timeout.ms`: how long a forwarded request may take.
     pub request_timeout: Duration,
 }
 
 impl BrokerSettings {
-    /// Reads the file of a node that is a broker and nothing else.
+    /// Parses the configuration of a broker-only node.
     pub fn read(properties: &Properties) -> Result<(Self, Vec<Warning>), ConfigError> {
         let mut reading = BROKER_KEYS.begin(properties);
         let node = NodeSettings::parse(&mut reading);
@@ -70,7 +72,7 @@ impl BrokerSettings {
             connections,
         } = checked;
         let mut configs = controller_config(&node, values, properties);
-        // DescribeConfigs tells what this broker does, and not what the file has for others.
+        // DescribeConfigs must report the effective value, whatever the file says.
         for (key, value) in NEVER {
             configs.properties.insert(key.to_owned(), value.to_owned());
         }
@@ -96,17 +98,17 @@ impl BrokerSettings {
     }
 }
 
-/// What of a broker's file needs more than a look at one value.
+/// The broker settings that need validation beyond the key table.
 pub(super) struct Checked {
     pub(super) node: NodeSettings,
     pub(super) inter_broker_listener: String,
     pub(super) connections: ConnectionSettings,
 }
 
-/// What klamm's brokers do not do, whatever the file says.
+/// Keys with a fixed value, because klamm's brokers lack the feature.
 const NEVER: [(&str, &str); 1] = [("auto.create.topics.enable", "false")];
 
-/// What is fine for a node in general, but not for one that klamm runs as a broker.
+/// Rejects node settings that are invalid for a broker-only node.
 fn check_node(node: &NodeSettings, reading: &mut Reading<'_>) {
     if !node.check_only_role(Role::Broker, reading) {
         return;
@@ -115,7 +117,7 @@ fn check_node(node: &NodeSettings, reading: &mut Reading<'_>) {
     for listener in &node.broker_listeners {
         if node.controller_listener_names.contains(&listener.name) {
             let what = format!(
-                "{} is a listener of this node, which is no controller",
+                "{} must not be in listeners on a broker-only node",
                 listener.name
             );
             reading.wrong("controller.listener.names", what);
@@ -123,7 +125,7 @@ fn check_node(node: &NodeSettings, reading: &mut Reading<'_>) {
     }
 }
 
-/// Whoever relies on ACLs must not find every client served.
+/// Rejects an authorizer, because brokers would not enforce its ACLs.
 pub(super) fn refuse_authorizer(reading: &mut Reading<'_>) {
     const KEY: &str = "authorizer.class.name";
     if reading
@@ -131,13 +133,12 @@ pub(super) fn refuse_authorizer(reading: &mut Reading<'_>) {
         .string(KEY)
         .is_some_and(|name| !name.is_empty())
     {
-        let what = "this release of klamm's brokers does not check who may read and write; remove \
-                    the key if everybody may";
+        let what = "klamm's brokers do not enforce ACLs; remove the key to allow all clients";
         reading.wrong(KEY, what);
     }
 }
 
-/// The listener by which brokers reach each other, which others are told of.
+/// Resolves the inter-broker listener, which must be one of the broker's listeners.
 pub(super) fn inter_broker_listener(node: &NodeSettings, reading: &mut Reading<'_>) -> String {
     const KEY: &str = "inter.broker.listener.name";
     let values = reading.values();
@@ -151,7 +152,7 @@ pub(super) fn inter_broker_listener(node: &NodeSettings, reading: &mut Reading<'
             true => "is for controllers (controller.listener.names)",
             false => "is not in listeners",
         };
-        let what = format!("brokers are to reach each other by {name}, which {why}");
+        let what = format!("the inter-broker listener {name} {why}");
         reading.wrong(KEY, what);
     }
     name

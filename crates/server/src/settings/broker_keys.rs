@@ -1,11 +1,13 @@
+//! The key table for brokers.
+
 use klamm_config::{Key, KeyTable, Kind};
 
 use super::effects::TOPIC_DEFAULTS;
 use super::keys::{KEYS, int, key, long, millis, without_default};
 use super::other_keys::{SILENT, UNUSED};
 
-/// The keys of `server.properties` that a broker reads: those of any node, and these. Names, defaults
-/// and bounds are those of Apache Kafka 4.4.0.
+/// The common and broker-specific keys of `server.properties`. Names, defaults and bounds match
+/// Apache Kafka 4.4.0.
 pub(super) static BROKER_KEYS: KeyTable = KeyTable {
     keys: &ALL,
     unused: &WITHOUT_EFFECT,
@@ -15,11 +17,14 @@ pub(super) static BROKER_KEYS: KeyTable = KeyTable {
 
 static ALL: [Key; KEYS.keys.len() + OF_BROKERS.len()] = joined(KEYS.keys, OF_BROKERS);
 
-/// What says something to a broker of Apache Kafka, and nothing to one of klamm, is warned of.
+/// Apache Kafka keys that have no effect on klamm's brokers and cause a warning.
 static WITHOUT_EFFECT: [&str; UNUSED.len() + SILENT.len()] = joined(UNUSED, SILENT);
 
 const fn joined<T: Copy, const N: usize>(first: &[T], second: &[T]) -> [T; N] {
-    assert!(N == first.len() + second.len(), "the length of both");
+    assert!(
+        N == first.len() + second.len(),
+        "N must be the combined length"
+    );
     let mut all = [first[0]; N];
     let mut at = 0;
     while at < N {
@@ -33,41 +38,41 @@ const fn joined<T: Copy, const N: usize>(first: &[T], second: &[T]) -> [T; N] {
 }
 
 const OF_BROKERS: &[Key] = &[
-    without_default("broker.rack", Kind::String, "Where the machine stands."),
+    without_default("broker.rack", Kind::String, "The broker's rack."),
     without_default(
         "inter.broker.listener.name",
         Kind::String,
-        "The listener by which brokers reach each other.",
+        "Listener for inter-broker traffic.",
     ),
     key(
         "security.inter.broker.protocol",
         Kind::Enum(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]),
         "PLAINTEXT",
-        "The listener of that name, where inter.broker.listener.name names none.",
+        "Selects the listener of this name if inter.broker.listener.name is unset.",
     ),
     key(
         "initial.broker.registration.timeout.ms",
         millis(0),
         "60000",
-        "How long a broker tries to register before it gives up.",
+        "Timeout for registering with the controller at startup.",
     ),
     key(
         "controlled.shutdown.enable",
         Kind::Bool,
         "true",
-        "Whether others lead before a broker stops.",
+        "Whether to move leaderships away before shutdown.",
     ),
     key(
         "klamm.controlled.shutdown.timeout.ms",
         millis(0),
         "30000",
-        "How long that may take.",
+        "Timeout for controlled shutdown.",
     ),
     key(
         "controller.socket.timeout.ms",
         millis(1),
         "30000",
-        "The wait for an answer of the controller.",
+        "Timeout for a controller response.",
     ),
     key(
         "request.timeout.ms",
@@ -80,68 +85,68 @@ const OF_BROKERS: &[Key] = &[
         "replica.lag.time.max.ms",
         long(1),
         "30000",
-        "When a follower leaves the ISR.",
+        "How long a follower may lag before it is removed from the ISR.",
     ),
     key(
         "replica.socket.timeout.ms",
         millis(1),
         "30000",
-        "The wait for a leader's answer.",
+        "Timeout for a leader's response.",
     ),
     key(
         "replica.fetch.max.bytes",
         int(0),
         "1048576",
-        "The most of a partition at a time.",
+        "Maximum bytes per partition in a replica fetch.",
     ),
     key(
         "replica.fetch.min.bytes",
         int(0),
         "1",
-        "The least that a leader answers with.",
+        "Minimum bytes in a replica fetch response.",
     ),
     key(
         "replica.fetch.wait.max.ms",
         millis(0),
         "500",
-        "How long a leader may wait for it.",
+        "Maximum time a replica fetch waits for records.",
     ),
     key(
         "replica.fetch.response.max.bytes",
         int(0),
         "10485760",
-        "The most at a time.",
+        "Maximum bytes in a replica fetch response.",
     ),
     key(
         "replica.fetch.backoff.ms",
         millis(0),
         "1000",
-        "The wait after a failure.",
+        "Backoff after a failed replica fetch.",
     ),
     key(
         "num.replica.fetchers",
         int(1),
         "1",
-        "Connections to a leader that is followed.",
+        "Number of fetchers per leader.",
     ),
     key(
         "fetch.max.bytes",
         int(1024),
         "57671680",
-        "The most that a Fetch brings.",
+        "Maximum bytes in a Fetch response.",
     ),
     key(
         "max.incremental.fetch.session.cache.slots",
         int(0),
         "1000",
-        "The most fetch sessions.",
+        "Maximum number of fetch sessions.",
     ),
     // Logs.
     key(
         "log.retention.check.interval.ms",
         long(1),
         "300000",
-        "How often old records go.",
+        "Interval between retention checks.",
     ),
     key(
         "log.flush.offset.checkpoint.interval.ms",
@@ -153,7 +158,7 @@ const OF_BROKERS: &[Key] = &[
         "log.flush.start.offset.checkpoint.interval.ms",
         millis(0),
         "60000",
-        "How often it is written where logs begin.",
+        "How often log start offsets are written.",
     ),
     key(
         "replica.high.watermark.checkpoint.interval.ms",
@@ -165,7 +170,7 @@ const OF_BROKERS: &[Key] = &[
         "log.segment.delete.delay.ms",
         long(0),
         "60000",
-        "When removed files are deleted.",
+        "Delay before removed log files are deleted.",
     ),
     key(
         "num.recovery.threads.per.data.dir",
@@ -177,12 +182,12 @@ const OF_BROKERS: &[Key] = &[
         "producer.id.expiration.ms",
         int(1),
         "86400000",
-        "When a silent producer is forgotten.",
+        "Idle time after which a producer's state expires.",
     ),
     key(
         "log.dir.failure.timeout.ms",
         long(1),
         "30000",
-        "The wait to tell of a failed directory.",
+        "Timeout for reporting a failed log directory to the controller.",
     ),
 ];

@@ -1,3 +1,5 @@
+//! Connection settings.
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -5,16 +7,16 @@ use klamm_config::Reading;
 
 use super::{bounded_millis, int};
 
-/// What a node does with connections.
+/// A node's connection limits and timeouts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectionSettings {
-    /// `connections.max.idle.ms`: one that was idle for so long is closed; `None` is never.
+    /// `connections.max.idle.ms`: the idle timeout; `None` disables it.
     pub max_idle: Option<Duration>,
-    /// `max.connections`: the most of a listener.
+    /// `max.connections`: the connection limit per listener.
     pub max: usize,
-    /// `max.connections.per.ip`: the most from one address.
+    /// `max.connections.per.ip`: the connection limit per client address.
     pub max_per_ip: usize,
-    /// `max.connections.per.ip.overrides`: the most from these hosts, names or addresses.
+    /// `max.connections.per.ip.overrides`: limits for specific host names or addresses.
     pub max_per_ip_overrides: BTreeMap<String, usize>,
     /// `socket.request.max.bytes`: the largest request.
     pub max_request_bytes: usize,
@@ -59,7 +61,7 @@ fn overrides(reading: &mut Reading<'_>) -> BTreeMap<String, usize> {
     const KEY: &str = "max.connections.per.ip.overrides";
     let mut overrides = BTreeMap::new();
     for item in reading.values().list(KEY).to_vec() {
-        // The number is after the last colon: IPv6 addresses have others.
+        // Split at the last colon, because IPv6 addresses contain colons.
         let parsed = item
             .rsplit_once(':')
             .and_then(|(host, most)| Some((host.trim(), most.trim().parse::<u32>().ok()?)));

@@ -1,4 +1,4 @@
-//! The features that klamm supports, as ApiVersions and registrations tell them.
+//! The supported feature levels, as reported in ApiVersions and registrations.
 
 use klamm_metadata::{Feature, MetadataVersion};
 use klamm_protocol::VersionRange;
@@ -19,8 +19,7 @@ pub(crate) fn supported_features() -> impl Iterator<Item = (&'static str, Versio
     std::iter::once((MetadataVersion::FEATURE, versions)).chain(others)
 }
 
-/// Every feature with the levels that klamm's brokers support, which have no transactions and no
-/// groups: what they do not know is at level 0.
+/// The feature levels that brokers support. Transaction and group features are limited to level 0.
 pub(crate) fn broker_features() -> Vec<(&'static str, VersionRange)> {
     let known = [
         MetadataVersion::FEATURE,

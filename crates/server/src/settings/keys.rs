@@ -1,74 +1,72 @@
+//! The key table common to all nodes.
+
 use klamm_config::{Key, KeyTable, Kind};
 
 use super::other_keys::{SILENT, UNUSED};
 
-/// The keys of `server.properties` that klamm reads. Names, defaults and bounds are those of Apache
-/// Kafka 4.4.0, where it has bounds that mean something.
+/// The `server.properties` keys that klamm reads. Names, defaults and meaningful bounds match
+/// Apache Kafka 4.4.0.
 pub(super) static KEYS: KeyTable = KeyTable {
     keys: &[
-        without_default(
-            "node.id",
-            int(0),
-            "The node's id, unlike that of any other node.",
-        ),
+        without_default("node.id", int(0), "The node's id, unique in the cluster."),
         without_default("broker.id", int(0), "Older name of node.id."),
         without_default(
             "process.roles",
             Kind::List,
-            "What the node is: controller, broker, or both.",
+            "The node's roles: controller, broker, or both.",
         ),
         // Listeners.
         key(
             "listeners",
             Kind::List,
             "PLAINTEXT://:9092",
-            "Where the node listens, as NAME://host:port; no host is every address.",
+            "Listeners, as NAME://host:port; an empty host binds all interfaces.",
         ),
         without_default(
             "advertised.listeners",
             Kind::List,
-            "Where others reach the listeners, if that is elsewhere.",
+            "Addresses to advertise, if they differ from listeners.",
         ),
         without_default(
             "controller.listener.names",
             Kind::List,
-            "The listeners of controllers; controllers reach each other by the first.",
+            "Controller listener names; the first is used between controllers.",
         ),
         key(
             "listener.security.protocol.map",
             Kind::List,
             "SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT",
-            "How each listener is secured, as NAME:PROTOCOL.",
+            "Security protocol of each listener, as NAME:PROTOCOL.",
         ),
         key(
             "connections.max.idle.ms",
             long(-1),
             "600000",
-            "When idle connections are closed.",
+            "Idle timeout for connections.",
         ),
         key(
             "max.connections",
             int(0),
             "2147483647",
-            "The most connections of a listener.",
+            "Maximum connections per listener.",
         ),
         key(
             "max.connections.per.ip",
             int(0),
             "2147483647",
-            "The most from one address.",
+            "Maximum connections per client address.",
         ),
         key(
             "max.connections.per.ip.overrides",
             Kind::List,
             "",
-            "The most from these, host:n.",
+            "Per-host connection limits, as host:count.",
         ),
         key(
             "socket.request.max.bytes",
             int(1),
             "104857600",
-            "The largest request.",
+            "Maximum request size.",
         ),
         without_default(
             "queued.max.request.bytes",
@@ -79,22 +77,22 @@ pub(super) static KEYS: KeyTable = KeyTable {
             "socket.listen.backlog.size",
             int(1),
             "50",
-            "Connections that wait to be accepted.",
+            "Size of the listen backlog.",
         ),
         key(
             "klamm.http.listener",
             Kind::String,
             "",
-            "Where health and metrics are told by HTTP, as host:port; empty is nowhere.",
+            "HTTP address for health and metrics, as host:port; empty disables it.",
         ),
         // Directories.
         key(
             "log.dir",
             Kind::List,
             "/tmp/kafka-logs",
-            "Directories, where log.dirs names none.",
+            "Log directories, if log.dirs is unset.",
         ),
-        without_default("log.dirs", Kind::List, "The directories that logs are in."),
+        without_default("log.dirs", Kind::List, "Log directories."),
         without_default(
             "metadata.log.dir",
             Kind::String,
@@ -111,85 +109,85 @@ pub(super) static KEYS: KeyTable = KeyTable {
             "controller.quorum.bootstrap.servers",
             Kind::List,
             "",
-            "Whom to ask for the leader.",
+            "Controllers to contact to discover the quorum leader.",
         ),
         key(
             "controller.quorum.auto.join.enable",
             Kind::Bool,
             "false",
-            "Whether it adds itself.",
+            "Whether the controller adds itself as a voter.",
         ),
         key(
             "controller.quorum.election.timeout.ms",
             millis(0),
             "1000",
-            "The wait for votes.",
+            "How long a candidate waits for votes.",
         ),
         key(
             "controller.quorum.election.backoff.max.ms",
             millis(0),
             "1000",
-            "After a lost one.",
+            "Maximum backoff after a lost election.",
         ),
         key(
             "controller.quorum.fetch.timeout.ms",
             millis(0),
             "2000",
-            "The wait for a leader.",
+            "Time without a successful fetch before an election starts.",
         ),
         key(
             "controller.quorum.request.timeout.ms",
             millis(0),
             "2000",
-            "The wait for an answer.",
+            "Timeout for quorum requests.",
         ),
         key(
             "controller.quorum.retry.backoff.ms",
             millis(0),
             "20",
-            "The wait before a retry.",
+            "Backoff before retrying a quorum request.",
         ),
         key(
             "controller.quorum.fetch.max.bytes",
             int(1),
             "1048576",
-            "The most in a Fetch.",
+            "Maximum bytes per metadata Fetch.",
         ),
         key(
             "controller.quorum.fetch.snapshot.max.bytes",
             int(1),
             "1048576",
-            "The most of a snapshot in an answer.",
+            "Maximum bytes per FetchSnapshot.",
         ),
         // The metadata log.
         key(
             "metadata.log.segment.bytes",
             int(8 << 20),
             "1073741824",
-            "The longest segment.",
+            "Maximum size of a metadata log segment.",
         ),
         without_default(
             "internal.metadata.log.segment.bytes",
             int(1024),
-            "The same, for tests.",
+            "Overrides the metadata segment size, for tests.",
         ),
         key(
             "metadata.log.segment.ms",
             long(1),
             "604800000",
-            "When a segment ends.",
+            "Age at which a metadata log segment rolls.",
         ),
         key(
             "metadata.max.retention.bytes",
             long(-1),
             "104857600",
-            "What is kept of log and snapshots.",
+            "Retention size of the metadata log and snapshots.",
         ),
         key(
             "metadata.max.retention.ms",
             long(-1),
             "604800000",
-            "How long it is kept.",
+            "Retention time of the metadata log and snapshots.",
         ),
         key(
             "metadata.max.idle.interval.ms",
@@ -201,32 +199,32 @@ pub(super) static KEYS: KeyTable = KeyTable {
             "metadata.log.max.record.bytes.between.snapshots",
             long(1),
             "20971520",
-            "So many bytes of records make a new snapshot.",
+            "Bytes of new records that trigger a snapshot.",
         ),
         key(
             "metadata.log.max.snapshot.interval.ms",
             long(0),
             "3600000",
-            "A change so old makes a new snapshot; 0 is never.",
+            "Maximum time before a change is snapshotted; 0 disables it.",
         ),
         key(
             "internal.metadata.max.batch.size.in.bytes",
             int(1),
             "8388608",
-            "The largest batch.",
+            "Maximum size of a metadata batch.",
         ),
         // Brokers.
         key(
             "broker.session.timeout.ms",
             millis(1),
             "9000",
-            "A broker unheard of is fenced.",
+            "Time without a heartbeat after which a broker is fenced.",
         ),
         key(
             "broker.heartbeat.interval.ms",
             millis(1),
             "2000",
-            "How often brokers are heard of.",
+            "Interval between broker heartbeats.",
         ),
         key(
             "klamm.broker.connection.loss.grace.ms",
@@ -239,37 +237,37 @@ pub(super) static KEYS: KeyTable = KeyTable {
             "auto.leader.rebalance.enable",
             Kind::Bool,
             "true",
-            "Preferred leaders come back.",
+            "Whether to elect preferred leaders periodically.",
         ),
         key(
             "leader.imbalance.check.interval.seconds",
             long(1),
             "300",
-            "How often.",
+            "Interval between preferred leader elections.",
         ),
         key(
             "unclean.leader.election.enable",
             Kind::Bool,
             "false",
-            "Leaders that lose records.",
+            "Whether out-of-sync replicas may be elected, at the risk of data loss.",
         ),
         key(
             "unclean.leader.election.interval.ms",
             long(1),
             "300000",
-            "How often.",
+            "Interval between unclean election attempts.",
         ),
         key(
             "min.insync.replicas",
             int(1),
             "1",
-            "Replicas in sync to be written to.",
+            "Minimum ISR size for writes with acks=all.",
         ),
         key(
             "num.partitions",
             int(1),
             "1",
-            "Partitions of a topic that does not say.",
+            "Default partition count of new topics.",
         ),
         key(
             "default.replication.factor",
@@ -278,7 +276,7 @@ pub(super) static KEYS: KeyTable = KeyTable {
                 max: i16::MAX as i32,
             },
             "1",
-            "Replicas of a topic that does not say.",
+            "Default replication factor of new topics.",
         ),
         key(
             "delete.topic.enable",
@@ -286,12 +284,12 @@ pub(super) static KEYS: KeyTable = KeyTable {
             "true",
             "Whether topics can be deleted.",
         ),
-        // Who may do what.
+        // Authorization.
         key(
             "authorizer.class.name",
             Kind::String,
             "",
-            "What allows and denies; empty is nothing.",
+            "Authorizer class; empty disables authorization.",
         ),
         key(
             "super.users",
@@ -303,62 +301,62 @@ pub(super) static KEYS: KeyTable = KeyTable {
             "allow.everyone.if.no.acl.found",
             Kind::Bool,
             "false",
-            "What no ACL speaks of.",
+            "Whether to allow access to resources without ACLs.",
         ),
         without_default(
             "delegation.token.secret.key",
             Kind::Password,
-            "What tokens are signed with.",
+            "Secret key for signing delegation tokens.",
         ),
         key(
             "delegation.token.max.lifetime.ms",
             long(1),
             "604800000",
-            "The longest life.",
+            "Maximum lifetime of a delegation token.",
         ),
         key(
             "delegation.token.expiry.time.ms",
             long(1),
             "86400000",
-            "Life between renewals.",
+            "How long a delegation token is valid without renewal.",
         ),
         key(
             "delegation.token.expiry.check.interval.ms",
             long(1),
             "3600000",
-            "How often.",
+            "Interval between removals of expired delegation tokens.",
         ),
-        // What is refused where it asks for what klamm lacks.
+        // Keys that are rejected if they enable an unsupported feature.
         key(
             "create.topic.policy.class.name",
             Kind::String,
             "",
-            "What refuses topics.",
+            "Policy class for topic creation; not supported.",
         ),
         key(
             "alter.config.policy.class.name",
             Kind::String,
             "",
-            "What refuses configs.",
+            "Policy class for config changes; not supported.",
         ),
         key(
             "config.providers",
             Kind::List,
             "",
-            "Where parts of values come from.",
+            "Providers that resolve placeholders in values.",
         ),
         key(
             "unstable.feature.versions.enable",
             Kind::Bool,
             "false",
-            "Levels in the making.",
+            "Whether to allow unstable feature levels.",
         ),
     ],
     unused: UNUSED,
     silent: SILENT,
 };
 
-/// The authorizer whose rules klamm has.
+/// The authorizer class that klamm implements.
 pub(super) const STANDARD_AUTHORIZER: &str =
     "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 

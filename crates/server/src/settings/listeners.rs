@@ -1,3 +1,5 @@
+//! Parses listeners, their advertised addresses and their security protocols.
+
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -6,28 +8,26 @@ use klamm_config::Reading;
 /// A listener of the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
-    /// Its name, in capitals.
+    /// The listener name, in upper case.
     pub name: String,
-    /// The name or address that it listens on; `None` is every address of the machine.
+    /// The host to bind; `None` binds all interfaces.
     pub host: Option<String>,
-    /// The port that it listens on; 0 is any that is free.
+    /// The port to bind; 0 selects a free port.
     pub port: u16,
-    /// The name or address that others reach it by; `None` is the machine's own name.
+    /// The advertised host; `None` uses the machine's host name.
     pub advertised_host: Option<String>,
-    /// The port that others reach it by; 0 is the one that it listens on.
+    /// The advertised port; 0 uses the bound port.
     pub advertised_port: u16,
-    /// How it is secured: one of Kafka's protocol names.
+    /// The Kafka security protocol name.
     pub security_protocol: &'static str,
 }
 
 impl Listener {
-    /// Refuses what this release cannot do.
+    /// Rejects security protocols other than PLAINTEXT.
     pub(super) fn check_plaintext(&self, reading: &mut Reading<'_>) {
         let (name, protocol) = (&self.name, self.security_protocol);
         if protocol != "PLAINTEXT" {
-            let what = format!(
-                "{name} is {protocol}, and this release of klamm listens as PLAINTEXT only"
-            );
+            let what = format!("{name} is {protocol}, but klamm supports only PLAINTEXT listeners");
             reading.wrong("listener.security.protocol.map", what);
         }
     }
@@ -41,7 +41,7 @@ struct Entry {
     port: u16,
 }
 
-/// The listeners of the file in its order, with what others are told of them.
+/// Parses the listeners in file order, with their advertised addresses.
 pub(super) fn listeners(reading: &mut Reading<'_>) -> Vec<Listener> {
     let protocols = protocols(reading);
     let advertised = entries(reading, "advertised.listeners");
@@ -50,7 +50,7 @@ pub(super) fn listeners(reading: &mut Reading<'_>) -> Vec<Listener> {
     for entry in entries {
         let Entry { name, host, port } = entry;
         let Some(security_protocol) = protocols.get(&name).copied() else {
-            let what = format!("listener.security.protocol.map does not say how {name} is secured");
+            let what = format!("listener.security.protocol.map has no entry for {name}");
             reading.wrong("listeners", what);
             continue;
         };
@@ -61,7 +61,7 @@ pub(super) fn listeners(reading: &mut Reading<'_>) -> Vec<Listener> {
             None => (host.clone(), port),
         };
         if advertised_host.as_deref().is_some_and(is_wildcard) {
-            let what = format!("{name} must have an address that others reach it by");
+            let what = format!("{name} must advertise a routable address");
             reading.wrong("advertised.listeners", what);
         }
         listeners.push(Listener {
@@ -76,8 +76,8 @@ pub(super) fn listeners(reading: &mut Reading<'_>) -> Vec<Listener> {
     listeners
 }
 
-/// `listener.security.protocol.map`. Where the file has none, listeners of controllers that are not
-/// named after a protocol are PLAINTEXT.
+/// Parses `listener.security.protocol.map`. If it is unset, controller listeners that are not named
+/// after a protocol use PLAINTEXT.
 fn protocols(reading: &mut Reading<'_>) -> BTreeMap<String, &'static str> {
     const KEY: &str = "listener.security.protocol.map";
     const PROTOCOLS: [&str; 4] = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
@@ -127,7 +127,7 @@ fn entries(reading: &mut Reading<'_>, key: &str) -> Vec<Entry> {
             }
         };
         if entries.iter().any(|other| other.name == entry.name) {
-            reading.wrong(key, format!("the listener {} is there twice", entry.name));
+            reading.wrong(key, format!("duplicate listener {}", entry.name));
         } else if let Some(other) = entries.iter().find(|other| clash(other, &entry))
             && key == "listeners"
         {
@@ -162,7 +162,7 @@ fn parse(item: &str) -> Result<Entry, &'static str> {
     })
 }
 
-/// Two listeners may have one port only where one is of IPv4 and the other of IPv6.
+/// Whether two listeners conflict. They may share a port only if one is IPv4 and the other IPv6.
 fn clash(one: &Entry, other: &Entry) -> bool {
     let address = |entry: &Entry| entry.host.as_deref()?.parse::<IpAddr>().ok();
     let kinds = address(one).zip(address(other));

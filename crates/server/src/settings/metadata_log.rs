@@ -1,3 +1,5 @@
+//! Metadata log settings.
+
 use std::time::Duration;
 
 use klamm_config::Values;
@@ -5,24 +7,25 @@ use klamm_log::LogOptions;
 
 use super::{bounded_millis, int, long, long_millis, millis};
 
-/// How the metadata log is kept.
+/// Segment, retention and snapshot settings of the metadata log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetadataLogSettings {
     /// `metadata.log.segment.bytes` and `metadata.log.segment.ms`.
     pub options: LogOptions,
     /// `internal.metadata.max.batch.size.in.bytes`: the largest batch.
     pub max_batch_bytes: u32,
-    /// `metadata.max.retention.bytes`: log and snapshots beyond it go, once a newer snapshot is
-    /// there; `None` is no bound.
+    /// `metadata.max.retention.bytes`: the size above which segments and snapshots covered by a
+    /// newer snapshot are deleted; `None` is unlimited.
     pub max_retention_bytes: Option<u64>,
-    /// `metadata.max.retention.ms`: the same for what is older; `None` is no bound.
+    /// `metadata.max.retention.ms`: the corresponding age limit; `None` is unlimited.
     pub max_retention: Option<Duration>,
-    /// `metadata.max.idle.interval.ms`: how often a leader without other records writes one, so that
-    /// followers see it is there; `None` is never.
+    /// `metadata.max.idle.interval.ms`: how often an idle leader writes a NoOpRecord to show that
+    /// it is alive; `None` disables it.
     pub max_idle_interval: Option<Duration>,
-    /// `metadata.log.max.record.bytes.between.snapshots`: so many bytes make a new snapshot.
+    /// `metadata.log.max.record.bytes.between.snapshots`: the log growth that triggers a snapshot.
     pub max_bytes_between_snapshots: u64,
-    /// `metadata.log.max.snapshot.interval.ms`: a change so old makes one; `None` is never.
+    /// `metadata.log.max.snapshot.interval.ms`: the maximum time before a change is snapshotted;
+    /// `None` is unlimited.
     pub max_snapshot_interval: Option<Duration>,
 }
 

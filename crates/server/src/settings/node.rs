@@ -1,3 +1,5 @@
+//! Settings common to all process roles.
+
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
@@ -7,34 +9,34 @@ use klamm_protocol::BrokerId;
 use super::listeners::listeners;
 use super::{Listener, QuorumSettings, flag, keys};
 
-/// What a node does.
+/// A value of `process.roles`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
-    /// It holds partitions.
+    /// Hosts partitions and serves clients.
     Broker,
-    /// It is of the quorum that decides.
+    /// Takes part in the metadata quorum.
     Controller,
 }
 
-/// Who a node is, where it listens for controllers and what its directories are.
+/// A node's identity, roles, listeners and directories.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeSettings {
     /// `node.id`.
     pub id: BrokerId,
     /// `process.roles`.
     pub roles: BTreeSet<Role>,
-    /// `log.dirs`, or else `log.dir`: the directories that logs are in, each once.
+    /// `log.dirs`, or else `log.dir`, without duplicates.
     pub log_dirs: Vec<PathBuf>,
-    /// `metadata.log.dir`, or else the first of the others: the directory of the metadata log.
+    /// `metadata.log.dir`, or else the first log directory.
     pub metadata_log_dir: PathBuf,
-    /// `controller.listener.names`, in capitals, each once.
+    /// `controller.listener.names`, in upper case and without duplicates.
     pub controller_listener_names: Vec<String>,
-    /// The node's own listeners with those names, in that order; none if it is a broker alone.
+    /// The listeners named in `controller.listener.names`, in that order; empty on a broker-only
+    /// node.
     pub controller_listeners: Vec<Listener>,
-    /// The node's own listeners for clients and brokers, in the order of `listeners`; none if it is
-    /// no broker.
+    /// The client and inter-broker listeners, in file order; empty on a controller-only node.
     pub broker_listeners: Vec<Listener>,
-    /// How the quorum of controllers works together.
+    /// Controller quorum settings.
     pub quorum: QuorumSettings,
     /// `unstable.feature.versions.enable`: whether feature levels that are not for production may be
     /// used.
@@ -42,7 +44,7 @@ pub struct NodeSettings {
 }
 
 impl NodeSettings {
-    /// Reads the file of any node.
+    /// Parses the common settings of a node with any roles.
     pub fn read(properties: &Properties) -> Result<(Self, Vec<Warning>), ConfigError> {
         let mut reading = keys::KEYS.begin(properties);
         let node = Self::parse(&mut reading);
@@ -50,14 +52,14 @@ impl NodeSettings {
         Ok((node, values.warnings().to_vec()))
     }
 
-    /// All directories, each once, that of the metadata log among them.
+    /// The distinct storage directories, including the metadata log directory.
     pub fn directories(&self) -> impl Iterator<Item = &PathBuf> {
         let is_apart = !self.log_dirs.contains(&self.metadata_log_dir);
         let apart = is_apart.then_some(&self.metadata_log_dir);
         self.log_dirs.iter().chain(apart)
     }
 
-    /// Whether the node is a controller, alone or among other things.
+    /// Whether the node has the controller role.
     pub fn is_controller(&self) -> bool {
         self.roles.contains(&Role::Controller)
     }
@@ -107,7 +109,7 @@ impl NodeSettings {
         }
     }
 
-    /// Refuses a file of other roles than the only one that a command runs; false says that it has.
+    /// Checks that `role` is the node's only role. Otherwise records an error and returns false.
     pub(super) fn check_only_role(&self, role: Role, reading: &mut Reading<'_>) -> bool {
         if self.roles.is_empty() || self.roles == BTreeSet::from([role]) {
             return true;
@@ -120,20 +122,15 @@ impl NodeSettings {
         let what = match self.roles.first().filter(|_| self.roles.len() == 1) {
             Some(other) => {
                 let other = of(*other);
-                format!(
-                    "must be {it}, which is all that klamm {it} runs; this is for klamm {other}"
-                )
+                format!("must be {it} for klamm {it}; use klamm {other} with this file")
             }
-            None => format!(
-                "must be {it}, which is all that klamm {it} runs; klamm server runs both in one \
-                 process"
-            ),
+            None => format!("must be {it} for klamm {it}; klamm server runs both in one process"),
         };
         reading.wrong("process.roles", what);
         false
     }
 
-    /// Refuses listeners that this release does not have.
+    /// Rejects listeners with unsupported security protocols.
     pub(super) fn check_listeners(&self, reading: &mut Reading<'_>) {
         for listener in self
             .controller_listeners
@@ -156,12 +153,12 @@ fn id(reading: &mut Reading<'_>) -> BrokerId {
             );
         }
         (None, None) if !reading.has("node.id") && !reading.has("broker.id") => {
-            let what = "is missing: give the node a number that no other node of the cluster has";
+            let what = "is missing: give the node an id that is unique in the cluster";
             reading.wrong("node.id", what);
         }
         _ => {}
     }
-    // Where it is wrong, nothing is made of it.
+    // The placeholder is never used, because an error was recorded.
     BrokerId(id.or(old).unwrap_or(-1))
 }
 
@@ -179,7 +176,7 @@ pub(super) fn roles(reading: &mut Reading<'_>) -> BTreeSet<Role> {
             _ => {
                 reading.wrong(
                     KEY,
-                    format!("{name:?} is no role; roles are broker and controller"),
+                    format!("unknown role {name:?}; roles are broker and controller"),
                 );
                 return BTreeSet::new();
             }
@@ -237,11 +234,10 @@ fn controller_listeners(
     if !is_alone && !names.is_empty() && !listeners.is_empty() {
         let count = listeners.iter().filter(is_of_controllers).count();
         if count == 0 {
-            let what = "none of them is in listeners, and a controller needs one that is";
+            let what = "a controller must have at least one of these in listeners";
             reading.wrong(LISTENER_NAMES, what);
         } else if count == listeners.len() {
-            let what = "all of them are in controller.listener.names, and a broker needs one that is \
-                        not";
+            let what = "a broker must have a listener that is not in controller.listener.names";
             reading.wrong("listeners", what);
         }
     }
@@ -251,8 +247,7 @@ fn controller_listeners(
     {
         if is_alone && !names.is_empty() {
             let what = format!(
-                "{} is not in controller.listener.names, and a controller has no \
-                                other listeners",
+                "{} must be in controller.listener.names on a controller-only node",
                 listener.name
             );
             reading.wrong("listeners", what);

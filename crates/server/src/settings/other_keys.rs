@@ -1,4 +1,6 @@
-/// Keys that make a difference to a controller of Apache Kafka, and none to one of klamm.
+//! Apache Kafka keys that klamm recognizes but does not apply.
+
+/// Keys that affect Apache Kafka's controller but not klamm's.
 pub(super) const UNUSED: &[&str] = &[
     "client.quota.callback.class",
     "connection.failed.authentication.delay.ms",

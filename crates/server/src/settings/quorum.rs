@@ -1,3 +1,5 @@
+//! Controller quorum settings.
+
 use std::time::Duration;
 
 use klamm_config::Reading;
@@ -6,12 +8,12 @@ use klamm_protocol::BrokerId;
 
 use super::{int, millis};
 
-/// How the quorum of controllers works together.
+/// Membership, timeouts and fetch limits of the controller quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumSettings {
-    /// `controller.quorum.voters`: the voters of a quorum whose voters never change, ascending.
+    /// `controller.quorum.voters`: the voters of a static quorum, sorted by id.
     pub static_voters: Vec<Voter>,
-    /// `controller.quorum.bootstrap.servers`: whom to ask for the leader.
+    /// `controller.quorum.bootstrap.servers`: the controllers to contact for leader discovery.
     pub bootstrap_servers: Vec<ServerAddress>,
     /// `controller.quorum.election.timeout.ms`.
     pub election_timeout: Duration,
@@ -23,18 +25,18 @@ pub struct QuorumSettings {
     pub request_timeout: Duration,
     /// `controller.quorum.retry.backoff.ms`.
     pub retry_backoff: Duration,
-    /// `controller.quorum.fetch.max.bytes`: the most records that it asks another for at a time.
+    /// `controller.quorum.fetch.max.bytes`: the maximum bytes per Fetch.
     pub fetch_max_bytes: u32,
-    /// `controller.quorum.fetch.snapshot.max.bytes`: the most of a snapshot.
+    /// `controller.quorum.fetch.snapshot.max.bytes`: the maximum bytes per FetchSnapshot.
     pub fetch_snapshot_max_bytes: u32,
 }
 
 /// A static voter.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Voter {
-    /// Its node id.
+    /// The voter's node id.
     pub id: BrokerId,
-    /// Where it listens for controllers.
+    /// The address of its controller listener.
     pub address: ServerAddress,
 }
 
@@ -60,8 +62,8 @@ impl QuorumSettings {
             "controller.quorum.bootstrap.servers",
         ];
         if keys.iter().all(|key| values.list(key).is_empty()) {
-            let what = "must name the controllers as host:port,host:port (or \
-                        controller.quorum.voters, where they never change)";
+            let what = "must name the controllers as host:port,host:port (or set \
+             controller.quorum.voters for a static quorum)";
             reading.wrong("controller.quorum.bootstrap.servers", what);
         }
         settings
@@ -74,7 +76,7 @@ fn voters(reading: &mut Reading<'_>) -> Vec<Voter> {
     for item in reading.values().list(KEY).to_vec() {
         match voter(&item) {
             Ok(voter) if voters.iter().any(|other| other.id == voter.id) => {
-                reading.wrong(KEY, format!("the voter {} is there twice", voter.id));
+                reading.wrong(KEY, format!("duplicate voter {}", voter.id));
             }
             Ok(voter) => voters.push(voter),
             Err(problem) => reading.wrong(KEY, problem),

@@ -1,3 +1,5 @@
+//! Replica manager settings.
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -6,55 +8,55 @@ use klamm_config::{Properties, Values};
 
 use super::{NodeSettings, configured, int, long_millis, millis};
 
-/// How a broker keeps replicas.
+/// A broker's replication and log settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaSettings {
-    /// `log.dirs`, or else `log.dir`: the directories that logs are in, each once.
+    /// `log.dirs`, or else `log.dir`, without duplicates.
     pub dirs: Vec<PathBuf>,
-    /// What the file sets, as it stands there: topics take values from it.
+    /// The file's raw entries, from which topics inherit defaults.
     pub properties: BTreeMap<String, String>,
-    /// `replica.lag.time.max.ms`: a follower that is behind for so long leaves the ISR.
+    /// `replica.lag.time.max.ms`: how long a follower may lag before it is removed from the ISR.
     pub lag_time_max: Duration,
-    /// How leaders are fetched from.
+    /// Replica fetcher settings.
     pub fetch: ReplicaFetchSettings,
-    /// `fetch.max.bytes`: the most that a Fetch brings, whatever it asks for.
+    /// `fetch.max.bytes`: the broker's limit on the size of a Fetch response.
     pub fetch_max_bytes: usize,
-    /// `max.incremental.fetch.session.cache.slots`: the most fetch sessions.
+    /// `max.incremental.fetch.session.cache.slots`: the maximum number of fetch sessions.
     pub max_fetch_sessions: usize,
-    /// `log.retention.check.interval.ms`: how often records are looked for that are too old.
+    /// `log.retention.check.interval.ms`: the interval between retention checks.
     pub retention_check_interval: Duration,
     /// `log.flush.offset.checkpoint.interval.ms`: how often recovery points are written.
     pub recovery_point_interval: Duration,
-    /// `log.flush.start.offset.checkpoint.interval.ms`: how often it is written where logs begin.
+    /// `log.flush.start.offset.checkpoint.interval.ms`: how often log start offsets are written.
     pub log_start_interval: Duration,
     /// `replica.high.watermark.checkpoint.interval.ms`: how often high watermarks are written.
     pub high_watermark_interval: Duration,
-    /// `log.segment.delete.delay.ms`: how long files stay that were removed.
+    /// `log.segment.delete.delay.ms`: the delay before removed log files are deleted.
     pub delete_delay: Duration,
     /// `num.recovery.threads.per.data.dir`: how many threads open logs.
     pub recovery_threads: usize,
-    /// `producer.id.expiration.ms`: when a producer that says nothing is forgotten.
+    /// `producer.id.expiration.ms`: the idle time after which a producer's state expires.
     pub producer_expiration: Duration,
-    /// `log.dir.failure.timeout.ms`: how long the controller may not hear of a failed directory.
+    /// `log.dir.failure.timeout.ms`: the timeout for reporting a failed directory.
     pub dir_failure_timeout: Duration,
 }
 
-/// How a follower fetches.
+/// Replica fetcher settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaFetchSettings {
-    /// `num.replica.fetchers`: how many connections there are to a leader.
+    /// `num.replica.fetchers`: the number of fetchers per leader.
     pub fetchers: usize,
-    /// `replica.fetch.max.bytes`: the most of a partition at a time.
+    /// `replica.fetch.max.bytes`: the maximum bytes per partition.
     pub max_bytes: i32,
-    /// `replica.fetch.min.bytes`: the least that the leader answers with before the time.
+    /// `replica.fetch.min.bytes`: the minimum bytes that the leader waits for.
     pub min_bytes: i32,
-    /// `replica.fetch.response.max.bytes`: the most at a time.
+    /// `replica.fetch.response.max.bytes`: the maximum bytes per response.
     pub response_max_bytes: i32,
-    /// `replica.fetch.wait.max.ms`: that time.
+    /// `replica.fetch.wait.max.ms`: the maximum time that the leader waits for records.
     pub wait_max: Duration,
-    /// `replica.fetch.backoff.ms`: the wait after a failure.
+    /// `replica.fetch.backoff.ms`: the backoff after a failed fetch.
     pub backoff: Duration,
-    /// `replica.socket.timeout.ms`: how long an answer is waited for.
+    /// `replica.socket.timeout.ms`: the response timeout.
     pub timeout: Duration,
 }
 

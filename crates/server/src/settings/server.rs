@@ -1,3 +1,5 @@
+//! Selects the settings to parse from `process.roles`.
+
 use std::collections::BTreeSet;
 
 use klamm_config::{ConfigError, Properties, Warning};
@@ -9,26 +11,26 @@ use super::{
     check_heartbeats, effects, http_listener, keys, refuse_plugins,
 };
 
-/// What `server.properties` says to a node of whatever roles, defaults included.
+/// The configuration of a node with any roles, with defaults applied.
 #[derive(Clone, Debug)]
 pub enum ServerSettings {
-    /// To a controller alone.
+    /// A controller-only node.
     Controller(Box<ControllerSettings>),
-    /// To a broker alone.
+    /// A broker-only node.
     Broker(Box<BrokerSettings>),
-    /// To a node that is both.
+    /// A node with both roles.
     Combined {
-        /// What it says to the controller.
+        /// The controller's settings.
         controller: Box<ControllerSettings>,
-        /// What it says to the broker.
+        /// The broker's settings.
         broker: Box<BrokerSettings>,
     },
 }
 
 impl ServerSettings {
-    /// Reads the file of any node.
+    /// Parses the configuration of a node with any roles.
     pub fn read(properties: &Properties) -> Result<(Self, Vec<Warning>), ConfigError> {
-        // What is wrong with them is said by whoever reads the rest.
+        // The role-specific parser below reports invalid roles.
         let roles = super::node::roles(&mut keys::KEYS.begin(properties));
         if roles == BTreeSet::from([Role::Controller]) {
             let (settings, warnings) = ControllerSettings::read(properties)?;
@@ -41,7 +43,7 @@ impl ServerSettings {
         Self::read_combined(properties)
     }
 
-    /// Who the node is, and what its directories are.
+    /// The node's identity, listeners and directories.
     pub fn node(&self) -> &NodeSettings {
         match self {
             Self::Controller(settings) => &settings.node,
@@ -55,7 +57,7 @@ impl ServerSettings {
         node.check_listeners(&mut reading);
         let inter_broker_listener = inter_broker_listener(&node, &mut reading);
         let connections = ConnectionSettings::parse(&mut reading);
-        // The controller would check what the broker lets pass.
+        // The controller would enforce ACLs that the broker ignores.
         refuse_authorizer(&mut reading);
         refuse_plugins(&mut reading);
         check_heartbeats(&mut reading);
@@ -74,7 +76,7 @@ impl ServerSettings {
             authorizer: None,
             http_listener,
         };
-        // Who asks the controller what holds for the node hears what the node's broker would say.
+        // Both roles must describe the node's configs identically.
         let config = broker.configs.clone();
         let controller = ControllerSettings::new(checked, config, &values);
         let settings = Self::Combined {

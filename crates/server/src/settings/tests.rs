@@ -25,7 +25,7 @@ fn read(more: &str) -> ControllerSettings {
     read.expect("usable").0
 }
 
-/// What is said of a file that ends in these lines.
+/// Checks the diagnostics for a file that ends with these lines.
 fn says(text: &str, expected: &Expect) {
     let said = match ControllerSettings::read(&properties(text)) {
         Ok((_, warnings)) => warnings
@@ -109,20 +109,20 @@ fn zero_and_minus_one_turn_things_off() {
 }
 
 #[test]
-fn an_empty_file_says_everything_that_it_lacks() {
+fn empty_file_reports_every_missing_key() {
     says(
         "",
         &expect![[r#"
-        server.properties: node.id: is missing: give the node a number that no other node of the cluster has
+        server.properties: node.id: is missing: give the node an id that is unique in the cluster
         server.properties: process.roles: must be controller, broker, or broker,controller
-        server.properties: controller.quorum.bootstrap.servers: must name the controllers as host:port,host:port (or controller.quorum.voters, where they never change)
+        server.properties: controller.quorum.bootstrap.servers: must name the controllers as host:port,host:port (or set controller.quorum.voters for a static quorum)
         server.properties: controller.listener.names: must name the listeners of controllers, such as CONTROLLER
     "#]],
     );
 }
 
 #[test]
-fn everything_that_is_wrong_is_said_at_once() {
+fn all_errors_are_reported_together() {
     says_of(
         "num.partitions=0\nmin.insync.replicas=two\nbroker.id=2\nlog.dirs=\n\
          controller.quorum.voters=2@localhost:9093,x@y:1,2@b:1\nsuper.users=admin\n\
@@ -137,18 +137,18 @@ fn everything_that_is_wrong_is_said_at_once() {
             server.properties:9: broker.id=2: node.id is 1: keep that one and remove this
             server.properties:10: log.dirs=: must name a directory
             server.properties:11: controller.quorum.voters=2@localhost:9093,x@y:1,2@b:1: "x@y:1" must be ID@HOST:PORT, such as 1@localhost:9093
-            server.properties:11: controller.quorum.voters=2@localhost:9093,x@y:1,2@b:1: the voter 2 is there twice
+            server.properties:11: controller.quorum.voters=2@localhost:9093,x@y:1,2@b:1: duplicate voter 2
             server.properties:11: controller.quorum.voters=2@localhost:9093,x@y:1,2@b:1: node.id 1 is a controller by process.roles, but not among the voters
             server.properties:16: max.connections.per.ip=0: 0 allows no connection at all; it needs max.connections.per.ip.overrides
             server.properties:12: super.users=admin: "admin" must be a principal such as User:admin; ';' separates several
-            server.properties:15: authorizer.class.name=com.example.Authorizer: klamm loads no authorizer written in Java, but has the rules of org.apache.kafka.metadata.authorizer.StandardAuthorizer: name that one, or none
-            server.properties:13: create.topic.policy.class.name=com.example.Policy: klamm cannot load a policy written in Java, and would let every topic pass; remove the key if that is meant
+            server.properties:15: authorizer.class.name=com.example.Authorizer: klamm cannot load a Java authorizer; use the built-in org.apache.kafka.metadata.authorizer.StandardAuthorizer, or remove the key
+            server.properties:13: create.topic.policy.class.name=com.example.Policy: klamm cannot load a Java policy; remove the key to create topics without it
         "#]],
     );
 }
 
 #[test]
-fn listeners_that_cannot_be() {
+fn invalid_listeners_are_rejected() {
     for listeners in [
         "CONTROLLER://localhost",
         "CONTROLLER:localhost:9093",
@@ -172,20 +172,20 @@ fn listeners_that_cannot_be() {
          advertised.listeners=CONTROLLER://0.0.0.0:1\n",
         &expect![[r#"
             server.properties:7: listeners=CONTROLLER://a:1,PLAINTEXT://b:1: CONTROLLER and PLAINTEXT have the same port
-            server.properties:8: advertised.listeners=CONTROLLER://0.0.0.0:1: CONTROLLER must have an address that others reach it by
+            server.properties:8: advertised.listeners=CONTROLLER://0.0.0.0:1: CONTROLLER must advertise a routable address
         "#]],
     );
     says_of(
         "listener.security.protocol.map=CONTROLLER:SSL,X:Y\n",
         &expect![[r#"
             server.properties:7: listener.security.protocol.map=CONTROLLER:SSL,X:Y: "X:Y" must be NAME:PROTOCOL, with one of PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL
-            server.properties:7: listener.security.protocol.map=CONTROLLER:SSL,X:Y: CONTROLLER is SSL, and this release of klamm listens as PLAINTEXT only
+            server.properties:7: listener.security.protocol.map=CONTROLLER:SSL,X:Y: CONTROLLER is SSL, but klamm supports only PLAINTEXT listeners
         "#]],
     );
 }
 
 #[test]
-fn what_others_reach_listeners_by() {
+fn advertised_addresses_are_resolved() {
     let listeners = |more: &str| read(more).node.controller_listeners;
     let only = |more: &str| listeners(more).remove(0);
 
@@ -199,7 +199,7 @@ fn what_others_reach_listeners_by() {
     assert_eq!(elsewhere.advertised_host.as_deref(), Some("k"));
     assert_eq!(elsewhere.advertised_port, 1);
 
-    // The order of the names counts; two listeners share a port where their addresses differ in kind.
+    // The order of the names is kept. An IPv4 and an IPv6 listener may share a port.
     let two = listeners(
         "controller.listener.names=B,A\nlisteners=A://127.0.0.1:1,B://[::1]:1\n\
          listener.security.protocol.map=A:PLAINTEXT,b:plaintext\n",
@@ -210,7 +210,7 @@ fn what_others_reach_listeners_by() {
 }
 
 #[test]
-fn directories_are_there_once() {
+fn directories_are_deduplicated() {
     let node = |more: &str| read(more).node;
     let of = |more: &str| {
         let node = node(more);
@@ -251,7 +251,7 @@ fn unused_and_unknown_keys_are_reported() {
 }
 
 #[test]
-fn the_endpoint_is_nowhere_or_at_an_address() {
+fn http_listener_is_optional() {
     let address = |value: &str| read(&format!("klamm.http.listener={value}\n")).http_listener;
     assert_eq!(read("").http_listener, None);
     assert_eq!(address(""), None);
@@ -271,7 +271,7 @@ fn the_endpoint_is_nowhere_or_at_an_address() {
 }
 
 #[test]
-fn how_records_are_written_is_not_waited_for() {
+fn append_linger_is_reported_as_unused() {
     let text = format!("{CONTROLLER}controller.quorum.append.linger.ms=25\n");
     let (_, warnings) = ControllerSettings::read(&properties(&text)).expect("usable");
     let [warning] = &warnings[..] else {
@@ -285,25 +285,25 @@ fn how_records_are_written_is_not_waited_for() {
 }
 
 #[test]
-fn brokers_that_would_be_fenced_though_well() {
+fn short_session_timeout_causes_a_warning() {
     says_of(
         "broker.session.timeout.ms=3000\n",
         &expect![[r#"
-            warning: server.properties:7: broker.session.timeout.ms lets brokers be fenced that are well: broker.session.timeout.ms should be at least twice broker.heartbeat.interval.ms
+            warning: server.properties:7: broker.session.timeout.ms may fence healthy brokers: broker.session.timeout.ms should be at least twice broker.heartbeat.interval.ms
         "#]],
     );
     says_of("broker.session.timeout.ms=4000\n", &expect![[""]]);
 }
 
 #[test]
-fn a_broker_is_no_controller_but_has_directories() {
+fn broker_file_is_valid_only_as_node_settings() {
     let broker = CONTROLLER
         .replace("roles=controller", "roles=broker")
         .replace("listeners=CONTROLLER", "listeners=PLAINTEXT");
     says(
         &broker,
         &expect![[r#"
-            server.properties:2: process.roles=broker: must be controller, which is all that klamm controller runs; this is for klamm broker
+            server.properties:2: process.roles=broker: must be controller for klamm controller; use klamm broker with this file
         "#]],
     );
     let (node, warnings) = NodeSettings::read(&properties(&broker)).expect("usable");
@@ -316,7 +316,7 @@ fn a_broker_is_no_controller_but_has_directories() {
     says(
         &both,
         &expect![[r#"
-            server.properties:2: process.roles=controller,broker: must be controller, which is all that klamm controller runs; klamm server runs both in one process
+            server.properties:2: process.roles=controller,broker: must be controller for klamm controller; klamm server runs both in one process
         "#]],
     );
     let (node, _) = NodeSettings::read(&properties(&both)).expect("usable");
@@ -325,7 +325,7 @@ fn a_broker_is_no_controller_but_has_directories() {
 }
 
 #[test]
-fn who_may_do_everything() {
+fn super_users_are_parsed() {
     let settings = read(&format!(
         "authorizer.class.name={}\nsuper.users= User:a;User:CN=b,OU=c ;;Group:d\n",
         keys::STANDARD_AUTHORIZER
@@ -339,7 +339,7 @@ fn who_may_do_everything() {
 }
 
 #[test]
-fn secrets_are_shown_nowhere() {
+fn secrets_are_never_printed() {
     let settings = read("delegation.token.secret.key=hunter2\nssl.key.password=hunter2\n");
     let secret = settings.tokens.config.secret_key.as_deref();
     assert_eq!(secret, Some("hunter2"));
@@ -347,7 +347,7 @@ fn secrets_are_shown_nowhere() {
 }
 
 #[test]
-fn addresses_may_have_limits_of_their_own() {
+fn per_address_limits_are_parsed() {
     let settings =
         read("max.connections.per.ip=0\nmax.connections.per.ip.overrides=::1:5, kafka-1:2\n");
     let overrides = settings.connections.max_per_ip_overrides;
@@ -356,7 +356,7 @@ fn addresses_may_have_limits_of_their_own() {
 }
 
 #[test]
-fn no_key_is_there_twice() {
+fn keys_are_unique() {
     let table = server_keys();
     let lists = [table.unused, table.silent].concat();
     let names: Vec<&str> = table.keys.iter().map(|key| key.name).chain(lists).collect();

@@ -169,8 +169,8 @@ async fn lose(cluster: &Cluster, id: i32) {
 fn is_told(said: &str, dir: &Path) {
     let dir = dir.display();
     let expected = format!(
-        "all log directories have failed; make room on the disk, or mend it, and start the broker \
-         again\n{dir}: cannot "
+        "all log directories have failed; free disk space or repair the disk, then restart the \
+         broker\n{dir}: cannot "
     );
     assert!(said.starts_with(&expected), "{said}");
 }

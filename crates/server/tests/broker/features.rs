@@ -79,8 +79,8 @@ async fn a_controller_of_another_cluster_is_named() {
     let failed = node.ready().await.expect_err("it is refused").to_string();
     node.kill().await;
     let said = "node 1 could not register with a controller within 3 s \
-                (initial.broker.registration.timeout.ms): no controller is known to lead; check \
-                that the controllers run and can be reached\nasked 127.0.0.1:";
+                (initial.broker.registration.timeout.ms): no active controller is known; check \
+                that the controllers are running and reachable\nasked 127.0.0.1:";
     assert!(failed.starts_with(said), "{failed}");
     let why = "its cluster id differs from the one in this node's meta.properties";
     assert!(failed.ends_with(why), "{failed}");

@@ -89,7 +89,7 @@ pub(super) async fn send<R: ErrorResponse>(
             text,
         )))
     };
-    match call.broker.forwarding.ask(&envelope, deadline).await {
+    match call.broker.forwarding.send(&envelope, deadline).await {
         Ok(response) => match (ErrorCode(response.error_code), response.response_data) {
             (ErrorCode::NONE, Some(bytes)) => Ok(Forwarded::Response(bytes)),
             // Like Apache Kafka, close the connection so that the client renegotiates versions.

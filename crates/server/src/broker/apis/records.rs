@@ -21,8 +21,8 @@ pub(super) const fn produce(authorization: Authorization) -> Route<Call> {
             drop(frame);
             let (listener, replicas) = (&call.origin.listener, &call.broker.replicas);
             match replicas.produce(request, call.version, listener).await {
-                Produced::Answer(response) => respond::<ProduceRequest>(&header, &response),
-                Produced::Silence => Ok(None),
+                Produced::Response(response) => respond::<ProduceRequest>(&header, &response),
+                Produced::NoResponse => Ok(None),
                 Produced::Close => Err(RequestError::Close),
             }
         })

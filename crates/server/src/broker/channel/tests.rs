@@ -20,7 +20,7 @@ impl Quorum {
         }
     }
 
-    /// A controller that can be asked for heartbeats.
+    /// Adds a controller that serves heartbeats.
     fn add(&self, id: i32) -> FakeServer {
         let versions = BrokerHeartbeatRequest::STABLE;
         let server = FakeServer::offering(&[(BrokerHeartbeatRequest::KEY, versions)]);
@@ -65,7 +65,7 @@ fn not_controller() -> Reply<BrokerHeartbeatResponse> {
 
 async fn heartbeat(channel: &ControllerChannel) -> Result<bool, String> {
     let request = BrokerHeartbeatRequest::default();
-    let response = channel.ask(&request, Instant::now() + LONG).await;
+    let response = channel.send(&request, Instant::now() + LONG).await;
     response
         .map(|response| response.is_caught_up)
         .map_err(|error| error.to_string())
@@ -86,7 +86,7 @@ async fn requests_share_a_connection() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_is_waited_for() {
+async fn waits_for_an_active_controller() {
     let quorum = Quorum::new();
     let server = quorum.add(1);
     server.on(|_, _: BrokerHeartbeatRequest| well());
@@ -100,13 +100,13 @@ async fn a_leader_is_waited_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_a_leader_time_runs_out() {
+async fn times_out_without_an_active_controller() {
     let error = heartbeat(&Quorum::new().channel()).await.unwrap_err();
-    assert!(error.contains("no controller is known to lead"), "{error}");
+    assert!(error.contains("no active controller is known"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_that_leads_no_more_is_left_for_the_next() {
+async fn retries_on_the_new_active_controller() {
     let quorum = Quorum::new();
     let [old, new] = [1, 2].map(|id| quorum.add(id));
     old.on(|_, _: BrokerHeartbeatRequest| not_controller());
@@ -119,13 +119,13 @@ async fn one_that_leads_no_more_is_left_for_the_next() {
     };
     let (answer, ()) = tokio::join!(heartbeat(&channel), elected);
     assert_eq!(answer, Ok(true));
-    // It was asked with pauses that grow.
+    // The retries backed off exponentially.
     let asked = old.versions_of(BrokerHeartbeatRequest::KEY).len();
     assert!((3..30).contains(&asked), "{asked}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_that_never_answers_holds_up_nothing_when_another_leads() {
+async fn hung_controller_is_abandoned_after_a_leader_change() {
     let quorum = Quorum::new();
     let [old, new] = [1, 2].map(|id| quorum.add(id));
     old.on(|_, _: BrokerHeartbeatRequest| Reply::Silence);
@@ -139,13 +139,13 @@ async fn one_that_never_answers_holds_up_nothing_when_another_leads() {
     };
     let (answer, ()) = tokio::join!(heartbeat(&channel), elected);
     assert_eq!(answer, Ok(true));
-    // On the paused clock this is no matter of how fast the machine is.
+    // The clock is paused, so this does not depend on machine speed.
     assert!(begun.elapsed() < Duration::from_secs(2));
 }
 
-/// What an envelope carries would be done twice, and refused the second time.
+/// A resent Envelope would be executed twice and fail the second time.
 #[tokio::test(start_paused = true)]
-async fn one_that_leads_again_is_not_asked_twice() {
+async fn request_is_not_resent_to_a_reelected_controller() {
     let quorum = Quorum::new();
     let server = quorum.add(1);
     server.on(|_, _: BrokerHeartbeatRequest| match well() {
@@ -166,7 +166,7 @@ async fn one_that_leads_again_is_not_asked_twice() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lost_connections_and_silence_are_tried_again() {
+async fn disconnects_and_timeouts_are_retried() {
     let quorum = Quorum::new();
     let server = quorum.add(1);
     let mut replies = [Reply::Close, Reply::Silence, well()].into_iter();
@@ -177,7 +177,7 @@ async fn lost_connections_and_silence_are_tried_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nobody_at_the_address_is_said_with_the_address() {
+async fn connection_error_names_the_address() {
     let quorum = Quorum::new();
     quorum.elect(3, 1);
     let error = heartbeat(&quorum.channel()).await.unwrap_err();
@@ -185,7 +185,7 @@ async fn nobody_at_the_address_is_said_with_the_address() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_no_version_can_do_is_not_tried_again() {
+async fn unsupported_version_is_not_retried() {
     let quorum = Quorum::new();
     let server = FakeServer::offering(&[]);
     quorum.network.add(&address(1), &server);
@@ -193,7 +193,7 @@ async fn what_no_version_can_do_is_not_tried_again() {
     let begun = Instant::now();
     let error = heartbeat(&quorum.channel()).await.unwrap_err();
     assert!(
-        error.contains("offers BrokerHeartbeat (63) in the versions none"),
+        error.contains("supports BrokerHeartbeat (63) versions none"),
         "{error}"
     );
     assert!(begun.elapsed() < LONG);

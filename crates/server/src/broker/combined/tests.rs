@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use tokio::sync::watch;
 
 use super::*;
-use crate::broker::{Published, Touched};
+use crate::broker::{MetadataDelta, Published};
 use crate::format::SnapshotBatches;
 use crate::quorum::Store;
 use crate::quorum::shared::Progress;
@@ -46,7 +46,7 @@ impl Controller {
         (controller, Combined::new(shared, Feed::default()))
     }
 
-    /// Adds a record for a topic each, in batches of their own.
+    /// Appends one batch per topic.
     fn append(&self, topics: std::ops::Range<u8>) {
         for topic in topics {
             let base = self.store.log().end();
@@ -91,58 +91,58 @@ fn record(topic: u8) -> Record {
     .into()
 }
 
-/// What the broker is told: the end, how many topics, and whether anything may have changed.
-async fn told(combined: &Combined) -> (i64, usize, bool) {
-    let (Published { image, end, .. }, touched) = combined.feed.next().await;
-    (end.0, image.topics().len(), touched == Touched::All)
+/// The next update: end offset, topic count and whether it is a full reload.
+async fn next_update(combined: &Combined) -> (i64, usize, bool) {
+    let (Published { image, end, .. }, delta) = combined.feed.next().await;
+    (end.0, image.topics().len(), delta == MetadataDelta::All)
 }
 
 #[tokio::test]
-async fn what_is_committed_is_told() {
+async fn committed_records_are_published() {
     let (controller, mut combined) = Controller::new();
     controller.append(0..3);
     combined.follow().unwrap();
     controller.commit(1);
     combined.follow().unwrap();
-    assert_eq!(told(&combined).await, (1, 1, true));
+    assert_eq!(next_update(&combined).await, (1, 1, true));
     controller.commit(3);
     combined.follow().unwrap();
-    assert_eq!(told(&combined).await, (3, 3, false));
+    assert_eq!(next_update(&combined).await, (3, 3, false));
 }
 
 #[tokio::test]
-async fn one_who_is_overtaken_goes_by_the_snapshot() {
+async fn lagging_broker_reloads_from_the_snapshot() {
     let (controller, mut combined) = Controller::new();
     controller.append(0..2);
     controller.commit(2);
     combined.follow().unwrap();
-    assert_eq!(told(&combined).await, (2, 2, true));
+    assert_eq!(next_update(&combined).await, (2, 2, true));
     controller.append(2..5);
     controller.snapshot(4, 0..4);
     controller.store.log_mut().delete_before(Offset(4)).unwrap();
     controller.commit(5);
     combined.follow().unwrap();
-    assert_eq!(told(&combined).await, (5, 5, true));
+    assert_eq!(next_update(&combined).await, (5, 5, true));
 }
 
 #[tokio::test]
-async fn a_snapshot_that_came_from_elsewhere_is_told_when_it_counts() {
+async fn fetched_snapshot_is_published_once_committed() {
     let (controller, mut combined) = Controller::new();
     controller.append(0..2);
     controller.commit(2);
     combined.follow().unwrap();
-    assert_eq!(told(&combined).await, (2, 2, true));
+    assert_eq!(next_update(&combined).await, (2, 2, true));
     controller.snapshot(9, 0..7);
     controller.store.log_mut().reset_to(Offset(9)).unwrap();
-    // What was told before is of a log that is gone.
+    // The earlier notification refers to the replaced log.
     combined.follow().unwrap();
     controller.commit(9);
     combined.follow().unwrap();
-    assert_eq!(told(&combined).await, (9, 7, true));
+    assert_eq!(next_update(&combined).await, (9, 7, true));
 }
 
 #[tokio::test]
-async fn it_stops_without_the_controller() {
+async fn stops_after_the_controller_exits() {
     let (controller, combined) = Controller::new();
     let (stop, stopped) = tokio::sync::oneshot::channel();
     let running = tokio::spawn(combined.run(stopped));

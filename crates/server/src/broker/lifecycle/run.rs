@@ -1,3 +1,5 @@
+//! The task that drives the lifecycle state machine.
+
 use std::future::pending;
 use std::pin::pin;
 use std::sync::Arc;
@@ -9,33 +11,33 @@ use klamm_protocol::{BrokerId, ErrorCode, Offset, Uuid, VersionRange};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::{Lifecycle, LifecycleError, Next, SOON, Stage, unsupported};
+use super::{FAST_HEARTBEAT, Lifecycle, LifecycleError, Next, Stage, unsupported};
 use crate::broker::replicas::FailedDir;
 use crate::broker::{ControllerChannel, Published};
 
-/// The pause after a registration that was refused for now.
+/// Backoff after a retriable registration error.
 const REGISTRATION_PAUSE: Duration = Duration::from_millis(100);
 
-/// How long the records are waited for that say what a registration was refused for.
+/// How long to wait for the metadata that shows which features are unsupported.
 const FEATURES_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a registration may take before it is worth a line in the log.
-const QUIET: Duration = Duration::from_secs(3);
+/// How long registration may take before a warning is logged.
+const WARN_AFTER: Duration = Duration::from_secs(3);
 
 fn refusal(code: ErrorCode) -> String {
-    format!("the controller answers {code}")
+    format!("the controller returned {code}")
 }
 
-/// What the rest of the broker tells the lifecycle, and the other way round.
+/// State shared between the lifecycle manager and the rest of the broker.
 #[derive(Clone, Debug)]
 pub(crate) struct Signals {
-    /// The stage that the broker is in.
+    /// The current lifecycle state.
     pub(crate) stage: watch::Sender<Stage>,
-    /// Its epoch, once it has one.
+    /// The broker epoch, once registered.
     pub(crate) epoch: watch::Sender<Option<BrokerEpoch>>,
-    /// Whether everything is there to serve clients.
+    /// Whether the broker is ready to serve clients.
     pub(crate) ready: watch::Sender<bool>,
-    /// Whether it is to hand over what it leads, and stop.
+    /// Whether controlled shutdown was requested.
     pub(crate) shutdown: watch::Sender<bool>,
 }
 
@@ -49,18 +51,18 @@ impl Signals {
         })
     }
 
-    /// Whether the broker serves, and the controller lets it.
+    /// Whether the broker is unfenced and serving clients.
     pub(crate) fn is_running(&self) -> bool {
         *self.stage.borrow() == Stage::Running
     }
 }
 
-/// Keeps the controller informed, and the broker unfenced.
+/// Registers the broker and sends heartbeats to the active controller.
 #[derive(Debug)]
-pub(crate) struct Keeper {
+pub(crate) struct LifecycleManager {
     pub(crate) channel: ControllerChannel,
     pub(crate) signals: Arc<Signals>,
-    /// What the broker acts on.
+    /// The metadata that the broker has applied.
     pub(crate) published: watch::Receiver<Published>,
     /// Directories that have failed.
     pub(crate) offline_dirs: watch::Receiver<Vec<FailedDir>>,
@@ -71,78 +73,81 @@ pub(crate) struct Keeper {
     pub(crate) registration_timeout: Duration,
 }
 
-impl Keeper {
-    /// Runs until the broker has handed over what it led, or cannot go on.
+impl LifecycleManager {
+    /// Runs until controlled shutdown completes or a fatal error occurs.
     pub(crate) async fn run(mut self) -> Result<(), LifecycleError> {
         let id = BrokerId(self.registration.broker_id);
-        let mut life = Lifecycle::new(id, self.heartbeat_interval);
+        let mut lifecycle = Lifecycle::new(id, self.heartbeat_interval);
         let mut shutdown = self.signals.shutdown.subscribe();
         tokio::select! {
-            registered = self.register(&mut life) => registered?,
-            // Nobody knows of it yet.
-            _ = shutdown.wait_for(|wanted| *wanted) => life.shut_down(),
+            registered = self.register(&mut lifecycle) => registered?,
+            // An unregistered broker needs no controlled shutdown.
+            _ = shutdown.wait_for(|wanted| *wanted) => lifecycle.shut_down(),
         }
         let mut ready = self.signals.ready.subscribe();
-        let mut troubled = false;
+        let mut has_warned = false;
         let mut pause = Duration::ZERO;
-        // How far the controller knows this broker to be.
-        let mut told = Offset(0);
-        while life.stage() != Stage::Stopped {
-            // What happens meanwhile is told at once.
+        // The metadata offset last reported to the controller.
+        let mut reported = Offset(0);
+        while lifecycle.stage() != Stage::Stopped {
+            // A state change triggers an immediate heartbeat.
             tokio::select! {
                 () = sleep(pause) => {}
                 Ok(()) = shutdown.changed() => {}
                 Ok(()) = ready.changed() => {}
                 Ok(()) = self.offline_dirs.changed() => {}
-                () = is_awaited(&mut self.published, id, told) => {}
+                () = wait_for_shutdown_progress(&mut self.published, id, reported) => {}
             }
             if *ready.borrow_and_update() {
-                life.ready();
+                lifecycle.ready();
             }
             if *shutdown.borrow_and_update() {
-                life.shut_down();
+                lifecycle.shut_down();
             }
-            if life.stage() == Stage::Stopped {
+            if lifecycle.stage() == Stage::Stopped {
                 break;
             }
             let end = self.published.borrow().end;
             let offline = self.offline_dirs.borrow_and_update().clone();
-            let request = life.heartbeat(end, offline.iter().map(|dir| dir.id).collect());
+            let request = lifecycle.heartbeat(end, offline.iter().map(|dir| dir.id).collect());
             let deadline = Instant::now() + self.session_timeout / 2;
-            let answer = self.channel.ask(&request, deadline).await;
-            // The controller was told first, so that others lead at once.
+            let answer = self.channel.send(&request, deadline).await;
+            // Exit only after reporting the failure, so that failover is immediate.
             self.check_dirs(offline)?;
             let next = match answer {
                 Ok(response) => {
-                    told = end;
-                    life.heard(&response)
+                    reported = end;
+                    lifecycle.handle_heartbeat(&response)
                 }
                 Err(error) => {
-                    self.trouble(&mut troubled, id, &error);
+                    self.warn_once(&mut has_warned, id, &error);
                     pause = Duration::ZERO;
                     continue;
                 }
             };
             pause = match next {
                 Next::After(pause) => {
-                    if std::mem::take(&mut troubled) {
-                        tracing::info!(broker = id.0, "the controller answers heartbeats again");
+                    if std::mem::take(&mut has_warned) {
+                        tracing::info!(
+                            broker = id.0,
+                            "heartbeats to the controller have recovered"
+                        );
                     }
                     pause
                 }
                 Next::Failed(code) => {
-                    self.trouble(&mut troubled, id, &code);
+                    self.warn_once(&mut has_warned, id, &code);
                     self.heartbeat_interval
                 }
                 Next::Fatal(error) => return Err(error),
             };
-            self.tell(&life);
+            self.publish_state(&lifecycle);
         }
-        self.tell(&life);
+        self.publish_state(&lifecycle);
         Ok(())
     }
 
-    /// A broker without a directory serves nothing but errors.
+    /// Fails if every log directory is offline.
     fn check_dirs(&self, offline: Vec<FailedDir>) -> Result<(), LifecycleError> {
         let is_offline = |id: &Uuid| offline.iter().any(|dir| dir.id == *id);
         if !self.registration.log_dirs.iter().all(is_offline) {
@@ -152,7 +157,7 @@ impl Keeper {
         Err(LifecycleError::NoLogDir(dirs.collect()))
     }
 
-    async fn register(&mut self, life: &mut Lifecycle) -> Result<(), LifecycleError> {
+    async fn register(&mut self, lifecycle: &mut Lifecycle) -> Result<(), LifecycleError> {
         let id = BrokerId(self.registration.broker_id);
         let begun = Instant::now();
         let deadline = begun + self.registration_timeout;
@@ -160,27 +165,27 @@ impl Keeper {
         let mut is_told = false;
         loop {
             let answer = {
-                let mut answer = pin!(self.channel.ask(&self.registration, deadline));
+                let mut answer = pin!(self.channel.send(&self.registration, deadline));
                 tokio::select! {
                     answer = &mut answer => answer,
-                    () = sleep_until(begun + QUIET), if !is_told => {
+                    () = sleep_until(begun + WARN_AFTER), if !is_told => {
                         is_told = true;
-                        self.still_waiting(refused);
+                        self.warn_unregistered(refused);
                         answer.await
                     }
                 }
             };
             let last = match answer {
-                Ok(response) => match life.registered(&response) {
+                Ok(response) => match lifecycle.registered(&response) {
                     Next::After(_) => {
                         tracing::info!(broker = id.0, epoch = response.broker_epoch, "registered");
-                        self.tell(life);
+                        self.publish_state(lifecycle);
                         return Ok(());
                     }
                     Next::Failed(code) => refusal(*refused.insert(code)),
                     Next::Fatal(error) => return Err(self.explained(error).await),
                 },
-                // That there was no time for the last try is not why the others failed.
+                // Prefer an earlier rejection to the timeout of the last attempt.
                 Err(error) => refused.map_or_else(|| error.to_string(), refusal),
             };
             tracing::debug!(broker = id.0, %last, "not registered yet");
@@ -196,23 +201,23 @@ impl Keeper {
         }
     }
 
-    /// A person who looks at the log need not wait for the end of it.
-    fn still_waiting(&self, refused: Option<ErrorCode>) {
+    /// Warns about a slow registration well before it times out.
+    fn warn_unregistered(&self, refused: Option<ErrorCode>) {
         let broker = self.registration.broker_id;
         let limit = klamm_net::seconds(self.registration_timeout);
         let refused = refused.map(|code| tracing::field::display(refusal(code)));
         tracing::warn!(
             broker,
             refused,
-            "no controller has taken this broker yet; it waits for {limit} at most \
+            "the broker is not registered yet; retrying for up to {limit} \
              (initial.broker.registration.timeout.ms)"
         );
         for (server, what) in self.channel.last_errors() {
-            tracing::warn!(broker, %server, "a controller does not help: {what}");
+            tracing::warn!(broker, %server, "request to controller failed: {what}");
         }
     }
 
-    /// Names the features that a registration was refused for, if it was for them.
+    /// Adds the unsupported features to a registration error that they caused.
     async fn explained(&mut self, error: LifecycleError) -> LifecycleError {
         let LifecycleError::Refused {
             code: ErrorCode::UNSUPPORTED_VERSION,
@@ -221,7 +226,7 @@ impl Keeper {
         else {
             return error;
         };
-        // The controller may have answered before the first of its records are here.
+        // The rejection may arrive before the first metadata records.
         let mut features = Vec::new();
         let found = self.published.wait_for(|published| {
             features = unsupported(published.image.features(), &self.supported);
@@ -233,42 +238,46 @@ impl Keeper {
         }
     }
 
-    fn trouble(&self, troubled: &mut bool, id: BrokerId, what: &dyn std::fmt::Display) {
-        // Once is enough: the next line says that it is over.
-        if !std::mem::replace(troubled, true) {
-            tracing::warn!(broker = id.0, %what, "the controller takes no heartbeat");
+    fn warn_once(&self, has_warned: &mut bool, id: BrokerId, what: &dyn std::fmt::Display) {
+        // Warn once per outage; recovery is logged too.
+        if !std::mem::replace(has_warned, true) {
+            tracing::warn!(broker = id.0, %what, "heartbeat to the controller failed");
         }
     }
 
-    fn tell(&self, life: &Lifecycle) {
+    fn publish_state(&self, lifecycle: &Lifecycle) {
         self.signals.epoch.send_if_modified(|epoch| {
-            let is_new = *epoch != life.epoch();
-            *epoch = life.epoch();
+            let is_new = *epoch != lifecycle.epoch();
+            *epoch = lifecycle.epoch();
             is_new
         });
         let id = self.registration.broker_id;
         self.signals.stage.send_if_modified(|stage| {
-            let is_new = *stage != life.stage();
+            let is_new = *stage != lifecycle.stage();
             if is_new {
-                tracing::info!(broker = id, from = ?*stage, to = ?life.stage(), "stage");
+                tracing::info!(broker = id, from = ?*stage, to = ?lifecycle.stage(), "broker state changed");
             }
-            *stage = life.stage();
+            *stage = lifecycle.stage();
             is_new
         });
     }
 }
 
-/// Waits for news of the metadata while another broker is about to stop: it may when every broker has
-/// told that it knows who leads now, and should not have to wait for a heartbeat that is far away.
-async fn is_awaited(published: &mut watch::Receiver<Published>, id: BrokerId, told: Offset) {
-    sleep(SOON).await;
+/// Waits for new metadata while another broker is in controlled shutdown. That broker may exit only
+/// when all brokers have reported the new leaders' offset, so the heartbeat is sent early.
+async fn wait_for_shutdown_progress(
+    published: &mut watch::Receiver<Published>,
+    id: BrokerId,
+    reported: Offset,
+) {
+    sleep(FAST_HEARTBEAT).await;
     let stops =
         |broker: &Broker| broker.id != id && broker.in_controlled_shutdown && !broker.fenced;
     let is_news = |published: &Published| {
-        published.end > told && published.image.cluster().brokers().any(stops)
+        published.end > reported && published.image.cluster().brokers().any(stops)
     };
     if published.wait_for(is_news).await.is_err() {
-        // The rest of the broker has ended.
+        // The publisher has exited.
         pending().await
     }
 }

@@ -1,17 +1,16 @@
-//! Replicas are closed, and their directories are marked as clean.
+//! Shutdown: closes the logs and writes the clean shutdown markers.
 
 use std::sync::{Arc, PoisonError};
 
 use klamm_log::{LogError, OffsetCheckpoint};
 
-use super::hosted::{Hosted, Moment};
+use super::hosted::{HostedReplica, ReplicaContext};
 use super::log_dir::LogDir;
 use super::opening::CHECKPOINTS;
-use super::{Replicas, Shared, producers, rounds};
+use super::{Replicas, Shared, periodic, producers};
 
 impl Replicas {
-    /// Stops: nobody is served any more, and all that was written is on the disk. Directories in
-    /// which that worked are marked as clean.
+    /// Stops serving, flushes all logs and marks each successfully closed directory as clean.
     pub(crate) async fn close(self) {
         let _ = self.0.closing.send(true);
         self.0.fetchers.stop().await;
@@ -21,26 +20,26 @@ impl Replicas {
 
 impl Shared {
     fn close(&self) {
-        let over = self.publishing_is_over.lock();
+        let over = self.publishing_stopped.lock();
         *over.unwrap_or_else(PoisonError::into_inner) = true;
-        let over = self.rounds_are_over.lock();
+        let over = self.periodic_stopped.lock();
         *over.unwrap_or_else(PoisonError::into_inner) = true;
         for checkpoint in CHECKPOINTS {
             if checkpoint != OffsetCheckpoint::RecoveryPoint {
-                rounds::checkpoint(self, checkpoint);
+                periodic::checkpoint(self, checkpoint);
             }
         }
-        let moment = self.moment();
+        let context = self.context();
         let hosted = self.all_hosted();
         for dir in &self.dirs {
             if dir.is_failed() {
                 continue;
             }
             let inside = hosted.iter().filter(|hosted| Arc::ptr_eq(&hosted.dir, dir));
-            if let Err(error) = self.close_dir(dir, inside, &moment) {
+            if let Err(error) = self.close_dir(dir, inside, &context) {
                 tracing::error!(
                     dir = %dir.path().display(), %error,
-                    "the directory could not be closed; the next start recovers it"
+                    "failed to close log directory; it will be recovered at the next startup"
                 );
             }
         }
@@ -49,22 +48,22 @@ impl Shared {
     fn close_dir<'h>(
         &self,
         dir: &Arc<LogDir>,
-        inside: impl Iterator<Item = &'h Arc<Hosted>>,
-        moment: &Moment,
+        inside: impl Iterator<Item = &'h Arc<HostedReplica>>,
+        context: &ReplicaContext,
     ) -> Result<(), LogError> {
         let mut points = Vec::new();
         for hosted in inside {
-            let end = hosted.end(moment, |state| {
+            let end = hosted.end(context, |state| {
                 producers::save(&state.log, state.replica.producers())?;
                 state.log.finish()
             })?;
-            points.push(rounds::entry(&hosted.name, end));
+            points.push(periodic::entry(&hosted.name, end));
         }
-        // Logs that the metadata did not ask for in this run are as they were opened.
+        // Also close the logs that were loaded but never assigned.
         for found in self.found().values_mut() {
             if Arc::ptr_eq(&found.dir, dir) {
                 let end = found.opened.log.finish()?;
-                points.push(rounds::entry(&found.name, end));
+                points.push(periodic::entry(&found.name, end));
             }
         }
         dir.changed();
@@ -76,7 +75,7 @@ impl Shared {
 
 #[cfg(test)]
 impl Replicas {
-    /// Ends as a killed process does: files stay as they are.
+    /// Simulates a crash: stops without flushing or writing checkpoints.
     pub(super) async fn kill(self) {
         let _ = self.0.closing.send(true);
         self.0.fetchers.stop().await;

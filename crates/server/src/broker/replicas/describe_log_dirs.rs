@@ -17,15 +17,15 @@ use klamm_protocol::{ErrorCode, Offset, SmallString};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::hosted::{Hosted, Moment};
+use super::hosted::{HostedReplica, ReplicaContext};
 use super::log_dir::LogDir;
 use super::{Replicas, Shared};
 
-/// DeleteRecords' offset that stands for all that is committed.
+/// The DeleteRecords offset that means the high watermark.
 const ALL_COMMITTED: i64 = -1;
 
 impl Replicas {
-    /// Answers DescribeLogDirs.
+    /// Handles DescribeLogDirs.
     pub(crate) async fn describe_log_dirs(
         &self,
         request: DescribeLogDirsRequest,
@@ -34,7 +34,7 @@ impl Replicas {
             .await
     }
 
-    /// Deletes records, and answers when every replica has, or time is up.
+    /// Handles DeleteRecords. Responds when all replicas have deleted the records, or on timeout.
     pub(crate) async fn delete_records(
         &self,
         request: DeleteRecordsRequest,
@@ -42,10 +42,10 @@ impl Replicas {
         let timeout = u64::try_from(request.timeout_ms).unwrap_or(0);
         let deadline = Instant::now() + Duration::from_millis(timeout);
         let begun = self.blocking(move |shared| {
-            let moment = shared.moment();
+            let context = shared.context();
             let topics = request.topics.into_iter().map(|topic| {
                 let begin = |asked: &DeleteRecordsPartition| {
-                    let begun = shared.begin_deletion(&topic.name, asked, &moment);
+                    let begun = shared.begin_deletion(&topic.name, asked, &context);
                     (asked.partition_index, begun)
                 };
                 let begun: Vec<_> = topic.partitions.iter().map(begin).collect();
@@ -57,7 +57,7 @@ impl Replicas {
         for (name, partitions) in begun.await {
             let mut answers = Vec::new();
             for (index, begun) in partitions {
-                answers.push(deletion_answer(index, begun, deadline).await);
+                answers.push(deletion_result(index, begun, deadline).await);
             }
             topics.push(DeleteRecordsTopicResult {
                 name,
@@ -72,13 +72,13 @@ impl Replicas {
     }
 }
 
-/// A deletion that is done everywhere, or will be.
+/// A deletion that is complete or waiting for followers.
 enum Deletion {
     Done(Offset),
     Awaited(oneshot::Receiver<Offset>),
 }
 
-async fn deletion_answer(
+async fn deletion_result(
     index: i32,
     begun: Result<Deletion, ErrorCode>,
     deadline: Instant,
@@ -87,7 +87,7 @@ async fn deletion_answer(
         Ok(Deletion::Done(low)) => Ok(low),
         Ok(Deletion::Awaited(result)) => match timeout_at(deadline, result).await {
             Ok(Ok(low)) => Ok(low),
-            // Another leads, or the replica is gone.
+            // Leadership moved, or the replica was removed.
             Ok(Err(_)) => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
             Err(_) => Err(ErrorCode::REQUEST_TIMED_OUT),
         },
@@ -106,24 +106,24 @@ impl Shared {
         &self,
         topic: &str,
         asked: &DeleteRecordsPartition,
-        moment: &Moment,
+        context: &ReplicaContext,
     ) -> Result<Deletion, ErrorCode> {
-        let hosted = self.find_by_name(&moment.image, topic, asked.partition_index)?;
+        let hosted = self.find_by_name(&context.image, topic, asked.partition_index)?;
         let before = match asked.offset {
             ALL_COMMITTED => None,
             offset => Some(Offset(offset)),
         };
-        self.with(&hosted, moment, |state| {
+        self.with(&hosted, context, |state| {
             if !state.topic.deletes {
-                // What compaction keeps is not to be deleted by offset.
+                // DeleteRecords requires `cleanup.policy` to include `delete`.
                 return Ok(Err(ErrorCode::POLICY_VIOLATION));
             }
             let before = match state.replica.delete_records(before) {
                 Ok(before) => before,
                 Err(error) => return Ok(Err(error.into())),
             };
-            state.carry_out(moment, &hosted)?;
-            Ok(Ok(match state.await_deletion(before, moment) {
+            state.drain_outputs(context, &hosted)?;
+            Ok(Ok(match state.await_deletion(before, context) {
                 Ok(low) => Deletion::Done(low),
                 Err(result) => Deletion::Awaited(result),
             }))
@@ -138,21 +138,21 @@ impl Shared {
             });
             partitions.collect()
         });
-        let is_wanted = |hosted: &Hosted| match &wanted {
+        let is_wanted = |hosted: &HostedReplica| match &wanted {
             Some(wanted) => wanted.contains(&(&*hosted.name.topic, hosted.name.partition.0)),
             None => true,
         };
         let hosted = self.all_hosted();
-        let moment = self.moment();
+        let context = self.context();
         let results = self.dirs.iter().map(|dir| {
             let inside = hosted
                 .iter()
                 .filter(|hosted| Arc::ptr_eq(&hosted.dir, dir) && is_wanted(hosted));
-            self.describe_dir(dir, inside, &moment)
+            self.describe_dir(dir, inside, &context)
         });
         let unusable = self.unusable.iter().map(|path| DescribeLogDirsResult {
             error_code: ErrorCode::KAFKA_STORAGE_ERROR.0,
-            ..untold(path)
+            ..empty_result(path)
         });
         DescribeLogDirsResponse {
             results: results.chain(unusable).collect(),
@@ -163,19 +163,19 @@ impl Shared {
     fn describe_dir<'h>(
         &self,
         dir: &LogDir,
-        inside: impl Iterator<Item = &'h Arc<Hosted>>,
-        moment: &Moment,
+        inside: impl Iterator<Item = &'h Arc<HostedReplica>>,
+        context: &ReplicaContext,
     ) -> DescribeLogDirsResult {
-        let mut result = untold(dir.path());
+        let mut result = empty_result(dir.path());
         if dir.is_failed() {
             result.error_code = ErrorCode::KAFKA_STORAGE_ERROR.0;
             return result;
         }
         let mut topics: BTreeMap<SmallString, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
         for hosted in inside {
-            let size = self.with(hosted, moment, |state| {
+            let size = self.with(hosted, context, |state| {
                 let log = state.replica.log();
-                // How far it is behind what is known to be committed.
+                // The lag behind the high watermark.
                 let lag = log.high_watermark().0 - log.end().0;
                 Ok((state.log.len(), lag.max(0)))
             });
@@ -205,14 +205,14 @@ impl Shared {
                 result.total_bytes = bytes(space.total);
                 result.usable_bytes = bytes(space.usable);
             }
-            Err(error) => tracing::warn!(%error, "the room on the disk is unknown"),
+            Err(error) => tracing::warn!(%error, "failed to read disk usage"),
         }
         result
     }
 }
 
-/// A directory that nothing is said of.
-fn untold(path: &Path) -> DescribeLogDirsResult {
+/// A result with only the directory's path.
+fn empty_result(path: &Path) -> DescribeLogDirsResult {
     DescribeLogDirsResult {
         log_dir: path.display().to_string().into(),
         total_bytes: -1,

@@ -1,4 +1,4 @@
-//! Which directories replicas are in, where the controller knows it otherwise.
+//! Reports the log directories of replicas to the controller (AssignReplicasToDirs).
 
 use std::collections::BTreeMap;
 use std::sync::Weak;
@@ -11,12 +11,12 @@ use klamm_protocol::messages::assign_replicas_to_dirs::{
 use klamm_protocol::{ErrorCode, Uuid};
 use tokio::sync::{mpsc, oneshot};
 
-use super::{Question, Shared};
+use super::{ControllerRequest, Shared};
 
-/// The wait before an assignment that was not taken goes out again.
+/// Backoff before a failed assignment is resent.
 const BACKOFF: Duration = Duration::from_millis(500);
 
-/// Tells the controller, all that is there at a time in one request, until it takes them.
+/// Sends pending assignments in batches, retrying until the controller accepts them.
 pub(super) async fn send(
     shared: Weak<Shared>,
     mut assignments: mpsc::UnboundedReceiver<(Place, Uuid)>,
@@ -41,19 +41,19 @@ pub(super) async fn send(
         let Some(shared) = shared.upgrade() else {
             return;
         };
-        // Replicas that have gone meanwhile are nobody's concern.
+        // Skip replicas that have since been removed.
         batch.retain(|place, _| shared.hosted(*place).is_some());
         let version = shared.image().features().metadata_version();
         if !version.is_some_and(MetadataVersion::allows_directory_assignment) {
             batch.clear();
         }
-        if !batch.is_empty() && is_taken(&shared, &batch).await {
+        if !batch.is_empty() && try_assign(&shared, &batch).await {
             batch.clear();
         }
     }
 }
 
-async fn is_taken(shared: &Shared, batch: &BTreeMap<Place, Uuid>) -> bool {
+async fn try_assign(shared: &Shared, batch: &BTreeMap<Place, Uuid>) -> bool {
     let mut directories: BTreeMap<Uuid, BTreeMap<Uuid, Vec<RequestPartitionData>>> =
         BTreeMap::new();
     for (place, dir) in batch {
@@ -90,15 +90,20 @@ async fn is_taken(shared: &Shared, batch: &BTreeMap<Place, Uuid>) -> bool {
         ..AssignReplicasToDirsRequest::default()
     };
     let (answer, answered) = oneshot::channel();
-    let question = Question::AssignReplicasToDirs(request, answer);
-    if shared.questions.send(question).await.is_err() {
+    let controller_request = ControllerRequest::AssignReplicasToDirs(request, answer);
+    if shared
+        .controller_requests
+        .send(controller_request)
+        .await
+        .is_err()
+    {
         return false;
     }
     match answered.await {
         Ok(response) if ErrorCode(response.error_code) == ErrorCode::NONE => true,
         Ok(response) => {
             let error = ErrorCode(response.error_code);
-            tracing::warn!(%error, "the controller does not take directories of replicas");
+            tracing::warn!(%error, "the controller rejected AssignReplicasToDirs");
             false
         }
         Err(_) => false,

@@ -1,9 +1,13 @@
-//! Fetch, of consumers and of followers.
+//! Handles Fetch requests from consumers and followers.
+//!
+//! A session scans only the partitions that changed, so idle partitions cost nothing. A follower's
+//! fetches of an idle partition are reported to the replica with the next append
+//! (`Replica::asked_again`), so that the follower does not appear to lag.
 
-mod answer;
-mod look;
 mod recalls;
-mod run;
+mod region;
+mod response;
+mod scan;
 mod session;
 mod sessions;
 
@@ -17,12 +21,12 @@ use klamm_replica::{Isolation, Reader};
 use tokio::time::{Instant, timeout_at};
 
 use super::Replicas;
-pub(crate) use answer::Fetched;
-use look::Limits;
 pub(super) use recalls::{Recalls, newly_led};
-pub(super) use run::Runs;
+pub(super) use region::RegionBudget;
 #[cfg(all(test, target_os = "linux"))]
-pub(super) use run::{FileRun, MIN_RUN_BYTES};
+pub(super) use region::{MIN_REGION_BYTES, SegmentRegion};
+pub(crate) use response::Fetched;
+use scan::Limits;
 pub(super) use sessions::Sessions;
 
 /// The first version in which topics have ids in place of names.
@@ -31,8 +35,8 @@ const WITH_TOPIC_IDS: i16 = 13;
 const FROM_FOLLOWERS: i16 = 11;
 
 impl Replicas {
-    /// Answers when there is enough, or time is up. Who asks comes by `listener`, where it is told
-    /// of other brokers.
+    /// Responds once `min_bytes` are available or `max_wait_ms` has passed. Leader hints use the
+    /// endpoints of `listener`.
     pub(crate) async fn fetch(
         &self,
         request: FetchRequest,
@@ -62,7 +66,7 @@ impl Replicas {
         let min_bytes = usize::try_from(request.min_bytes).unwrap_or(0);
         let limits = Limits {
             max_bytes,
-            // More than that never comes.
+            // A minimum above the maximum could never be met.
             min_bytes: min_bytes.min(max_bytes),
         };
         let watch = Arc::clone(lock(&begun.session).watch());
@@ -76,15 +80,15 @@ impl Replicas {
             let answered = {
                 let shared = &self.0;
                 let mut session = lock(&begun.session);
-                let mut looked = shared.look(&mut session, reader, limits, is_first);
-                let is_enough = is_last || session.is_empty() || looked.is_enough(limits);
+                let mut scanned = shared.scan(&mut session, reader, limits, is_first);
+                let is_enough = is_last || session.is_empty() || scanned.is_enough(limits);
                 is_enough.then(|| {
-                    shared.read_records(&mut looked, reader);
+                    shared.read_records(&mut scanned, reader);
                     let is_incremental = begun.is_incremental;
                     if is_incremental && !is_over {
-                        looked.keep_waiting();
+                        scanned.keep_waiting();
                     }
-                    let answer = looked.answer(&mut session, version, is_incremental);
+                    let answer = scanned.into_partitions(&mut session, version, is_incremental);
                     shared.fetch_response(answer, begun.id, version, listener)
                 })
             };
@@ -92,7 +96,7 @@ impl Replicas {
                 return fetched;
             }
             is_first = false;
-            // When time is up there is one more look.
+            // Scan once more after the timeout.
             let _ = timeout_at(until, watch.wait()).await;
         }
     }
@@ -113,7 +117,7 @@ fn reader(request: &FetchRequest, version: i16) -> Reader {
     }
 }
 
-/// How far a consumer reads; other numbers than these two are none, and mean the first.
+/// Decodes an isolation level. Unknown values mean `read_uncommitted`.
 pub(super) fn isolation(level: i8) -> Isolation {
     match level {
         1 => Isolation::ReadCommitted,
@@ -121,7 +125,7 @@ pub(super) fn isolation(level: i8) -> Isolation {
     }
 }
 
-/// The code that says that a partition is fine.
+/// Whether the code is anything other than NONE.
 const fn is_error(code: ErrorCode) -> bool {
     code.0 != ErrorCode::NONE.0
 }

@@ -1,9 +1,9 @@
-//! Followers: a task for each leader, with a connection to it.
+//! Replica fetchers: the tasks that replicate partitions from their leaders.
 
 mod apply;
-mod errand;
 mod link;
 mod session;
+mod side_fetch;
 mod task;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -19,41 +19,41 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::Shared;
-use super::hosted::Hosted;
+use super::hosted::HostedReplica;
 use crate::settings::ReplicaFetchSettings;
 
-/// The wait after a partition's first failure, doubled with each up to `replica.fetch.backoff.ms`:
-/// most come from metadata that the leader knows a moment later.
+/// A partition's initial backoff, which doubles up to `replica.fetch.backoff.ms`. It is short
+/// because most errors come from a brief metadata lag on the leader.
 const FIRST_BACKOFF: Duration = Duration::from_millis(20);
 
-/// The tasks that fetch.
+/// Manages the fetcher tasks.
 pub(super) struct Fetchers {
-    /// The listener by which brokers reach each other.
+    /// The inter-broker listener name.
     listener: String,
     connector: Arc<dyn Connector>,
     settings: ReplicaFetchSettings,
     tasks: Mutex<Tasks>,
 }
 
-/// One of the connections to a leader.
+/// Identifies one of the fetchers for a leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Line {
+struct FetcherId {
     leader: BrokerId,
     number: usize,
 }
 
 #[derive(Debug, Default)]
 struct Tasks {
-    lines: BTreeMap<Line, (Arc<Fetcher>, JoinHandle<()>)>,
-    by_place: HashMap<Place, Line>,
+    lines: BTreeMap<FetcherId, (Arc<Fetcher>, JoinHandle<()>)>,
+    by_place: HashMap<Place, FetcherId>,
 }
 
-/// What one task fetches.
+/// The shared state of one fetcher task.
 #[derive(Debug)]
 struct Fetcher {
     leader: BrokerId,
     following: Mutex<Following>,
-    /// There is another partition, or one has news.
+    /// Notified when a partition is added or changes.
     changed: Notify,
 }
 
@@ -61,34 +61,34 @@ struct Fetcher {
 #[derive(Debug, Default)]
 struct Following {
     by_place: HashMap<Place, Followed>,
-    /// Those for which another thing may be asked now than last time, or nothing any more.
-    news: BTreeSet<Place>,
-    /// Those that are left alone for a while.
+    /// Partitions whose fetch state changed or that were removed.
+    dirty: BTreeSet<Place>,
+    /// Partitions that are backing off.
     failed: BTreeSet<Place>,
 }
 
 /// A partition that is fetched.
 #[derive(Debug)]
 struct Followed {
-    hosted: Arc<Hosted>,
-    /// How often it failed in a row, and until when it is left alone.
+    hosted: Arc<HostedReplica>,
+    /// The number of consecutive failures, which determines the backoff.
     failures: u32,
     not_before: Option<Instant>,
 }
 
-/// A partition to look at again.
+/// A partition whose fetch state must be recomputed.
 #[derive(Debug)]
 struct Revised {
     place: Place,
-    /// How often it failed in a row.
+    /// The number of consecutive failures.
     failures: u32,
-    /// `None` where it is to be fetched no more, or not now.
-    hosted: Option<Arc<Hosted>>,
+    /// `None` if the partition was removed or is backing off.
+    hosted: Option<Arc<HostedReplica>>,
 }
 
 impl fmt::Debug for Fetchers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let lines: Vec<Line> = self.tasks().lines.keys().copied().collect();
+        let lines: Vec<FetcherId> = self.tasks().lines.keys().copied().collect();
         f.debug_tuple("Fetchers").field(&lines).finish()
     }
 }
@@ -107,19 +107,19 @@ impl Fetchers {
         }
     }
 
-    /// Fetches partitions, each from its leader and from no other. Those of a leader are all there when
-    /// it is asked next.
+    /// Assigns each partition to a fetcher for its leader, replacing any earlier assignment. A
+    /// fetcher receives its partitions at once, so that its next request includes them all.
     pub(super) fn follow(
         &self,
         shared: &Arc<Shared>,
-        followed: impl IntoIterator<Item = (BrokerId, Arc<Hosted>)>,
+        followed: impl IntoIterator<Item = (BrokerId, Arc<HostedReplica>)>,
     ) {
-        let mut lines: BTreeMap<Line, Vec<Arc<Hosted>>> = BTreeMap::new();
+        let mut lines: BTreeMap<FetcherId, Vec<Arc<HostedReplica>>> = BTreeMap::new();
         for (leader, hosted) in followed {
             let number = hosted.place.index.0.unsigned_abs() as usize;
             let number = number % self.settings.fetchers.max(1);
             lines
-                .entry(Line { leader, number })
+                .entry(FetcherId { leader, number })
                 .or_default()
                 .push(hosted);
         }
@@ -152,27 +152,27 @@ impl Fetchers {
         }
     }
 
-    /// What is asked for a partition may have changed by another thing than the leader's answers.
+    /// Marks a partition's fetch state as changed by something other than a Fetch response.
     pub(super) fn touch(&self, place: Place) {
         let tasks = self.tasks();
         if let Some(line) = tasks.by_place.get(&place)
             && let Some((fetcher, _)) = tasks.lines.get(line)
         {
-            fetcher.following().news.insert(place);
+            fetcher.following().dirty.insert(place);
         }
     }
 
-    /// Fetches a partition no more.
+    /// Stops fetching a partition.
     pub(super) fn forget(&self, place: Place) {
         self.tasks().forget(place);
     }
 
-    /// Ends all tasks.
+    /// Stops all fetcher tasks.
     pub(super) async fn stop(&self) {
         let lines = std::mem::take(&mut *self.tasks()).lines;
         for (_, task) in lines.into_values() {
             task.abort();
-            // It has ended, or was ended: both are what is wanted.
+            // A cancellation error is expected.
             let _ = task.await;
         }
     }
@@ -190,7 +190,7 @@ impl Tasks {
             let mut following = fetcher.following();
             following.by_place.remove(&place);
             following.failed.remove(&place);
-            following.news.insert(place);
+            following.dirty.insert(place);
         }
     }
 }
@@ -202,7 +202,7 @@ impl Fetcher {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn follow(&self, followed: Vec<Arc<Hosted>>) {
+    fn follow(&self, followed: Vec<Arc<HostedReplica>>) {
         let mut following = self.following();
         for hosted in followed {
             let place = hosted.place;
@@ -213,13 +213,13 @@ impl Fetcher {
             };
             following.by_place.insert(place, followed);
             following.failed.remove(&place);
-            following.news.insert(place);
+            following.dirty.insert(place);
         }
     }
 
-    /// What is asked for these is to be looked at again.
+    /// Marks these partitions' fetch state for recomputation.
     fn renew(&self, places: BTreeSet<Place>) {
-        self.following().news.extend(places);
+        self.following().dirty.extend(places);
     }
 
     /// Whether there is nothing to fetch.
@@ -227,7 +227,7 @@ impl Fetcher {
         self.following().by_place.is_empty()
     }
 
-    /// A partition could not be fetched: it is left alone for a while.
+    /// Starts or extends a partition's backoff.
     fn failed(&self, place: Place, most: Duration) {
         let mut following = self.following();
         if let Some(followed) = following.by_place.get_mut(&place) {
@@ -235,7 +235,7 @@ impl Fetcher {
             followed.failures = followed.failures.saturating_add(1);
             followed.not_before = Some(Instant::now() + wait.min(most));
             following.failed.insert(place);
-            following.news.insert(place);
+            following.dirty.insert(place);
         }
     }
 
@@ -245,27 +245,27 @@ impl Fetcher {
             followed.failures = 0;
             followed.not_before = None;
             following.failed.remove(&place);
-            following.news.insert(place);
+            following.dirty.insert(place);
         }
     }
 }
 
 impl Following {
-    /// The partitions to look at again, those whose wait is over among them; and when the next one's
-    /// will be.
-    fn take_news(&mut self, now: Instant) -> (Vec<Revised>, Option<Instant>) {
+    /// Takes the partitions that changed or finished backing off, and returns the next backoff
+    /// deadline.
+    fn take_dirty(&mut self, now: Instant) -> (Vec<Revised>, Option<Instant>) {
         let mut due = None;
         for place in &self.failed {
             let not_before = self.by_place.get(place).and_then(|it| it.not_before);
             match not_before.filter(|at| *at > now) {
                 Some(at) => due = Some(due.map_or(at, |due: Instant| due.min(at))),
                 None => {
-                    self.news.insert(*place);
+                    self.dirty.insert(*place);
                 }
             }
         }
-        let news = std::mem::take(&mut self.news).into_iter();
-        let news = news.map(|place| {
+        let dirty = std::mem::take(&mut self.dirty).into_iter();
+        let dirty = dirty.map(|place| {
             let followed = self.by_place.get(&place);
             let followed = followed.filter(|it| it.not_before.is_none_or(|at| at <= now));
             if followed.is_some() {
@@ -277,6 +277,6 @@ impl Following {
                 hosted: followed.map(|followed| Arc::clone(&followed.hosted)),
             }
         });
-        (news.collect(), due)
+        (dirty.collect(), due)
     }
 }

@@ -58,10 +58,11 @@ pub(super) fn flush_due(shared: &Shared) {
             continue;
         };
         // On an error, `with` logs it and takes the directory offline.
-        if let Ok(unflushed) = shared.with(&hosted, &shared.moment(), |state| state.log.unflushed())
+        if let Ok(unflushed) =
+            shared.with(&hosted, &shared.context(), |state| state.log.unflushed())
         {
             let flushed = unflushed.flush();
-            let _ = shared.with(&hosted, &shared.moment(), |state| {
+            let _ = shared.with(&hosted, &shared.context(), |state| {
                 state.is_flush_scheduled = false;
                 state.log.note_flushed(flushed)
             });

@@ -1,3 +1,5 @@
+//! A local replica: connects the replication state machine to its log and waiting requests.
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
 use std::time::Duration;
@@ -16,15 +18,15 @@ use super::isr::Proposal;
 use super::log_dir::LogDir;
 use super::topic::TopicSettings;
 use super::watchers::{Watch, Watchers};
-use super::{producers, removal, rounds};
+use super::{periodic, producers, removal};
 
-/// A replica that this broker has: its log and its state, held by one thread at a time.
+/// A local replica, with its log and state behind one mutex.
 ///
-/// Whoever holds it may wait for the disk, as the threads of a broker's connections may.
+/// The lock holder may block on disk I/O, which the broker's connection threads allow.
 #[derive(Debug)]
-pub(super) struct Hosted {
+pub(super) struct HostedReplica {
     pub(super) place: Place,
-    /// Its topic's name and its number.
+    /// The topic name and partition index.
     pub(super) name: PartitionDir,
     pub(super) dir: Arc<LogDir>,
     flushes: Arc<FlushQueue>,
@@ -33,20 +35,20 @@ pub(super) struct Hosted {
     state: Mutex<State>,
 }
 
-/// What is known of the moment in which a replica is held.
+/// The time and metadata that a replica operation runs with.
 #[derive(Clone, Debug)]
-pub(super) struct Moment {
+pub(super) struct ReplicaContext {
     /// Time since the node started.
     pub(super) now: Duration,
-    /// Milliseconds since 1970.
+    /// Milliseconds since the Unix epoch.
     pub(super) now_ms: i64,
     /// The metadata.
     pub(super) image: Arc<Image>,
-    /// Where proposals of an ISR go.
+    /// The queue of ISR changes for AlterPartition.
     pub(super) proposals: mpsc::UnboundedSender<Proposal>,
 }
 
-/// The log of a replica, and who waits for something to happen to it.
+/// A replica's log, state machine and waiting requests.
 #[derive(Debug)]
 pub(super) struct State {
     pub(super) replica: Replica,
@@ -54,50 +56,50 @@ pub(super) struct State {
     pub(super) topic: Arc<TopicSettings>,
     /// Whether the flush queue has a deadline for the unflushed records.
     pub(super) is_flush_scheduled: bool,
-    /// Requests to produce that wait until what they wrote is committed.
+    /// Produce requests waiting for their batches to be committed.
     acks: BTreeMap<WaiterId, oneshot::Sender<Result<(), ProduceError>>>,
     watchers: Watchers,
-    /// Requests to delete records that wait until all replicas have.
+    /// DeleteRecords requests waiting for the followers.
     deletions: Vec<(Offset, oneshot::Sender<Offset>)>,
-    /// Whether it is no more: its log is closed, or about to be removed.
+    /// Whether the log is closed or about to be deleted.
     is_gone: bool,
 }
 
-/// A batch that was written, or was in the log already.
+/// A batch that was appended or recognized as a duplicate.
 #[derive(Debug)]
 pub(super) struct Written {
     pub(super) base: Offset,
     pub(super) log_start: Offset,
-    /// What is to come before it is acknowledged, with acks=all.
+    /// With acks=all, the commit to wait for before acknowledging.
     pub(super) committed: Option<Commitment>,
 }
 
-/// That a batch gets committed.
+/// A pending commit of a batch.
 #[derive(Debug)]
 pub(super) struct Commitment {
     pub(super) waiter: WaiterId,
     pub(super) result: oneshot::Receiver<Result<(), ProduceError>>,
 }
 
-/// Why a batch is not written.
+/// Why a batch was not appended.
 #[derive(Debug)]
 pub(super) enum Refused {
-    /// It does not lead, or the batch does not go with what its producer wrote before.
+    /// The replica rejected it, for example as a non-leader or for its producer sequence.
     Replica(ProduceError),
-    /// The log cannot have it.
+    /// The log rejected it.
     Log(LogError),
 }
 
 /// Why a replica cannot be used.
 #[derive(Debug)]
 pub(super) enum Unusable {
-    /// It was stopped.
+    /// The replica was closed or removed.
     Gone,
     /// Its directory has failed, just now or before.
     Failed(Option<LogError>),
 }
 
-impl Hosted {
+impl HostedReplica {
     pub(super) fn new(
         place: Place,
         name: PartitionDir,
@@ -127,11 +129,11 @@ impl Hosted {
         }
     }
 
-    /// Holds the replica, and carries out what `act` leaves to be done. After an error of the disk
-    /// it is offline; the caller sees to the others in the directory.
+    /// Runs `act` with the replica locked, then processes its outputs. A disk error takes the
+    /// replica offline; the caller must fail the rest of the directory.
     pub(super) fn with<T>(
         &self,
-        moment: &Moment,
+        context: &ReplicaContext,
         act: impl FnOnce(&mut State) -> Result<T, LogError>,
     ) -> Result<T, Unusable> {
         let mut state = self.state();
@@ -139,45 +141,45 @@ impl Hosted {
             return Err(Unusable::Gone);
         }
         if state.replica.role() == RoleKind::Offline || self.dir.is_failed() {
-            state.fail(moment, self);
+            state.fail(context, self);
             return Err(Unusable::Failed(None));
         }
-        let before = rounds::in_checkpoints(&state);
+        let before = periodic::in_checkpoints(&state);
         let acted = act(&mut state);
-        let acted = acted.and_then(|acted| state.carry_out(moment, self).map(|()| acted));
-        if rounds::in_checkpoints(&state) != before {
+        let acted = acted.and_then(|acted| state.drain_outputs(context, self).map(|()| acted));
+        if periodic::in_checkpoints(&state) != before {
             self.dir.changed();
         }
         match acted {
             Ok(acted) => {
-                state.answer_deletions(moment);
+                state.complete_deletions(context);
                 state.schedule_flush(self);
                 Ok(acted)
             }
             Err(error) => {
-                state.fail(moment, self);
+                state.fail(context, self);
                 Err(Unusable::Failed(Some(error)))
             }
         }
     }
 
-    /// Ends it: whoever waits is told, and nobody can use it any more. `close` gets the log.
+    /// Stops the replica, fails its waiting requests and passes the log to `close`.
     pub(super) fn end<T>(
         &self,
-        moment: &Moment,
+        context: &ReplicaContext,
         close: impl FnOnce(&mut State) -> Result<T, LogError>,
     ) -> Result<T, LogError> {
         let mut state = self.state();
         let closed = close(&mut state);
-        state.fail(moment, self);
+        state.fail(context, self);
         state.is_gone = true;
         self.dir.changed();
         closed
     }
 
-    /// Takes note that the directory has failed.
-    pub(super) fn fail(&self, moment: &Moment) {
-        self.state().fail(moment, self);
+    /// Takes the replica offline after a directory failure.
+    pub(super) fn fail(&self, context: &ReplicaContext) {
+        self.state().fail(context, self);
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -186,15 +188,15 @@ impl Hosted {
 }
 
 impl State {
-    /// Takes over the partition's state from the metadata.
-    pub(super) fn update(&mut self, partition: &Partition, moment: &Moment) {
-        let (now, brokers) = (moment.now, moment.image.cluster());
+    /// Applies the partition's metadata.
+    pub(super) fn update(&mut self, partition: &Partition, context: &ReplicaContext) {
+        let (now, brokers) = (context.now, context.image.cluster());
         self.replica.update(partition, now, brokers);
-        // Who waits may be answered by another now.
+        // Waiting fetches may have to go to a new leader.
         self.watchers.wake();
     }
 
-    /// Goes by other settings.
+    /// Applies a new topic configuration.
     pub(super) fn set_topic(&mut self, topic: &Arc<TopicSettings>) {
         if self.topic != *topic {
             self.replica.set_settings(topic.replication);
@@ -213,7 +215,7 @@ impl State {
     }
 
     /// Applies `flush.ms`.
-    fn schedule_flush(&mut self, hosted: &Hosted) {
+    fn schedule_flush(&mut self, hosted: &HostedReplica) {
         if let Some(interval) = self.topic.flush_interval
             && !self.is_flush_scheduled
             && self.log.flushed() < self.log.end()
@@ -223,23 +225,23 @@ impl State {
         }
     }
 
-    /// Tells `watch` of the next change, under this name.
+    /// Registers `watch` for the next change, under the key `name`.
     pub(super) fn watch(&mut self, watch: &Arc<Watch>, name: u64) {
         self.watchers.add(watch, name);
     }
 
-    /// Tells those who watch of a change.
+    /// Wakes the waiting fetches.
     pub(super) fn wake(&mut self) {
         self.watchers.wake();
     }
 
-    /// Writes a batch of a client.
+    /// Appends a producer's batch as the leader.
     pub(super) fn produce(
         &mut self,
         batch: RecordBatch,
         acks: Acks,
-        moment: &Moment,
-        hosted: &Hosted,
+        context: &ReplicaContext,
+        hosted: &HostedReplica,
     ) -> Result<Result<Written, Refused>, LogError> {
         let (base, end) = match self.replica.admit(batch.header(), acks) {
             Err(refused) => return Ok(Err(Refused::Replica(refused))),
@@ -250,8 +252,10 @@ impl State {
                 let epoch = self.replica.leader_epoch();
                 let segment = self.log.segments().next_back();
                 let bytes = batch.into_bytes();
-                let appended = self.log.append_assigning(bytes, epoch, None, moment.now_ms);
-                let appended = match unless_disk(appended)? {
+                let appended = self
+                    .log
+                    .append_assigning(bytes, epoch, None, context.now_ms);
+                let appended = match split_disk_error(appended)? {
                     Ok(appended) => appended,
                     Err(error) => return Ok(Err(Refused::Log(error))),
                 };
@@ -269,8 +273,8 @@ impl State {
                     self.replica.asked_again(follower, at);
                 }
                 self.replica
-                    .appended(prepared, moment.now, moment.image.cluster());
-                self.carry_out(moment, hosted)?;
+                    .appended(prepared, context.now, context.image.cluster());
+                self.drain_outputs(context, hosted)?;
                 self.watchers.wake();
                 written
             }
@@ -294,27 +298,27 @@ impl State {
         }))
     }
 
-    /// Gives up waiting, and says whether no answer had come.
+    /// Cancels a wait for a commit. Returns whether it was still pending.
     pub(super) fn stop_waiting(&mut self, waiter: WaiterId) -> bool {
         self.acks.remove(&waiter);
         self.replica.stop_waiting(waiter)
     }
 
-    /// Writes what the leader sent. Where the log refuses it nothing has changed.
+    /// Appends records fetched from the leader. Changes nothing if the log rejects them.
     pub(super) fn replicate(
         &mut self,
         replication: Replication,
-        moment: &Moment,
+        context: &ReplicaContext,
     ) -> Result<Result<(), LogError>, LogError> {
         let segment = self.log.segments().next_back();
-        let appended = self.log.append(replication.bytes.clone(), moment.now_ms);
-        if let Err(error) = unless_disk(appended)? {
+        let appended = self.log.append(replication.bytes.clone(), context.now_ms);
+        if let Err(error) = split_disk_error(appended)? {
             return Ok(Err(error));
         }
         self.flush_by_count()?;
         if let Err(error) = self.replica.replicated(replication) {
-            // The records are in the log and in its state; what they say of producers is not.
-            tracing::warn!(%error, "records of the leader that tell of producers cannot be read");
+            // The records were appended, but the producer state does not reflect them.
+            tracing::warn!(%error, "failed to update producer state from fetched records");
         }
         if self.log.segments().next_back() != segment {
             producers::save(&self.log, self.replica.producers())?;
@@ -322,14 +326,14 @@ impl State {
         Ok(Ok(()))
     }
 
-    /// Deletes the records before an offset, and says where the deletion has come to; none where
-    /// some replicas have yet to follow.
+    /// Returns the low watermark if it has reached `before`, or else a receiver that yields it once
+    /// the followers have deleted the records too.
     pub(super) fn await_deletion(
         &mut self,
         before: Offset,
-        moment: &Moment,
+        context: &ReplicaContext,
     ) -> Result<Offset, oneshot::Receiver<Offset>> {
-        if let Ok(low) = self.replica.low_watermark(moment.image.cluster())
+        if let Ok(low) = self.replica.low_watermark(context.image.cluster())
             && low >= before
         {
             return Ok(low);
@@ -339,11 +343,11 @@ impl State {
         Err(result)
     }
 
-    fn answer_deletions(&mut self, moment: &Moment) {
+    fn complete_deletions(&mut self, context: &ReplicaContext) {
         if self.deletions.is_empty() {
             return;
         }
-        match self.replica.low_watermark(moment.image.cluster()) {
+        match self.replica.low_watermark(context.image.cluster()) {
             Ok(low) => {
                 let done = |(before, sender): &mut (Offset, oneshot::Sender<Offset>)| {
                     *before <= low || sender.is_closed()
@@ -352,13 +356,17 @@ impl State {
                     let _ = sender.send(low);
                 }
             }
-            // Who waits asks again, and finds the new leader.
+            // The clients retry and find the new leader.
             Err(_) => self.deletions.clear(),
         }
     }
 
-    /// Does what the machine wants done, in its order.
-    pub(super) fn carry_out(&mut self, moment: &Moment, hosted: &Hosted) -> Result<(), LogError> {
+    /// Executes the state machine's outputs in order.
+    pub(super) fn drain_outputs(
+        &mut self,
+        context: &ReplicaContext,
+        hosted: &HostedReplica,
+    ) -> Result<(), LogError> {
         while let Some(output) = self.replica.poll_output() {
             match output {
                 Output::BeginEpoch { epoch, start } => self.begin_epoch(epoch, start)?,
@@ -388,8 +396,8 @@ impl State {
                     self.watchers.wake();
                 }
                 Output::AlterPartition(proposal) => {
-                    // Nobody takes them when the node stops.
-                    let _ = moment.proposals.send(Proposal {
+                    // The receiver is closed during shutdown.
+                    let _ = context.proposals.send(Proposal {
                         place: hosted.place,
                         proposal,
                     });
@@ -412,13 +420,13 @@ impl State {
 
     fn acknowledge(&mut self, acked: Acked) {
         if let Some(waiting) = self.acks.remove(&acked.waiter) {
-            // It may have given up.
+            // The request may have timed out.
             let _ = waiting.send(acked.result);
         }
     }
 
-    /// Does nothing any more: nothing of its log is to be trusted.
-    fn fail(&mut self, moment: &Moment, hosted: &Hosted) {
+    /// Takes the replica offline, since its log can no longer be trusted.
+    fn fail(&mut self, context: &ReplicaContext, hosted: &HostedReplica) {
         self.replica.fail();
         while let Some(output) = self.replica.poll_output() {
             if let Output::Acked(acked) = output {
@@ -427,12 +435,12 @@ impl State {
         }
         self.deletions.clear();
         self.watchers.wake();
-        tracing::trace!(place = %hosted.place, now = ?moment.now, "offline");
+        tracing::trace!(place = %hosted.place, now = ?context.now, "offline");
     }
 }
 
-/// Tells errors of the disk, after which nothing is to be trusted, from those of what was asked.
-fn unless_disk<T>(outcome: Result<T, LogError>) -> Result<Result<T, LogError>, LogError> {
+/// Separates disk errors (outer), which fail the directory, from request errors (inner).
+fn split_disk_error<T>(outcome: Result<T, LogError>) -> Result<Result<T, LogError>, LogError> {
     match outcome {
         Err(error @ (LogError::Io { .. } | LogError::Failed { .. })) => Err(error),
         other => Ok(other),

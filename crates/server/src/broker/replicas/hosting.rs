@@ -1,4 +1,4 @@
-//! Replicas come, change and go as the metadata says.
+//! Creates, updates and removes replicas according to the metadata.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, PoisonError};
@@ -10,39 +10,38 @@ use klamm_replica::{LogState, Replica, RoleKind};
 use tokio::time::Instant;
 
 use super::fetch::newly_led;
-use super::hosted::{Hosted, Moment};
-use super::log_dir::{LogDir, RememberedLog};
-use super::opening::{Found, Opened, open_log, set_stray};
+use super::hosted::{HostedReplica, ReplicaContext};
+use super::log_dir::{CheckpointedOffsets, LogDir};
+use super::opening::{Opened, UnassignedLog, open_log, set_stray};
 use super::topic::TopicSettings;
 use super::{Replicas, Shared, ignored_configs};
-use crate::broker::{Changes, Published, Touched};
+use crate::broker::{Changes, MetadataDelta, Published};
 use crate::os::random_id;
 
 impl Replicas {
-    /// Takes over what the metadata says now; in the order of its log. When this returns, requests
-    /// find it.
-    pub(crate) async fn publish(&self, published: &Published, touched: &Touched) {
+    /// Applies a metadata update, which is visible to requests on return. Call in log order.
+    pub(crate) async fn publish(&self, published: &Published, delta: &MetadataDelta) {
         let image = Arc::clone(&published.image);
-        let touched = touched.clone();
-        let moved = self.blocking(move |shared| shared.publish(image, &touched));
+        let delta = delta.clone();
+        let moved = self.blocking(move |shared| shared.publish(image, &delta));
         for (dir, name) in moved.await {
             self.remove_later(dir, name);
         }
     }
 
-    /// Removes a directory that was set aside, when those who still read from it are done.
+    /// Deletes a renamed partition directory after a delay that lets readers finish.
     fn remove_later(&self, dir: Arc<LogDir>, name: String) {
         let delay = self.0.settings.delete_delay;
         let mut closing = self.0.closing.subscribe();
         tokio::spawn(async move {
             tokio::select! {
                 () = tokio::time::sleep(delay) => {}
-                // The next start removes what is left.
+                // The next startup deletes it.
                 _ = closing.wait_for(|closing| *closing) => return,
             }
             let removed = tokio::task::spawn_blocking(move || dir.partitions().remove(&name));
             if let Ok(Err(error)) = removed.await {
-                tracing::warn!(%error, "the next start removes it");
+                tracing::warn!(%error, "failed to delete partition directory; retrying at startup");
             }
         });
     }
@@ -53,22 +52,22 @@ impl Shared {
     fn publish(
         self: &Arc<Self>,
         image: Arc<Image>,
-        touched: &Touched,
+        delta: &MetadataDelta,
     ) -> Vec<(Arc<LogDir>, String)> {
-        let is_over = self.publishing_is_over.lock();
+        let is_over = self.publishing_stopped.lock();
         let is_over = is_over.unwrap_or_else(PoisonError::into_inner);
         if *is_over {
-            // A log that comes now would be in a directory that is marked as clean, and nobody closes it.
+            // A log created now would stay unclosed in a directory that is marked clean.
             return Vec::new();
         }
         let before = {
             let mut current = self.image.write().unwrap_or_else(PoisonError::into_inner);
             std::mem::replace(&mut *current, Arc::clone(&image))
         };
-        let moment = self.moment();
-        let (places, configs) = match touched {
-            Touched::All => (self.all_places(&image), true),
-            Touched::Some(changes) => {
+        let context = self.context();
+        let (places, configs) = match delta {
+            MetadataDelta::All => (self.all_places(&image), true),
+            MetadataDelta::Some(changes) => {
                 let gone = self.places_of_removed(changes);
                 let changed = changes.partitions.iter().copied().chain(gone);
                 let configs = changes.node_configs || !changes.topic_configs.is_empty();
@@ -77,10 +76,10 @@ impl Shared {
         };
         let newly_led = newly_led(self.broker, &before, &image, &places);
         if configs {
-            ignored_configs::report(self.broker, before.configs(), image.configs(), touched);
+            ignored_configs::report(self.broker, before.configs(), image.configs(), delta);
         }
         drop(before);
-        // Those that go first: a topic may have come back under the same name.
+        // Remove first, because a topic may have been recreated with the same name.
         let is_here = |place: &Place| {
             let partition = image.topics().partition(*place);
             partition.filter(|partition| partition.replicas().contains(&self.broker))
@@ -90,9 +89,9 @@ impl Shared {
             .partition(|place| is_here(place).is_some());
         let mut moved = Vec::new();
         for place in gone {
-            moved.extend(self.remove(place, &moment));
+            moved.extend(self.remove(place, &context));
         }
-        if *touched == Touched::All {
+        if *delta == MetadataDelta::All {
             self.set_strays(&image);
         }
         let mut topics: HashMap<Uuid, Arc<TopicSettings>> = HashMap::new();
@@ -106,13 +105,13 @@ impl Shared {
             let settings = topics.entry(place.topic);
             let settings = settings.or_insert_with(|| self.topic(&image, topic.name()));
             let settings = Arc::clone(settings);
-            followed.extend(self.host(place, topic, partition, &settings, &moment));
+            followed.extend(self.host(place, topic, partition, &settings, &context));
         }
         self.fetchers.follow(self, followed);
-        // Now that they are led.
+        // Recall followers only after the replicas have become leaders.
         self.recalls.recall(&newly_led, Instant::now());
         if configs {
-            self.configure(touched, &image, &moment);
+            self.configure(delta, &image, &context);
         }
         moved
     }
@@ -134,13 +133,13 @@ impl Shared {
             .collect()
     }
 
-    /// What was in the directories and is in no metadata is kept for a person to look at.
+    /// Marks logs that are absent from the metadata as stray, keeping them for inspection.
     fn set_strays(&self, image: &Image) {
         let is_stray = |place: &Place| {
             let partition = image.topics().partition(*place);
             !partition.is_some_and(|partition| partition.replicas().contains(&self.broker))
         };
-        let strays: Vec<Found> = {
+        let strays: Vec<UnassignedLog> = {
             let mut found = self.found();
             let places: Vec<Place> = found.keys().copied().filter(is_stray).collect();
             places
@@ -148,7 +147,7 @@ impl Shared {
                 .filter_map(|place| found.remove(place))
                 .collect()
         };
-        for Found { name, dir, opened } in strays {
+        for UnassignedLog { name, dir, opened } in strays {
             drop(opened);
             dir.changed();
             if let Err(error) = set_stray(&dir, &name) {
@@ -157,22 +156,22 @@ impl Shared {
         }
     }
 
-    /// Tells a replica its state; one that is not there is made. Says whom it follows.
+    /// Updates a replica, creating it if necessary. Returns the leader to fetch from, if any.
     fn host(
         &self,
         place: Place,
         topic: &Topic,
         partition: &Partition,
         settings: &Arc<TopicSettings>,
-        moment: &Moment,
-    ) -> Option<(BrokerId, Arc<Hosted>)> {
+        context: &ReplicaContext,
+    ) -> Option<(BrokerId, Arc<HostedReplica>)> {
         let hosted = match self.hosted(place) {
             Some(hosted) => hosted,
-            None => self.make(place, topic, partition, settings)?,
+            None => self.create_replica(place, topic, partition, settings)?,
         };
-        let updated = self.with(&hosted, moment, |state| {
+        let updated = self.with(&hosted, context, |state| {
             state.set_topic(settings);
-            state.update(partition, moment);
+            state.update(partition, context);
             Ok(state.replica.role() == RoleKind::Follower)
         });
         if partition.leader() == self.broker && is_internal_topic(topic.name()) {
@@ -180,8 +179,9 @@ impl Shared {
                 tracing::warn!(
                     topic = topic.name(),
                     partition = place.index.0,
-                    "this broker leads it and has no coordinators: its groups or transactions wait \
-                     until an Apache Kafka broker leads; reassign the topic to those"
+                    "this broker leads an internal partition but has no coordinators: its \
+                     groups or transactions are unavailable; reassign the topic to Apache \
+                     Kafka brokers"
                 );
             });
         }
@@ -194,16 +194,16 @@ impl Shared {
         }
     }
 
-    /// A replica of the log that was found, or of a new one; `None` where the disk does not let it.
-    fn make(
+    /// Creates a replica from a loaded or new log. Returns `None` if its directory is unusable.
+    fn create_replica(
         &self,
         place: Place,
         topic: &Topic,
         partition: &Partition,
         settings: &Arc<TopicSettings>,
-    ) -> Option<Arc<Hosted>> {
+    ) -> Option<Arc<HostedReplica>> {
         let found = self.found().remove(&place);
-        let Found {
+        let UnassignedLog {
             name,
             dir,
             mut opened,
@@ -216,7 +216,7 @@ impl Shared {
                 };
                 let dir = self.choose_dir(partition)?;
                 match self.create(place, &name, &dir) {
-                    Ok(opened) => Found { name, dir, opened },
+                    Ok(opened) => UnassignedLog { name, dir, opened },
                     Err(error) => {
                         self.fail_dir(&dir, &error);
                         return None;
@@ -243,22 +243,22 @@ impl Shared {
         let settings = Arc::clone(settings);
         let directory = dir.id();
         let flushes = Arc::clone(&self.flushes);
-        let hosted = Arc::new(Hosted::new(
+        let hosted = Arc::new(HostedReplica::new(
             place, name, dir, log, replica, settings, flushes,
         ));
         let mut all = self.hosted.write().unwrap_or_else(PoisonError::into_inner);
         all.insert(place, Arc::clone(&hosted));
         drop(all);
         hosted.dir.changed();
-        // Once it is there: assignments of replicas that are not are passed over.
+        // Queue this after inserting the replica: assignments of unknown replicas are dropped.
         if partition.directory(self.broker) != Some(directory) {
-            // Nobody takes them when the node stops.
+            // The receiver is closed during shutdown.
             let _ = self.assignments.send((place, directory));
         }
         Some(hosted)
     }
 
-    /// Begins a log. A crash in between leaves one without a topic, which the next start sets aside.
+    /// Creates a log. A crash can leave it without a topic id; startup then marks it as stray.
     fn create(&self, place: Place, name: &PartitionDir, dir: &LogDir) -> Result<Opened, LogError> {
         dir.forget_recovery_point(name)?;
         let root = dir.partitions().create(name)?;
@@ -266,7 +266,7 @@ impl Shared {
             topic_id: place.topic,
         };
         metadata.write(&*root)?;
-        let known = RememberedLog {
+        let known = CheckpointedOffsets {
             recovery_point: None,
             high_watermark: Offset(0),
             log_start: Offset(0),
@@ -274,9 +274,9 @@ impl Shared {
         open_log(dir, name, &self.open_files, Recover::All, known)
     }
 
-    /// The directory that the metadata names, or the one with the fewest logs where it names none;
-    /// `None` where it names one that has failed, or may have: the log is there then, and one that
-    /// begins anew would take its place.
+    /// Chooses the directory assigned in the metadata, or else the one with the fewest logs.
+    /// Returns `None` if the assigned directory may be offline, so that an empty log never replaces
+    /// its data.
     fn choose_dir(&self, partition: &Partition) -> Option<Arc<LogDir>> {
         let named = partition.directory(self.broker)?;
         if let Some(dir) = self.dirs.iter().find(|dir| dir.id() == named) {
@@ -287,32 +287,32 @@ impl Shared {
         if is_assigned && (!self.unusable.is_empty() || self.dirs.iter().any(has_failed)) {
             tracing::warn!(
                 directory = %named,
-                "no log is begun: the replica may be in a directory that is offline"
+                "not creating a log: the replica may be in an offline directory"
             );
             return None;
         }
         if !directory::is_reserved(named) {
-            // The replica was in a directory that this node has no more, and begins anew.
-            tracing::warn!(directory = %named, "the metadata names a directory that is not here");
+            // The directory was removed from this node, so the replica starts empty.
+            tracing::warn!(directory = %named, "the replica's assigned directory is not in log.dirs");
         }
         let all = self.all_hosted();
         let logs = |dir: &Arc<LogDir>| {
-            let inside = |hosted: &&Arc<Hosted>| Arc::ptr_eq(&hosted.dir, dir);
+            let inside = |hosted: &&Arc<HostedReplica>| Arc::ptr_eq(&hosted.dir, dir);
             all.iter().filter(inside).count()
         };
         let usable = self.dirs.iter().filter(|dir| !dir.is_failed());
         usable.min_by_key(|dir| logs(dir)).cloned()
     }
 
-    /// Ends a replica that is here no more, and sets its log aside.
-    fn remove(&self, place: Place, moment: &Moment) -> Option<(Arc<LogDir>, String)> {
+    /// Stops a replica that is no longer assigned here and renames its directory for deletion.
+    fn remove(&self, place: Place, context: &ReplicaContext) -> Option<(Arc<LogDir>, String)> {
         let hosted = {
             let mut all = self.hosted.write().unwrap_or_else(PoisonError::into_inner);
             all.remove(&place)?
         };
         self.fetchers.forget(place);
-        let Hosted { dir, name, .. } = &*hosted;
-        let aside = hosted.end(moment, |_| {
+        let HostedReplica { dir, name, .. } = &*hosted;
+        let aside = hosted.end(context, |_| {
             let partitions = dir.partitions();
             partitions.set_aside(name, SetAside::Delete, random_id())
         });
@@ -325,11 +325,13 @@ impl Shared {
         }
     }
 
-    /// Takes over configs that have changed.
-    fn configure(&self, touched: &Touched, image: &Image, moment: &Moment) {
-        let is_touched = |topic: &str| match touched {
-            Touched::All => true,
-            Touched::Some(changes) => changes.node_configs || changes.topic_configs.contains(topic),
+    /// Applies changed configs to the replicas.
+    fn configure(&self, delta: &MetadataDelta, image: &Image, context: &ReplicaContext) {
+        let is_touched = |topic: &str| match delta {
+            MetadataDelta::All => true,
+            MetadataDelta::Some(changes) => {
+                changes.node_configs || changes.topic_configs.contains(topic)
+            }
         };
         let mut topics: HashMap<Uuid, Arc<TopicSettings>> = HashMap::new();
         for hosted in self.all_hosted() {
@@ -339,8 +341,8 @@ impl Shared {
             }
             let settings = topics.entry(hosted.place.topic);
             let settings = settings.or_insert_with(|| self.topic(image, name));
-            // What cannot be used does not go by configs either.
-            let _ = self.with(&hosted, moment, |state| {
+            // Offline replicas need no configuration.
+            let _ = self.with(&hosted, context, |state| {
                 state.set_topic(settings);
                 Ok(())
             });

@@ -3,14 +3,14 @@
 use klamm_metadata::{ConfigResource, ConfigResourceKind, Configs};
 use klamm_protocol::BrokerId;
 
-use crate::broker::Touched;
+use crate::broker::MetadataDelta;
 use crate::settings::effects::ignored_reason;
 
 /// Warns about each ignored value that is new in `after`: once at startup and once per change.
-pub(super) fn report(broker: BrokerId, before: &Configs, after: &Configs, touched: &Touched) {
-    let topics: Vec<&str> = match touched {
-        Touched::All => after.names(ConfigResourceKind::TOPIC).collect(),
-        Touched::Some(changes) => changes.topic_configs.iter().map(|name| &**name).collect(),
+pub(super) fn report(broker: BrokerId, before: &Configs, after: &Configs, delta: &MetadataDelta) {
+    let topics: Vec<&str> = match delta {
+        MetadataDelta::All => after.names(ConfigResourceKind::TOPIC).collect(),
+        MetadataDelta::Some(changes) => changes.topic_configs.iter().map(|name| &**name).collect(),
     };
     let nodes = [ConfigResource::all_nodes(), ConfigResource::node(broker)];
     for resource in nodes

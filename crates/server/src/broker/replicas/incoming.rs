@@ -1,4 +1,4 @@
-//! What a producer sends, checked as Apache Kafka checks it: pure, so that every rule is tested.
+//! Validates produced batches by Apache Kafka's rules. Performs no I/O.
 
 use bytes::Bytes;
 use klamm_protocol::ErrorCode;
@@ -10,42 +10,42 @@ use thiserror::Error;
 
 use super::topic::TopicSettings;
 
-/// The first version of Produce that may bring zstd.
+/// The first Produce version that allows zstd.
 const WITH_ZSTD: i16 = 7;
 
-/// Why what a producer sends is not taken.
+/// Why a produced batch is rejected.
 #[derive(Debug, Error)]
 pub(super) enum Invalid {
     /// There is no batch, or more than one.
-    #[error("a partition's records are one batch of magic 2, and these are {0}")]
+    #[error("expected exactly one record batch of magic 2 per partition, found {0}")]
     NotOneBatch(&'static str),
-    /// The bytes are no batch, or its records cannot be read.
+    /// The batch or its records cannot be decoded.
     #[error(transparent)]
     Records(#[from] RecordsError),
     /// A batch is too large.
-    #[error("a batch of {len} bytes is longer than max.message.bytes, which is {max}")]
+    #[error("a batch of {len} bytes exceeds max.message.bytes, which is {max}")]
     TooLarge { len: usize, max: usize },
     /// A record of a compressed batch is too large.
     #[error("a record of {len} bytes exceeds max.decompressed.message.bytes, which is {max}")]
     RecordTooLarge { len: usize, max: usize },
-    /// The numbers in a batch's header do not go together.
+    /// The batch header is inconsistent.
     #[error("{0}")]
     Header(&'static str),
-    /// A batch of a transaction, and nobody here coordinates one.
+    /// The batch is transactional, and klamm has no transaction coordinator.
     #[error("transactions are not supported by this broker")]
     Transactional,
     /// A codec that this version of the request does not allow.
-    #[error("zstd needs version 7 of Produce or a later one")]
+    #[error("zstd requires Produce version 7 or later")]
     Codec,
-    /// Records are wrong, one by one: their places in the batch.
+    /// Individual records, identified by batch index, are invalid.
     #[error("{what}")]
     Some {
         code: ErrorCode,
         what: &'static str,
         records: Vec<i32>,
     },
-    /// The batch cannot be written in the topic's compression.
-    #[error("the batch cannot be compressed as compression.type says: {0}")]
+    /// Recompression with the topic's codec failed.
+    #[error("failed to recompress the batch for compression.type: {0}")]
     Build(#[from] BuildError),
 }
 
@@ -69,7 +69,7 @@ impl Invalid {
         }
     }
 
-    /// The records that are wrong, by their places in the batch.
+    /// The batch indexes of the invalid records.
     pub(super) fn records(&self) -> &[i32] {
         match self {
             Self::Some { records, .. } => records,
@@ -78,8 +78,8 @@ impl Invalid {
     }
 }
 
-/// Checks what a producer sends for a partition: the batch as it is to be written, but for its
-/// offset and leader epoch.
+/// Validates a partition's records. Returns the batch to append, which still lacks its offset and
+/// leader epoch.
 pub(super) fn check(
     records: Option<Bytes>,
     topic: &TopicSettings,
@@ -157,15 +157,15 @@ fn only_batch(records: Bytes) -> Result<RecordBatch, Invalid> {
     let mut batches = Batches::new(records);
     let first = match batches.next().transpose()? {
         Some(Batch::V2(batch)) => batch,
-        Some(Batch::Legacy(_)) => return Err(Invalid::NotOneBatch("of an older format")),
+        Some(Batch::Legacy(_)) => return Err(Invalid::NotOneBatch("a legacy message set")),
         None if batches.incomplete_tail().is_some() => {
-            return Err(Invalid::NotOneBatch("not whole"));
+            return Err(Invalid::NotOneBatch("an incomplete batch"));
         }
         None => return Err(Invalid::NotOneBatch("none")),
     };
     match batches.next().transpose()? {
         None if batches.incomplete_tail().is_none() => Ok(first),
-        _ => Err(Invalid::NotOneBatch("more")),
+        _ => Err(Invalid::NotOneBatch("more than one")),
     }
 }
 
@@ -174,11 +174,11 @@ fn check_header(header: &BatchHeader) -> Result<(), Invalid> {
         return Err(Invalid::Header("clients may not write control batches"));
     }
     if header.record_count < 1 {
-        return Err(Invalid::Header("a batch has at least one record"));
+        return Err(Invalid::Header("a batch must have at least one record"));
     }
     if header.last_offset_delta != header.record_count - 1 {
         return Err(Invalid::Header(
-            "the last offset of a batch goes with the number of its records",
+            "a batch's last offset delta must match its record count",
         ));
     }
     if header.attributes.is_transactional() {
@@ -186,16 +186,20 @@ fn check_header(header: &BatchHeader) -> Result<(), Invalid> {
     }
     if header.producer_id != NO_PRODUCER_ID {
         if header.producer_id < 0 || header.producer_epoch < 0 {
-            return Err(Invalid::Header("an idempotent producer has an epoch"));
+            return Err(Invalid::Header(
+                "a batch with a producer id must have an epoch",
+            ));
         }
         if header.base_sequence < 0 {
-            return Err(Invalid::Header("an idempotent producer counts its batches"));
+            return Err(Invalid::Header(
+                "a batch with a producer id must have a sequence number",
+            ));
         }
     }
     Ok(())
 }
 
-/// Checks the records one by one: the largest timestamp.
+/// Validates each record and returns the maximum timestamp.
 fn check_records(batch: &RecordBatch, topic: &TopicSettings, now_ms: i64) -> Result<i64, Invalid> {
     let header = batch.header();
     let mut max_timestamp = NO_TIMESTAMP;
@@ -208,7 +212,7 @@ fn check_records(batch: &RecordBatch, topic: &TopicSettings, now_ms: i64) -> Res
     for record in &records {
         let record = record?;
         if record.offset().0 != header.base_offset.0.wrapping_add(count.into()) {
-            return Err(Invalid::Header("the offsets of a batch have no gaps"));
+            return Err(Invalid::Header("a batch's offsets must be consecutive"));
         }
         if topic.compacts && record.key().is_none() {
             without_key.push(count);
@@ -229,12 +233,14 @@ fn check_records(batch: &RecordBatch, topic: &TopicSettings, now_ms: i64) -> Res
         count += 1;
     }
     if count != header.record_count {
-        return Err(Invalid::Header("a batch has as many records as it says"));
+        return Err(Invalid::Header(
+            "a batch's record count must match its records",
+        ));
     }
     if !without_key.is_empty() {
         return Err(Invalid::Some {
             code: ErrorCode::INVALID_RECORD,
-            what: "records of a compacted topic have keys",
+            what: "records of a compacted topic must have keys",
             records: without_key,
         });
     }

@@ -1,4 +1,4 @@
-//! ISRs that leaders propose, on their way to the controller.
+//! Sends the leaders' ISR changes to the controller (AlterPartition).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -13,20 +13,20 @@ use klamm_protocol::{ErrorCode, PartitionIndex, Uuid};
 use klamm_replica::{CommittedIsr, ProposedIsr};
 use tokio::sync::{mpsc, oneshot};
 
-use super::{Question, Shared};
+use super::{ControllerRequest, Shared};
 
-/// The wait before a proposal goes out again, doubled with each time up to the longest.
+/// The initial retry backoff, which doubles up to the maximum.
 const BACKOFF: Duration = Duration::from_millis(50);
 const MAX_DOUBLINGS: u32 = 5;
 
-/// An ISR that a partition's leader wants.
+/// An ISR change proposed by a partition's leader.
 #[derive(Clone, Debug)]
 pub(super) struct Proposal {
     pub(super) place: Place,
     pub(super) proposal: ProposedIsr,
 }
 
-/// Sends what leaders propose, all that is there at a time in one request.
+/// Sends pending proposals, batched into one request at a time.
 pub(super) async fn send(shared: Weak<Shared>, mut proposals: mpsc::UnboundedReceiver<Proposal>) {
     let mut closing = match shared.upgrade() {
         Some(shared) => shared.closing.subscribe(),
@@ -40,7 +40,7 @@ pub(super) async fn send(shared: Weak<Shared>, mut proposals: mpsc::UnboundedRec
         let Some(Proposal { place, proposal }) = first else {
             return;
         };
-        // A partition has one proposal at a time: a later one takes its place.
+        // A later proposal for a partition replaces the earlier one.
         let mut batch = BTreeMap::from([(place, proposal)]);
         let mut take_rest = |batch: &mut BTreeMap<Place, ProposedIsr>| {
             while let Ok(Proposal { place, proposal }) = proposals.try_recv() {
@@ -58,26 +58,30 @@ pub(super) async fn send(shared: Weak<Shared>, mut proposals: mpsc::UnboundedRec
         let Some(shared) = shared.upgrade() else {
             return;
         };
-        let answer = ask(&shared, &batch).await;
-        let told = tokio::task::spawn_blocking(move || tell(&shared, batch, answer));
+        let answer = send_batch(&shared, &batch).await;
+        let told = tokio::task::spawn_blocking(move || apply_results(&shared, batch, answer));
         let _ = told.await;
     }
 }
 
-/// How long to wait, where all were sent before.
+/// The backoff, if every proposal in the batch is a retry.
 fn backoff(batch: &BTreeMap<Place, ProposedIsr>) -> Option<Duration> {
     let fewest = batch.values().map(|proposal| proposal.attempt).min()?;
     (fewest > 0).then(|| BACKOFF * 2_u32.pow((fewest - 1).min(MAX_DOUBLINGS)))
 }
 
-/// The answer; `None` where there is none.
-async fn ask(
+/// Sends the batch and returns the response, or `None` if the request failed.
+async fn send_batch(
     shared: &Arc<Shared>,
     batch: &BTreeMap<Place, ProposedIsr>,
 ) -> Option<AlterPartitionResponse> {
     let (answer, answered) = oneshot::channel();
-    let question = Question::AlterPartition(request(shared, batch), answer);
-    shared.questions.send(question).await.ok()?;
+    let controller_request = ControllerRequest::AlterPartition(request(shared, batch), answer);
+    shared
+        .controller_requests
+        .send(controller_request)
+        .await
+        .ok()?;
     answered.await.ok()
 }
 
@@ -103,8 +107,8 @@ fn request(shared: &Shared, batch: &BTreeMap<Place, ProposedIsr>) -> AlterPartit
     }
 }
 
-/// What the controller says to each proposal.
-fn answers(
+/// Extracts the result of each proposal.
+fn partition_results(
     response: Option<AlterPartitionResponse>,
 ) -> Result<BTreeMap<Place, ResponsePartitionData>, ErrorCode> {
     let response = response.ok_or(ErrorCode::NETWORK_EXCEPTION)?;
@@ -126,31 +130,31 @@ fn answers(
         .collect())
 }
 
-fn tell(
+fn apply_results(
     shared: &Shared,
     batch: BTreeMap<Place, ProposedIsr>,
     response: Option<AlterPartitionResponse>,
 ) {
-    let answers = answers(response);
-    let moment = shared.moment();
+    let partition_results = partition_results(response);
+    let context = shared.context();
     for (place, proposal) in batch {
-        let answer = match &answers {
+        let answer = match &partition_results {
             Err(error) => Err(*error),
-            Ok(answers) => match answers.get(&place) {
+            Ok(partition_results) => match partition_results.get(&place) {
                 Some(answer) => CommittedIsr::from_wire(answer),
                 None => Err(ErrorCode::UNKNOWN_SERVER_ERROR),
             },
         };
         if let Err(error) = &answer {
             let isr: Vec<i32> = proposal.isr.iter().map(|member| member.broker.0).collect();
-            tracing::info!(%place, ?isr, %error, "the controller did not take an ISR");
+            tracing::info!(%place, ?isr, %error, "the controller rejected an ISR change");
         }
         let Some(hosted) = shared.hosted(place) else {
             continue;
         };
-        // What cannot be used needs no answer.
-        let _ = shared.with(&hosted, &moment, |state| {
-            let (now, brokers) = (moment.now, moment.image.cluster());
+        // Offline replicas need no result.
+        let _ = shared.with(&hosted, &context, |state| {
+            let (now, brokers) = (context.now, context.image.cluster());
             state
                 .replica
                 .isr_answered(proposal.id, answer, now, brokers);

@@ -1,4 +1,4 @@
-//! ListOffsets and OffsetForLeaderEpoch: where things are in a log.
+//! Offset lookups: ListOffsets and OffsetForLeaderEpoch.
 
 use std::sync::Arc;
 
@@ -15,10 +15,10 @@ use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset};
 use klamm_replica::{Isolation, ReplicaError};
 
 use super::fetch::isolation;
-use super::hosted::{Hosted, Moment, State};
+use super::hosted::{HostedReplica, ReplicaContext, State};
 use super::{Replicas, Shared};
 
-/// Timestamps that stand for places in a log.
+/// Sentinel timestamps that select special offsets.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
@@ -26,13 +26,13 @@ const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
-/// The first version that knows OFFSET_NOT_AVAILABLE.
+/// The first version with OFFSET_NOT_AVAILABLE.
 const WITH_NOT_AVAILABLE: i16 = 5;
 /// The first version with leader epochs.
 const WITH_EPOCHS: i16 = 4;
 
 impl Replicas {
-    /// Answers ListOffsets.
+    /// Handles ListOffsets.
     pub(crate) async fn list_offsets(
         &self,
         request: ListOffsetsRequest,
@@ -42,7 +42,7 @@ impl Replicas {
             .await
     }
 
-    /// Answers OffsetForLeaderEpoch.
+    /// Handles OffsetForLeaderEpoch.
     pub(crate) async fn offset_for_leader_epoch(
         &self,
         request: OffsetForLeaderEpochRequest,
@@ -52,15 +52,15 @@ impl Replicas {
     }
 }
 
-/// What was found: a timestamp, an offset, and the leader epoch there.
+/// A lookup result: timestamp, offset and leader epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Place {
+struct OffsetResult {
     timestamp: i64,
     offset: Offset,
     epoch: Option<LeaderEpoch>,
 }
 
-impl Place {
+impl OffsetResult {
     const NONE: Self = Self {
         timestamp: -1,
         offset: Offset(-1),
@@ -70,15 +70,15 @@ impl Place {
 
 impl Shared {
     fn list_offsets(&self, request: &ListOffsetsRequest, version: i16) -> ListOffsetsResponse {
-        let moment = self.moment();
+        let context = self.context();
         let is_broker = BrokerId(request.replica_id).known().is_some();
         let isolation = (!is_broker).then(|| isolation(request.isolation_level));
         let topics = request.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|asked| {
                 let index = asked.partition_index;
                 let found = self
-                    .find_by_name(&moment.image, &topic.name, index)
-                    .and_then(|hosted| self.place_in(&hosted, asked, isolation, &moment));
+                    .find_by_name(&context.image, &topic.name, index)
+                    .and_then(|hosted| self.list_offset(&hosted, asked, isolation, &context));
                 answer(index, found, version)
             });
             ListOffsetsTopicResponse {
@@ -93,15 +93,15 @@ impl Shared {
         }
     }
 
-    fn place_in(
+    fn list_offset(
         &self,
-        hosted: &Arc<Hosted>,
+        hosted: &Arc<HostedReplica>,
         asked: &ListOffsetsPartition,
         isolation: Option<Isolation>,
-        moment: &Moment,
-    ) -> Result<Place, ErrorCode> {
+        context: &ReplicaContext,
+    ) -> Result<OffsetResult, ErrorCode> {
         let epoch = known_epoch(asked.current_leader_epoch);
-        self.with(hosted, moment, |state| {
+        self.with(hosted, context, |state| {
             find(state, asked.timestamp, isolation, epoch)
         })?
     }
@@ -110,14 +110,14 @@ impl Shared {
         &self,
         request: &OffsetForLeaderEpochRequest,
     ) -> OffsetForLeaderEpochResponse {
-        let moment = self.moment();
+        let context = self.context();
         let topics = request.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|asked| {
                 let current = known_epoch(asked.current_leader_epoch);
                 let found = self
-                    .find_by_name(&moment.image, &topic.topic, asked.partition)
+                    .find_by_name(&context.image, &topic.topic, asked.partition)
                     .and_then(|hosted| {
-                        self.with(&hosted, &moment, |state| {
+                        self.with(&hosted, &context, |state| {
                             let epoch = LeaderEpoch(asked.leader_epoch);
                             Ok(state.replica.end_of_epoch(epoch, current))
                         })
@@ -158,15 +158,15 @@ fn known_epoch(epoch: i32) -> Option<LeaderEpoch> {
 
 fn answer(
     index: i32,
-    found: Result<Place, ErrorCode>,
+    found: Result<OffsetResult, ErrorCode>,
     version: i16,
 ) -> ListOffsetsPartitionResponse {
     let (place, error) = match found {
         Ok(place) => (place, ErrorCode::NONE),
         Err(ErrorCode::OFFSET_NOT_AVAILABLE) if version < WITH_NOT_AVAILABLE => {
-            (Place::NONE, ErrorCode::LEADER_NOT_AVAILABLE)
+            (OffsetResult::NONE, ErrorCode::LEADER_NOT_AVAILABLE)
         }
-        Err(error) => (Place::NONE, error),
+        Err(error) => (OffsetResult::NONE, error),
     };
     let epoch = place.epoch.filter(|_| version >= WITH_EPOCHS);
     ListOffsetsPartitionResponse {
@@ -179,24 +179,24 @@ fn answer(
     }
 }
 
-/// A place in a log. A client is told of none that it may not read yet; a broker (no isolation
-/// level) of all.
+/// Looks up an offset. Clients see only offsets that they may read; brokers (no isolation level)
+/// see the whole log.
 fn find(
     state: &mut State,
     timestamp: i64,
     isolation: Option<Isolation>,
     epoch: Option<LeaderEpoch>,
-) -> Result<Result<Place, ErrorCode>, LogError> {
+) -> Result<Result<OffsetResult, ErrorCode>, LogError> {
     let code = |error: ReplicaError| ErrorCode::from(error);
     let latest = state.replica.latest_offset(isolation, epoch);
-    let at = |offset: Offset, epoch| Place {
+    let at = |offset: Offset, epoch| OffsetResult {
         timestamp: -1,
         offset,
         epoch,
     };
     match timestamp {
         EARLIEST | EARLIEST_LOCAL => {
-            // A new leader knows where its log begins.
+            // The log start offset is available even before a new leader has caught up.
             if let Err(error) = state.replica.latest_offset(None, epoch) {
                 return Ok(Err(code(error)));
             }
@@ -207,9 +207,9 @@ fn find(
             .map(|offset| at(offset, state.replica.log().last_epoch()))
             .map_err(code)),
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => {
-            // Nothing of the log is elsewhere.
+            // There is no tiered storage.
             let asked = state.replica.latest_offset(None, epoch);
-            Ok(asked.map(|_| Place::NONE).map_err(code))
+            Ok(asked.map(|_| OffsetResult::NONE).map_err(code))
         }
         timestamp if timestamp >= 0 || timestamp == MAX_TIMESTAMP => {
             let latest = match latest {
@@ -223,19 +223,19 @@ fn find(
             let found = match found {
                 Err(error @ (LogError::Io { .. } | LogError::Failed { .. })) => return Err(error),
                 Err(error) => {
-                    tracing::error!(%error, "a log cannot be read");
+                    tracing::error!(%error, "failed to read log");
                     return Ok(Err(ErrorCode::CORRUPT_MESSAGE));
                 }
                 Ok(found) => found.filter(|found| found.offset < latest),
             };
-            Ok(Ok(found.map_or(Place::NONE, place)))
+            Ok(Ok(found.map_or(OffsetResult::NONE, place)))
         }
         _ => Ok(Err(ErrorCode::UNSUPPORTED_VERSION)),
     }
 }
 
-fn place(found: Timestamped) -> Place {
-    Place {
+fn place(found: Timestamped) -> OffsetResult {
+    OffsetResult {
         timestamp: found.timestamp,
         offset: found.offset,
         epoch: Some(found.epoch).filter(|epoch| epoch.0 >= 0),

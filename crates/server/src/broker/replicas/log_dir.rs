@@ -1,3 +1,5 @@
+//! A log directory with its checkpoint files and clean shutdown marker.
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -9,7 +11,7 @@ use klamm_log::{
 };
 use klamm_protocol::{Offset, Uuid};
 
-/// A log directory of this node, locked by it.
+/// A log directory that this node has locked.
 #[derive(Debug)]
 pub(crate) struct LogDir {
     path: PathBuf,
@@ -17,10 +19,10 @@ pub(crate) struct LogDir {
     root: Arc<dyn Dir>,
     partitions: PartitionDirs,
     failed: AtomicBool,
-    written: Mutex<Written>,
-    /// How often a recovery point was lowered.
+    written: Mutex<CheckpointCache>,
+    /// Incremented whenever a recovery point is lowered.
     lowered: AtomicU64,
-    /// How often something changed that is in a checkpoint.
+    /// Incremented whenever a checkpointed value changes.
     changes: AtomicU64,
 }
 
@@ -29,29 +31,29 @@ pub(crate) struct LogDir {
 pub(crate) struct FailedDir {
     pub(crate) id: Uuid,
     pub(crate) path: PathBuf,
-    /// What went wrong in it first.
+    /// The error that took the directory offline.
     pub(crate) error: String,
 }
 
-/// What is in the checkpoint files, so that what has not changed is not written again.
+/// The cached content of the checkpoint files, used to skip redundant writes.
 #[derive(Debug, Default)]
-struct Written {
-    recovery_points: Known,
-    high_watermarks: Known,
-    log_starts: Known,
+struct CheckpointCache {
+    recovery_points: CachedCheckpoint,
+    high_watermarks: CachedCheckpoint,
+    log_starts: CachedCheckpoint,
 }
 
-/// What is in one of them.
+/// The cached content of one checkpoint file.
 #[derive(Debug, Default)]
-struct Known {
+struct CachedCheckpoint {
     entries: Vec<PartitionOffset>,
-    /// How many changes there had been when every log was looked at last. Where there is no other one,
-    /// none is looked at: a broker has thousands that nobody writes to.
+    /// The change count at the last scan. While it is current, the scan of possibly thousands of
+    /// idle logs is skipped.
     at: Option<u64>,
 }
 
-impl Written {
-    fn of(&mut self, checkpoint: OffsetCheckpoint) -> &mut Known {
+impl CheckpointCache {
+    fn of(&mut self, checkpoint: OffsetCheckpoint) -> &mut CachedCheckpoint {
         match checkpoint {
             OffsetCheckpoint::RecoveryPoint => &mut self.recovery_points,
             OffsetCheckpoint::HighWatermark => &mut self.high_watermarks,
@@ -60,29 +62,29 @@ impl Written {
     }
 }
 
-/// What the small files of a directory say about its logs.
+/// The checkpoints read from a directory at startup.
 #[derive(Debug)]
-pub(super) struct Remembered {
-    /// The mark of a clean shutdown, which is taken away.
+pub(super) struct Checkpoints {
+    /// The clean shutdown marker, which loading deletes.
     pub(super) clean: Option<CleanShutdown>,
     recovery_points: BTreeMap<PartitionDir, Offset>,
     high_watermarks: BTreeMap<PartitionDir, Offset>,
     log_starts: BTreeMap<PartitionDir, Offset>,
 }
 
-/// What they say about one log.
+/// The checkpointed offsets of one log.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct RememberedLog {
-    /// Everything before this is on the disk; `None` where nothing is known.
+pub(super) struct CheckpointedOffsets {
+    /// All records before this offset were flushed; `None` if unknown.
     pub(super) recovery_point: Option<Offset>,
     pub(super) high_watermark: Offset,
     pub(super) log_start: Offset,
 }
 
-impl Remembered {
-    pub(super) fn of(&self, partition: &PartitionDir) -> RememberedLog {
+impl Checkpoints {
+    pub(super) fn of(&self, partition: &PartitionDir) -> CheckpointedOffsets {
         let offset = |offsets: &BTreeMap<_, _>| offsets.get(partition).copied();
-        RememberedLog {
+        CheckpointedOffsets {
             recovery_point: offset(&self.recovery_points),
             high_watermark: offset(&self.high_watermarks).unwrap_or_default(),
             log_start: offset(&self.log_starts).unwrap_or_default(),
@@ -91,7 +93,7 @@ impl Remembered {
 }
 
 impl LogDir {
-    /// A directory that is there, formatted and locked.
+    /// Opens a directory that is already formatted and locked.
     pub(crate) fn open(path: &Path, id: Uuid) -> Result<Arc<Self>, LogError> {
         let root = OsDir::open(path).map_err(|source| LogError::Io {
             action: "open",
@@ -110,27 +112,26 @@ impl LogDir {
         }))
     }
 
-    /// Where it is.
     pub(super) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Its id.
+    /// The `directory.id`.
     pub(super) fn id(&self) -> Uuid {
         self.id
     }
 
-    /// The directories in it.
+    /// The partition directories.
     pub(super) fn partitions(&self) -> &PartitionDirs {
         &self.partitions
     }
 
-    /// Whether an operation in it has failed.
+    /// Whether the directory is offline.
     pub(super) fn is_failed(&self) -> bool {
         self.failed.load(Ordering::Acquire)
     }
 
-    /// Takes note that an operation has failed; `None` if it was not the first.
+    /// Marks the directory offline. Returns `None` if it already was.
     pub(super) fn set_failed(&self, error: &LogError) -> Option<FailedDir> {
         let has_failed = self.failed.swap(true, Ordering::AcqRel);
         (!has_failed).then(|| FailedDir {
@@ -140,8 +141,8 @@ impl LogDir {
         })
     }
 
-    /// Reads the small files, and takes the mark of a clean shutdown away: from now on logs change.
-    pub(super) fn remember(&self) -> Result<Remembered, LogError> {
+    /// Reads the checkpoints and deletes the clean shutdown marker, since the logs will now change.
+    pub(super) fn load_checkpoints(&self) -> Result<Checkpoints, LogError> {
         let clean = CleanShutdown::read(&*self.root)?;
         if clean.is_some() {
             CleanShutdown::remove(&*self.root)?;
@@ -149,9 +150,9 @@ impl LogDir {
         let mut written = self.written();
         let mut read = |checkpoint: OffsetCheckpoint| {
             let mut entries = match checkpoint.read(&*self.root) {
-                // Without it more is read at the start, and nothing is lost.
+                // A missing checkpoint makes recovery slower but loses no data.
                 Err(error @ LogError::Unreadable { .. }) => {
-                    tracing::warn!(%error, "a checkpoint is not used");
+                    tracing::warn!(%error, "ignoring unreadable checkpoint file");
                     Vec::new()
                 }
                 read => read?,
@@ -168,7 +169,7 @@ impl LogDir {
             });
             Ok::<_, LogError>(offsets.collect())
         };
-        Ok(Remembered {
+        Ok(Checkpoints {
             clean,
             recovery_points: read(OffsetCheckpoint::RecoveryPoint)?,
             high_watermarks: read(OffsetCheckpoint::HighWatermark)?,
@@ -176,13 +177,13 @@ impl LogDir {
         })
     }
 
-    /// Takes note of a change of what is in checkpoints: of a log's offsets, or of which logs there are.
+    /// Marks the checkpoints stale after a log's offsets or the set of logs changed.
     pub(super) fn changed(&self) {
         self.changes.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Writes a checkpoint, if it is other than what the file has. `collect` looks at every log; it
-    /// looks again where a recovery point was lowered meanwhile.
+    /// Writes a checkpoint if its content changed. `collect` scans every log, and runs again if a
+    /// recovery point was lowered concurrently.
     pub(super) fn checkpoint(
         &self,
         checkpoint: OffsetCheckpoint,
@@ -210,7 +211,7 @@ impl LogDir {
         }
     }
 
-    /// A log begins, perhaps under the name of one that is gone and had got further.
+    /// Drops the recovery point for a new log, which may reuse the name of a longer, deleted one.
     pub(super) fn forget_recovery_point(&self, partition: &PartitionDir) -> Result<(), LogError> {
         let is_known = (self.written().recovery_points.entries.iter())
             .any(|entry| entry.partition == partition.partition && entry.topic == partition.topic);
@@ -220,7 +221,8 @@ impl LogDir {
         }
     }
 
-    /// A log is about to be cut: its recovery point must not be behind its end after a crash.
+    /// Lowers a recovery point before truncation, so that it never exceeds the log end after a
+    /// crash.
     pub(super) fn lower_recovery_point(
         &self,
         partition: &PartitionDir,
@@ -228,7 +230,7 @@ impl LogDir {
     ) -> Result<(), LogError> {
         let mut written = self.written();
         self.lowered.fetch_add(1, Ordering::AcqRel);
-        let Known { entries, at } = &mut written.recovery_points;
+        let CachedCheckpoint { entries, at } = &mut written.recovery_points;
         *at = None;
         let found = entries
             .iter_mut()
@@ -240,12 +242,12 @@ impl LogDir {
         OffsetCheckpoint::RecoveryPoint.write(&*self.root, entries)
     }
 
-    /// Marks that all logs in it are closed, by the broker of this epoch.
+    /// Writes the clean shutdown marker with this broker epoch.
     pub(super) fn mark_clean(&self, broker_epoch: Option<i64>) -> Result<(), LogError> {
         CleanShutdown { broker_epoch }.write(&*self.root)
     }
 
-    fn written(&self) -> MutexGuard<'_, Written> {
+    fn written(&self) -> MutexGuard<'_, CheckpointCache> {
         self.written.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -272,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn checkpoints_are_remembered() {
+    fn checkpoints_survive_reopening() {
         let temporary = tempfile::tempdir().unwrap();
         let dir = LogDir::open(temporary.path(), Uuid::from_bytes([1; 16])).unwrap();
         let points = || vec![entry(1, 9), entry(0, 7)];
@@ -286,33 +288,36 @@ mod tests {
         dir.mark_clean(Some(12)).unwrap();
 
         let dir = LogDir::open(temporary.path(), Uuid::from_bytes([1; 16])).unwrap();
-        let remembered = dir.remember().unwrap();
-        assert_eq!(remembered.clean.unwrap().broker_epoch, Some(12));
-        let first = remembered.of(&partition(0));
+        let checkpoints = dir.load_checkpoints().unwrap();
+        assert_eq!(checkpoints.clean.unwrap().broker_epoch, Some(12));
+        let first = checkpoints.of(&partition(0));
         assert_eq!(
             (first.recovery_point, first.high_watermark),
             (Some(Offset(7)), Offset(5))
         );
-        assert_eq!(remembered.of(&partition(1)).recovery_point, Some(Offset(3)));
-        assert_eq!(remembered.of(&partition(2)).recovery_point, None);
-        assert!(dir.remember().unwrap().clean.is_none());
+        assert_eq!(
+            checkpoints.of(&partition(1)).recovery_point,
+            Some(Offset(3))
+        );
+        assert_eq!(checkpoints.of(&partition(2)).recovery_point, None);
+        assert!(dir.load_checkpoints().unwrap().clean.is_none());
     }
 
     #[test]
-    fn a_checkpoint_that_cannot_be_read_is_as_one_that_is_not_there() {
+    fn unreadable_checkpoint_is_ignored() {
         let temporary = tempfile::tempdir().unwrap();
         let dir = LogDir::open(temporary.path(), Uuid::from_bytes([1; 16])).unwrap();
         let points = temporary.path().join("recovery-point-offset-checkpoint");
         std::fs::write(&points, "0\n3\nt 0 5\n").unwrap();
-        let remembered = dir.remember().unwrap();
-        assert_eq!(remembered.of(&partition(0)).recovery_point, None);
+        let checkpoints = dir.load_checkpoints().unwrap();
+        assert_eq!(checkpoints.of(&partition(0)).recovery_point, None);
         dir.checkpoint(OffsetCheckpoint::RecoveryPoint, || vec![entry(0, 5)])
             .unwrap();
         assert_eq!(std::fs::read_to_string(points).unwrap(), "0\n1\nt 0 5\n");
     }
 
     #[test]
-    fn logs_are_looked_at_where_something_has_changed() {
+    fn logs_are_scanned_only_after_a_change() {
         let temporary = tempfile::tempdir().unwrap();
         let dir = LogDir::open(temporary.path(), Uuid::from_bytes([1; 16])).unwrap();
         let looks = std::cell::Cell::new(0);
@@ -331,14 +336,14 @@ mod tests {
         assert_eq!(look_for(OffsetCheckpoint::HighWatermark), 3);
         assert_eq!(look_for(OffsetCheckpoint::RecoveryPoint), 4);
         assert_eq!(look_for(OffsetCheckpoint::RecoveryPoint), 4);
-        let remembered = dir.remember().unwrap().of(&partition(0));
-        assert_eq!(remembered.high_watermark, Offset(3));
-        assert_eq!(remembered.recovery_point, Some(Offset(4)));
+        let checkpoints = dir.load_checkpoints().unwrap().of(&partition(0));
+        assert_eq!(checkpoints.high_watermark, Offset(3));
+        assert_eq!(checkpoints.recovery_point, Some(Offset(4)));
     }
 
-    /// A cut comes between the look at the log and the write.
+    /// A truncation occurs between the scan and the write.
     #[test]
-    fn a_lowered_recovery_point_is_not_raised_by_an_older_look() {
+    fn stale_scan_does_not_raise_a_lowered_recovery_point() {
         let temporary = tempfile::tempdir().unwrap();
         let dir = LogDir::open(temporary.path(), Uuid::from_bytes([1; 16])).unwrap();
         dir.checkpoint(OffsetCheckpoint::RecoveryPoint, || vec![entry(0, 9)])
@@ -356,7 +361,11 @@ mod tests {
         dir.checkpoint(OffsetCheckpoint::RecoveryPoint, look)
             .unwrap();
         assert_eq!(looks.get(), 2);
-        let point = dir.remember().unwrap().of(&partition(0)).recovery_point;
+        let point = dir
+            .load_checkpoints()
+            .unwrap()
+            .of(&partition(0))
+            .recovery_point;
         assert_eq!(point, Some(Offset(4)));
     }
 }

@@ -1,4 +1,4 @@
-//! The start: directories with their logs become what the metadata can ask for.
+//! Startup: loads and recovers the logs in each directory.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -19,36 +19,36 @@ use thiserror::Error;
 use tokio::sync::{mpsc, watch};
 
 use super::fetchers::Fetchers;
-use super::log_dir::{LogDir, Remembered, RememberedLog};
+use super::log_dir::{CheckpointedOffsets, Checkpoints, LogDir};
 use super::{
-    Question, Replicas, Shared, dir_assignments, fetch, isr, producer_ids, producers, removal,
-    rounds,
+    ControllerRequest, Replicas, Shared, dir_assignments, fetch, isr, periodic, producer_ids,
+    producers, removal,
 };
 use crate::format::METADATA_DIR;
 use crate::os::{Clock, Descriptors, random_id};
 use crate::settings::ReplicaSettings;
 
-/// What replicas are opened with.
-pub(crate) struct Opening {
+/// The parameters for opening the replica manager.
+pub(crate) struct ReplicasConfig {
     /// This broker.
     pub(crate) broker: BrokerId,
-    /// How replicas are kept.
+    /// Replication and log settings.
     pub(crate) settings: ReplicaSettings,
-    /// The listener by which brokers reach each other.
+    /// The inter-broker listener name.
     pub(crate) inter_broker_listener: String,
     /// The directories that can be used.
     pub(crate) dirs: Vec<Arc<LogDir>>,
-    /// What keeps them from other processes.
+    /// The directory locks.
     pub(crate) locked_dirs: Option<Arc<dyn std::fmt::Debug + Send + Sync>>,
-    /// Those of the configuration that cannot be: the last run's end does not count as clean then.
+    /// Configured directories that failed to open. If any, the last shutdown counts as unclean.
     pub(crate) unusable: Vec<PathBuf>,
     /// The node's clock.
     pub(crate) clock: Clock,
-    /// Where questions to the active controller go.
-    pub(crate) questions: mpsc::Sender<Question>,
-    /// How leaders are reached.
+    /// The queue of requests to the active controller.
+    pub(crate) controller_requests: mpsc::Sender<ControllerRequest>,
+    /// Opens connections to leaders.
     pub(crate) connector: Arc<dyn Connector>,
-    /// What may be open.
+    /// The file descriptor budget.
     pub(crate) descriptors: Descriptors,
 }
 
@@ -58,25 +58,25 @@ pub enum OpenError {
     /// Every log directory has failed.
     #[error("no log directory can be used; {}: {source}", path.display())]
     NoDir {
-        /// One of them.
+        /// One of the failed directories.
         path: PathBuf,
-        /// What is wrong with it.
+        /// That directory's error.
         source: LogError,
     },
-    /// There is none.
+    /// There is no directory to open.
     #[error("no log directory can be used; check log.dirs")]
     None,
 }
 
-/// A log that is there, of a partition that the metadata has yet to ask for.
+/// A log loaded at startup that metadata has not assigned to this broker yet.
 #[derive(Debug)]
-pub(super) struct Found {
+pub(super) struct UnassignedLog {
     pub(super) name: PartitionDir,
     pub(super) dir: Arc<LogDir>,
     pub(super) opened: Opened,
 }
 
-/// A log, and what is known of it.
+/// An open log and its recovered state.
 #[derive(Debug)]
 pub(super) struct Opened {
     pub(super) log: Log,
@@ -87,7 +87,7 @@ pub(super) struct Opened {
 }
 
 impl Opened {
-    /// Cuts off a last batch of which nobody can tell where it belongs: a leader has it.
+    /// On becoming a follower, truncates a last batch with an unverifiable offset to refetch it.
     pub(super) fn follow(&mut self, dir: &LogDir, name: &PartitionDir) -> Result<(), LogError> {
         if let Some(end) = self.unsure_from.take() {
             let end = end.max(self.log.start());
@@ -101,10 +101,10 @@ impl Opened {
 }
 
 impl Replicas {
-    /// Opens the logs in the directories, which takes as long as recovery does after a crash. Must
-    /// be called within a tokio runtime, on a thread that may block.
-    pub(crate) fn open(opening: Opening) -> Result<Self, OpenError> {
-        let Opening {
+    /// Opens the logs, recovering them after a crash. Must be called within a Tokio runtime, on a
+    /// thread that may block.
+    pub(crate) fn open(opening: ReplicasConfig) -> Result<Self, OpenError> {
+        let ReplicasConfig {
             broker,
             settings,
             inter_broker_listener,
@@ -112,7 +112,7 @@ impl Replicas {
             locked_dirs,
             unusable,
             clock,
-            questions,
+            controller_requests,
             connector,
             descriptors,
         } = opening;
@@ -129,7 +129,7 @@ impl Replicas {
             };
             threads.into_iter().map(join).collect()
         });
-        let mut found: HashMap<Place, Found> = HashMap::new();
+        let mut found: HashMap<Place, UnassignedLog> = HashMap::new();
         let mut epochs = Vec::new();
         let (mut failed, mut offline) = (Vec::new(), Vec::new());
         for (dir, loaded) in dirs.iter().zip(loaded) {
@@ -142,7 +142,7 @@ impl Replicas {
                 }
                 Err(source) => {
                     tracing::error!(dir = %dir.path().display(), error = %source,
-                        "log directory is offline; mend it and start the broker again");
+                        "log directory is offline; repair it and restart the broker");
                     offline.extend(dir.set_failed(&source));
                     failed.push((dir, source));
                 }
@@ -178,23 +178,23 @@ impl Replicas {
             offline: watch::Sender::new(offline),
             proposals,
             assignments,
-            questions,
+            controller_requests,
             fetchers,
             flushes: Arc::default(),
             sessions: Mutex::new(sessions),
             recalls: fetch::Recalls::default(),
-            runs: fetch::Runs::new(&descriptors),
+            regions: fetch::RegionBudget::new(&descriptors),
             producer_ids: producer_ids::ProducerIds::default(),
             closing: watch::Sender::new(false),
-            publishing_is_over: Mutex::new(false),
-            rounds_are_over: Mutex::new(false),
+            publishing_stopped: Mutex::new(false),
+            periodic_stopped: Mutex::new(false),
             has_no_coordinators: Once::new(),
             _locked_dirs: locked_dirs,
         });
         tokio::spawn(isr::send(Arc::downgrade(&shared), to_propose));
         let to_tell = Arc::downgrade(&shared);
         tokio::spawn(dir_assignments::send(to_tell, to_assign));
-        tokio::spawn(rounds::run(Arc::downgrade(&shared)));
+        tokio::spawn(periodic::run(Arc::downgrade(&shared)));
         Ok(Self(shared))
     }
 }
@@ -204,7 +204,7 @@ fn all_equal(epochs: &[Option<BrokerEpoch>]) -> bool {
 }
 
 /// Keeps a log, unless another directory has one of the same partition.
-fn keep(found: &mut HashMap<Place, Found>, place: Place, log: Found) {
+fn keep(found: &mut HashMap<Place, UnassignedLog>, place: Place, log: UnassignedLog) {
     match found.entry(place) {
         Entry::Vacant(vacant) => {
             vacant.insert(log);
@@ -213,30 +213,30 @@ fn keep(found: &mut HashMap<Place, Found>, place: Place, log: Found) {
             let kept = kept.get().dir.path().display();
             tracing::error!(
                 partition = %log.name.name(), %kept, other = %log.dir.path().display(),
-                "two directories have a log of the partition; the other is not used"
+                "found the partition in two log directories; ignoring the duplicate"
             );
         }
     }
 }
 
-/// What a directory has.
+/// The logs loaded from one directory.
 struct Loaded {
-    /// The broker epoch of the last run, if it ended cleanly.
+    /// The previous broker epoch, if the shutdown was clean.
     epoch: Option<BrokerEpoch>,
-    logs: Vec<(Place, Found)>,
+    logs: Vec<(Place, UnassignedLog)>,
 }
 
 fn load(dir: &Arc<LogDir>, open_files: &Arc<OpenFiles>) -> Result<Loaded, LogError> {
-    let remembered = dir.remember()?;
+    let checkpoints = dir.load_checkpoints()?;
     let mut logs = Vec::new();
     for name in dir.partitions().list()? {
         if name.name() == METADATA_DIR {
-            // The log of the metadata quorum, which is the observer's.
+            // The metadata log is managed by the quorum.
             continue;
         }
         let root = dir.partitions().create(&name)?;
         let Some(PartitionMetadata { topic_id }) = PartitionMetadata::read(&*root)? else {
-            // Nobody can tell which topic of this name it is of.
+            // Without a topic id, the log could belong to a deleted topic of the same name.
             set_stray(dir, &name)?;
             continue;
         };
@@ -244,35 +244,35 @@ fn load(dir: &Arc<LogDir>, open_files: &Arc<OpenFiles>) -> Result<Loaded, LogErr
             topic: topic_id,
             index: name.partition,
         };
-        let known = remembered.of(&name);
-        let opened = open_log(dir, &name, open_files, recover(&remembered, known), known)?;
+        let known = checkpoints.of(&name);
+        let opened = open_log(dir, &name, open_files, recover(&checkpoints, known), known)?;
         let dir = Arc::clone(dir);
-        logs.push((place, Found { name, dir, opened }));
+        logs.push((place, UnassignedLog { name, dir, opened }));
     }
-    let epoch = remembered.clean.and_then(|mark| mark.broker_epoch);
+    let epoch = checkpoints.clean.and_then(|mark| mark.broker_epoch);
     let epoch = epoch.map(BrokerEpoch);
     Ok(Loaded { epoch, logs })
 }
 
-fn recover(remembered: &Remembered, known: RememberedLog) -> Recover {
-    match (remembered.clean, known.recovery_point) {
+fn recover(checkpoints: &Checkpoints, known: CheckpointedOffsets) -> Recover {
+    match (checkpoints.clean, known.recovery_point) {
         (Some(_), end) => Recover::Closed(end),
         (None, Some(point)) => Recover::From(point),
         (None, None) => Recover::All,
     }
 }
 
-/// Opens a log, or begins one.
+/// Opens or creates a log.
 pub(super) fn open_log(
     dir: &LogDir,
     name: &PartitionDir,
     open_files: &Arc<OpenFiles>,
     recover: Recover,
-    known: RememberedLog,
+    known: CheckpointedOffsets,
 ) -> Result<Opened, LogError> {
     let root = dir.partitions().create(name)?;
     let files = Arc::clone(open_files);
-    // Until the metadata says more, what a topic is by default; only what is appended goes by it.
+    // Use the topic defaults until metadata arrives; they affect only appends.
     let options = LogOptions::TOPIC;
     let (log, recovery) = Log::open(root, files, options, recover, known.log_start)?;
     if let Some(cut) = recovery.cut {
@@ -290,14 +290,14 @@ pub(super) fn open_log(
     })
 }
 
-/// Sets a log aside that the metadata does not know of.
+/// Renames a log that is absent from the metadata as stray.
 pub(super) fn set_stray(dir: &LogDir, name: &PartitionDir) -> Result<(), LogError> {
     let aside = dir
         .partitions()
         .set_aside(name, SetAside::Stray, random_id())?;
     tracing::warn!(
         partition = %name.name(), dir = %dir.path().join(&aside).display(),
-        "the metadata does not know of this log; it is set aside, remove it if it is not wanted"
+        "renamed a stray log that is not in the metadata; delete it if it is not needed"
     );
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Produce.
+//! Handles Produce requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,44 +15,43 @@ use klamm_replica::{Acks, ProduceError};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::hosted::{Commitment, Hosted, Moment, Refused};
+use super::hosted::{Commitment, HostedReplica, Refused, ReplicaContext};
 use super::incoming::{self, Invalid};
 use super::records::leader_hint;
 use super::{Replicas, Shared};
 
 /// The first version in which topics have ids in place of names.
 const WITH_TOPIC_IDS: i16 = 13;
-/// The first version that says in words what is wrong.
+/// The first version with error messages.
 const WITH_MESSAGES: i16 = 8;
-/// The first version that tells who leads where another is asked (KIP-951).
+/// The first version with leader hints (KIP-951).
 const WITH_LEADERS: i16 = 10;
 
-/// What becomes of a Produce.
+/// The result of a Produce request.
 #[derive(Debug)]
 pub(crate) enum Produced {
-    /// It is answered.
-    Answer(ProduceResponse),
-    /// With acks=0 there is no answer.
-    Silence,
-    /// Where something went wrong with acks=0, the connection is closed so that the producer notices.
+    /// Send this response.
+    Response(ProduceResponse),
+    /// Send no response (acks=0).
+    NoResponse,
+    /// Close the connection, the only way to signal an error with acks=0.
     Close,
 }
 
-/// A partition's batch, written or not.
+/// The append result for one partition.
 struct Outcome {
-    /// The place of its topic in the request.
+    /// The topic's index in the request.
     topic: usize,
     answer: PartitionProduceResponse,
-    /// What is waited for.
-    waiting: Option<(Arc<Hosted>, Commitment)>,
+    /// The pending commit, with acks=all.
+    waiting: Option<(Arc<HostedReplica>, Commitment)>,
 }
 
 impl Replicas {
-    /// Writes what a producer sends, and answers when it counts as the request wants it to. Who asks
-    /// comes by `listener`, where it is told of other brokers.
+    /// Appends the batches and responds once `acks` is satisfied. Leader hints use the endpoints of
+    /// `listener`.
     ///
-    /// Everything is written when this is polled for the first time: on a connection the next Produce
-    /// begins then.
+    /// All appends happen in the first poll, after which the connection starts its next Produce.
     pub(crate) async fn produce(
         &self,
         request: ProduceRequest,
@@ -71,15 +70,15 @@ impl Replicas {
         if acks == Some(Acks::None) {
             let is_good = |outcome: &Outcome| outcome.answer.error_code == ErrorCode::NONE.0;
             return match outcomes.iter().all(is_good) {
-                true => Produced::Silence,
+                true => Produced::NoResponse,
                 false => Produced::Close,
             };
         }
         self.await_commits(&mut outcomes, deadline).await;
-        Produced::Answer(self.0.produce_response(topics, outcomes, version, listener))
+        Produced::Response(self.0.produce_response(topics, outcomes, version, listener))
     }
 
-    /// Waits until everything is committed, or time is up.
+    /// Waits until all batches are committed or the deadline passes.
     async fn await_commits(&self, outcomes: &mut [Outcome], deadline: Instant) {
         let mut late = Vec::new();
         for (place, outcome) in outcomes.iter_mut().enumerate() {
@@ -88,18 +87,19 @@ impl Replicas {
             };
             let Commitment { waiter, mut result } = commitment;
             match timeout_at(deadline, &mut result).await {
-                Ok(acked) => settle(&mut outcome.answer, acked),
+                Ok(acked) => apply_commit_result(&mut outcome.answer, acked),
                 Err(_) => late.push((place, hosted, waiter, result)),
             }
         }
         if late.is_empty() {
             return;
         }
-        // Between the deadline and this, some may have been committed after all.
+        // Some batches may have been committed since the deadline.
         let settled = self.blocking(move |shared| {
-            let moment = shared.moment();
-            let stop = |(place, hosted, waiter, mut result): (_, Arc<Hosted>, _, _)| {
-                let stopped = shared.with(&hosted, &moment, |state| Ok(state.stop_waiting(waiter)));
+            let context = shared.context();
+            let stop = |(place, hosted, waiter, mut result): (_, Arc<HostedReplica>, _, _)| {
+                let stopped =
+                    shared.with(&hosted, &context, |state| Ok(state.stop_waiting(waiter)));
                 let acked: Result<Result<(), ProduceError>, _> = match stopped {
                     Ok(true) => Err(oneshot::error::TryRecvError::Empty),
                     _ => oneshot::Receiver::try_recv(&mut result),
@@ -111,21 +111,21 @@ impl Replicas {
         for (place, acked) in settled.await {
             let answer = &mut outcomes[place].answer;
             match acked {
-                Ok(acked) => settle(answer, Ok(acked)),
+                Ok(acked) => apply_commit_result(answer, Ok(acked)),
                 Err(_) => fail(answer, ErrorCode::REQUEST_TIMED_OUT),
             }
         }
     }
 }
 
-fn settle(
+fn apply_commit_result(
     answer: &mut PartitionProduceResponse,
     acked: Result<Result<(), ProduceError>, oneshot::error::RecvError>,
 ) {
     match acked {
         Ok(Ok(())) => {}
         Ok(Err(error)) => fail(answer, error.into()),
-        // The replica is gone, and nobody knows what becomes of the batch.
+        // The replica was removed, so the batch's outcome is unknown.
         Err(_) => fail(answer, ErrorCode::NOT_LEADER_OR_FOLLOWER),
     }
 }
@@ -144,12 +144,12 @@ impl Shared {
         acks: Option<Acks>,
         version: i16,
     ) -> Vec<Outcome> {
-        let moment = self.moment();
+        let context = self.context();
         let mut outcomes = Vec::new();
         for (place, topic) in topics.into_iter().enumerate() {
             let known = match version >= WITH_TOPIC_IDS {
-                true => moment.image.topics().by_id(topic.topic_id),
-                false => moment.image.topics().by_name(&topic.name),
+                true => context.image.topics().by_id(topic.topic_id),
+                false => context.image.topics().by_name(&topic.name),
             };
             // Only coordinators may write to internal topics.
             let is_internal = known.is_some_and(|topic| is_internal_topic(topic.name()));
@@ -172,13 +172,13 @@ impl Shared {
                 };
                 let hosted = match version >= WITH_TOPIC_IDS {
                     _ if is_internal => Err(ErrorCode::INVALID_TOPIC_EXCEPTION),
-                    true => self.find(&moment.image, topic.topic_id, partition.index),
-                    false => self.find_by_name(&moment.image, &topic.name, partition.index),
+                    true => self.find(&context.image, topic.topic_id, partition.index),
+                    false => self.find_by_name(&context.image, &topic.name, partition.index),
                 };
                 match hosted {
                     Ok(hosted) => {
                         let records = partition.records;
-                        self.write_to(&hosted, records, acks, version, &moment, &mut outcome);
+                        self.write_to(&hosted, records, acks, version, &context, &mut outcome);
                     }
                     Err(error) => outcome.answer.error_code = error.0,
                 }
@@ -190,20 +190,20 @@ impl Shared {
 
     fn write_to(
         &self,
-        hosted: &Arc<Hosted>,
+        hosted: &Arc<HostedReplica>,
         records: Option<Bytes>,
         acks: Acks,
         version: i16,
-        moment: &Moment,
+        context: &ReplicaContext,
         outcome: &mut Outcome,
     ) {
-        let topic = self.with(hosted, moment, |state| Ok(Arc::clone(&state.topic)));
+        let topic = self.with(hosted, context, |state| Ok(Arc::clone(&state.topic)));
         let topic = match topic {
             Ok(topic) => topic,
             Err(error) => return outcome.answer.error_code = error.0,
         };
-        // Nobody else waits while records are looked at.
-        let batch = match incoming::check(records, &topic, version, moment.now_ms) {
+        // Validate without holding the replica lock.
+        let batch = match incoming::check(records, &topic, version, context.now_ms) {
             Ok(batch) => batch,
             Err(invalid) => return refuse(&mut outcome.answer, &invalid, version),
         };
@@ -212,8 +212,8 @@ impl Shared {
             return;
         }
         let append_time = batch.header().append_time();
-        let written = self.with(hosted, moment, |state| {
-            state.produce(batch, acks, moment, hosted)
+        let written = self.with(hosted, context, |state| {
+            state.produce(batch, acks, context, hosted)
         });
         match written {
             Ok(Ok(written)) => {
@@ -232,7 +232,7 @@ impl Shared {
                 outcome.answer.error_code = ErrorCode::from(error).0;
             }
             Ok(Err(Refused::Log(error))) => {
-                tracing::error!(partition = %hosted.name.name(), %error, "a batch is refused");
+                tracing::error!(partition = %hosted.name.name(), %error, "failed to append batch");
                 outcome.answer.error_code = ErrorCode::UNKNOWN_SERVER_ERROR.0;
             }
             Err(error) => outcome.answer.error_code = error.0,

@@ -1,13 +1,13 @@
-//! InitProducerId: ids of idempotent producers, out of blocks that the controller gives.
+//! InitProducerId: assigns producer ids from blocks that the controller allocates.
 
 use klamm_protocol::ErrorCode;
 use klamm_protocol::messages::allocate_producer_ids::AllocateProducerIdsRequest;
 use klamm_protocol::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 use tokio::sync::{Mutex, oneshot};
 
-use super::{Question, Replicas, Shared};
+use super::{ControllerRequest, Replicas, Shared};
 
-/// The ids that are left of the last block.
+/// The unused ids of the current block.
 #[derive(Debug, Default)]
 pub(super) struct ProducerIds(Mutex<Block>);
 
@@ -18,14 +18,14 @@ struct Block {
 }
 
 impl Replicas {
-    /// Gives an idempotent producer an id that no other has.
+    /// Assigns a unique id to an idempotent producer.
     pub(crate) async fn init_producer_id(
         &self,
         request: InitProducerIdRequest,
     ) -> InitProducerIdResponse {
         let given = match request.transactional_id {
             Some(id) if id.is_empty() => Err(ErrorCode::INVALID_REQUEST),
-            // Nobody coordinates transactions here, so trying again does not help.
+            // There is no transaction coordinator, so return a non-retriable error.
             Some(_) => Err(ErrorCode::UNSUPPORTED_VERSION),
             None => self.0.producer_id().await,
         };
@@ -64,10 +64,10 @@ impl Shared {
             ..AllocateProducerIdsRequest::default()
         };
         let (answer, answered) = oneshot::channel();
-        let question = Question::AllocateProducerIds(request, answer);
-        // The producer asks again, as it does while the coordinator of a transaction loads.
+        let controller_request = ControllerRequest::AllocateProducerIds(request, answer);
+        // Producers retry on this error.
         let later = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
-        let sent = self.questions.send(question).await;
+        let sent = self.controller_requests.send(controller_request).await;
         sent.map_err(|_| later)?;
         let response = answered.await.map_err(|_| later)?;
         match ErrorCode(response.error_code) {
@@ -76,7 +76,7 @@ impl Shared {
                 left: response.producer_id_len,
             }),
             error => {
-                tracing::warn!(%error, "the controller gives no ids for producers");
+                tracing::warn!(%error, "failed to allocate producer ids");
                 Err(later)
             }
         }

@@ -1,4 +1,4 @@
-//! What producers wrote last, from the files of a log.
+//! Loads and snapshots a log's producer state.
 
 use klamm_log::{Log, LogError};
 use klamm_protocol::Offset;
@@ -8,7 +8,7 @@ use klamm_replica::Producers;
 /// How many bytes are read at once.
 const READ_BYTES: usize = 1 << 20;
 
-/// Makes it of the latest snapshot that can be read, and the batches after it.
+/// Rebuilds producer state from the latest readable snapshot and the batches after it.
 pub(super) fn load(log: &Log) -> Result<Producers, LogError> {
     let mut producers = latest_snapshot(log)?;
     let mut next = producers.end();
@@ -23,7 +23,7 @@ pub(super) fn load(log: &Log) -> Result<Producers, LogError> {
             }
         }
         if next == before {
-            // Compaction has removed what was before the end.
+            // Compaction removed the remaining records.
             break;
         }
     }
@@ -40,24 +40,24 @@ fn latest_snapshot(log: &Log) -> Result<Producers, LogError> {
         match Producers::from_snapshot(&bytes, offset) {
             Ok(producers) => return Ok(producers),
             Err(error) => {
-                tracing::warn!(%offset, %error, "an older snapshot of producers has to do");
+                tracing::warn!(%offset, %error, "skipping unreadable producer snapshot");
             }
         }
     }
     Ok(Producers::new(log.start()))
 }
 
-/// Writes a snapshot of what is known. Of those between segments only this one stays.
+/// Writes a producer snapshot and deletes older ones that are not at a segment boundary.
 pub(super) fn save(log: &Log, producers: &Producers) -> Result<(), LogError> {
     let at = producers.end();
     if log.is_empty() && producers.iter().next().is_none() {
-        // A broker may have thousands of these, and each file is flushed.
+        // Skip the fsync: a broker may have thousands of such logs.
         return Ok(());
     }
     match producers.to_snapshot() {
         Ok(bytes) => log.write_producer_snapshot(at, &bytes)?,
-        // What it is made of came out of batches, so that it fits.
-        Err(error) => tracing::error!(%error, "no snapshot of producers can be written"),
+        // Unexpected, since the state came from valid batches.
+        Err(error) => tracing::error!(%error, "failed to encode producer snapshot"),
     }
     let segments: Vec<Offset> = log.segments().collect();
     log.retain_producer_snapshots(|offset| offset == at || segments.contains(&offset))?;
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn producers_are_those_of_a_snapshot_and_of_what_follows() {
+    fn state_is_rebuilt_from_the_snapshot_and_later_batches() {
         let temporary = tempfile::tempdir().unwrap();
         let mut log = log(temporary.path());
         for sequence in 0..20 {
@@ -111,9 +111,9 @@ mod tests {
         };
         let loaded = load(&log).unwrap();
         assert_eq!((last(&loaded), loaded.end()), (20, Offset(21)));
-        // A snapshot has the last batch alone, and there is one more.
+        // The snapshot holds only the last batch, and one more follows it.
         assert_eq!(loaded.producer(ProducerId(7)).unwrap().batches().len(), 2);
-        // A damaged snapshot does no harm.
+        // A corrupt snapshot is skipped.
         log.write_producer_snapshot(Offset(21), b"nonsense")
             .unwrap();
         assert_eq!(last(&load(&log).unwrap()), 20);

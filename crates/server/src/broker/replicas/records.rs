@@ -1,9 +1,9 @@
-//! What requests about records have in common.
+//! Helpers shared by Produce and Fetch.
 
 use klamm_metadata::{Image, Place};
 use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch};
 
-/// Who leads a partition, where a request came to another or knows another epoch (KIP-951).
+/// The current leader, for a request with the wrong broker or leader epoch (KIP-951).
 pub(super) fn leader_hint(
     image: &Image,
     place: Place,

@@ -1,4 +1,4 @@
-//! Brokers' replicas with real files and sockets, and a controller that is a function.
+//! Tests of the replica manager with real files and sockets and a fake controller.
 
 mod clients;
 mod cluster;

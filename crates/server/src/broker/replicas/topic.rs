@@ -1,3 +1,5 @@
+//! Resolves topic configuration from topic, dynamic broker and static settings.
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -32,7 +34,7 @@ pub(super) struct TopicSettings {
     pub(super) flush_interval: Option<Duration>,
     /// Whether `cleanup.policy` includes `delete`.
     pub(super) deletes: bool,
-    /// Whether it has `compact`: records need keys.
+    /// Whether `cleanup.policy` includes `compact`, which requires record keys.
     pub(super) compacts: bool,
     /// `max.message.bytes`: the largest batch.
     pub(super) max_batch_bytes: usize,
@@ -40,11 +42,11 @@ pub(super) struct TopicSettings {
     pub(super) max_record_bytes: usize,
     /// The largest batch after decompression. An explicit `max_record_bytes` can raise it.
     pub(super) decompress_limit: DecompressLimit,
-    /// Whether records get the time of the append (`message.timestamp.type`).
+    /// Whether `message.timestamp.type` is `LogAppendTime`.
     pub(super) append_time: bool,
     /// `message.timestamp.before.max.ms` and `message.timestamp.after.max.ms`.
     pub(super) timestamps: Timestamps,
-    /// How batches are compressed; `None` for as the producer did.
+    /// `compression.type`; `None` keeps the producer's codec.
     pub(super) codec: Option<Codec>,
 }
 
@@ -110,7 +112,7 @@ impl TopicSettings {
                 segment_ms: Some(number("segment.ms")),
                 index_interval_bytes: bounded("index.interval.bytes"),
                 index_bytes: bounded("segment.index.bytes"),
-                // Compaction, by Apache Kafka perhaps, leaves gaps.
+                // Logs compacted by Apache Kafka have offset gaps.
                 contiguous: false,
                 refuse_emptied: false,
             },
@@ -151,7 +153,7 @@ fn codec(name: &str, number: impl Fn(&str) -> i64) -> Option<Codec> {
         "zstd" => (Compression::Zstd, Some("compression.zstd.level")),
         _ => return None,
     };
-    // -1 is the codec's own level, as is none.
+    // -1 selects the codec's default level.
     let level = level.map(number).filter(|level| *level != -1);
     Some(match level.and_then(|level| i32::try_from(level).ok()) {
         Some(level) => Codec::with_level(compression, level),

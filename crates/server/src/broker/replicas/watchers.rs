@@ -1,3 +1,5 @@
+//! Wakes waiting fetches when a partition changes.
+
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
@@ -5,18 +7,18 @@ use std::time::Duration;
 use klamm_protocol::BrokerId;
 use tokio::sync::Notify;
 
-/// What a reader waits for: that something changes in one of the partitions that it looked at.
+/// A fetch session's subscription to partition changes.
 #[derive(Debug)]
 pub(super) struct Watch {
-    /// The broker that reads, where it is one that follows.
+    /// The follower's id; `None` for a consumer.
     follower: Option<BrokerId>,
-    /// When it asked last, in milliseconds since the node started.
+    /// The time of the last fetch, in milliseconds since the node started.
     asked_at_ms: AtomicU64,
-    /// The partitions that have changed, by the names that the reader gave them.
+    /// The session's keys of the changed partitions.
     changed: Mutex<Vec<u64>>,
-    /// Whether the reader is to ask anew.
+    /// Whether the waiting fetch must complete immediately.
     is_recalled: AtomicBool,
-    /// Whether it is on the list of those that may be asked to.
+    /// Whether the watch is registered for recalls.
     is_listed: AtomicBool,
     wakes: Notify,
 }
@@ -33,40 +35,40 @@ impl Watch {
         }
     }
 
-    /// The reader asks, for everything that it has named.
+    /// Records the time of a fetch, which covers every partition in the session.
     pub(super) fn asked(&self, now: Duration) {
         let now = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
         self.asked_at_ms.fetch_max(now, Ordering::Relaxed);
     }
 
-    /// What has changed since this was called last.
+    /// Takes the keys of the partitions that changed since the last call.
     pub(super) fn take_changed(&self) -> Vec<u64> {
         std::mem::take(&mut *self.changed())
     }
 
-    /// Who reads, where it is a broker that follows.
+    /// The follower's id; `None` for a consumer.
     pub(super) fn follower(&self) -> Option<BrokerId> {
         self.follower
     }
 
-    /// The reader is to ask anew, whatever it waits for.
+    /// Makes the waiting fetch complete immediately.
     pub(super) fn recall(&self) {
         self.is_recalled.store(true, Ordering::Release);
         self.wakes.notify_one();
     }
 
-    /// The reader asks anew. Says whether it did so before.
-    pub(super) fn obey(&self) -> bool {
+    /// Clears the recall for a new fetch. Returns whether the watch was already registered.
+    pub(super) fn clear_recall(&self) -> bool {
         self.is_recalled.store(false, Ordering::Release);
         self.is_listed.swap(true, Ordering::Relaxed)
     }
 
-    /// Whether the reader is to ask anew.
+    /// Whether the waiting fetch must complete immediately.
     pub(super) fn is_recalled(&self) -> bool {
         self.is_recalled.load(Ordering::Acquire)
     }
 
-    /// Waits until something changes, or has since the last look.
+    /// Waits for a change, returning immediately if one is pending.
     pub(super) async fn wait(&self) {
         self.wakes.notified().await;
     }
@@ -76,22 +78,21 @@ impl Watch {
     }
 }
 
-/// Who wants to know of the next change of a partition, and how they name it.
+/// The watches waiting for a partition's next change, each with its key for the partition.
 #[derive(Debug, Default)]
 pub(super) struct Watchers(Vec<(Weak<Watch>, u64)>);
 
 impl Watchers {
-    /// Tells `watch` of the next change, under this name.
+    /// Registers `watch` for the next change, under the key `name`.
     pub(super) fn add(&mut self, watch: &Arc<Watch>, name: u64) {
         if self.0.len() == self.0.capacity() {
-            // Those that have given up make room, so that the list is at most twice as long as
-            // those that wait.
+            // Prune dropped watches, keeping the list within twice the number of live ones.
             self.0.retain(|(watch, _)| watch.strong_count() > 0);
         }
         self.0.push((Arc::downgrade(watch), name));
     }
 
-    /// Something has changed.
+    /// Notifies and removes all watches.
     pub(super) fn wake(&mut self) {
         for (watch, name) in self.0.drain(..) {
             if let Some(watch) = watch.upgrade() {
@@ -101,8 +102,7 @@ impl Watchers {
         }
     }
 
-    /// The followers that have had no news of this partition since they looked, and when each asked
-    /// for it last.
+    /// The followers waiting for this partition to change, with their last fetch times.
     pub(super) fn followers(&self) -> impl Iterator<Item = (BrokerId, Duration)> {
         self.0.iter().filter_map(|(watch, _)| {
             let watch = watch.upgrade()?;
@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn those_that_have_given_up_make_room() {
+    fn dropped_watches_are_pruned() {
         let mut watchers = Watchers::default();
         let waits = Arc::new(Watch::new(None));
         watchers.add(&waits, 7);
@@ -129,14 +129,14 @@ mod tests {
         assert!(watchers.0.is_empty());
         assert_eq!(waits.take_changed(), [7]);
         assert!(waits.take_changed().is_empty());
-        // It was woken before it waits.
+        // A wake-up before the wait is not lost.
         let woken = std::pin::pin!(waits.wait());
         let mut context = std::task::Context::from_waker(std::task::Waker::noop());
         assert!(woken.poll(&mut context).is_ready());
     }
 
     #[test]
-    fn followers_are_known_until_there_is_news() {
+    fn followers_are_listed_until_the_partition_changes() {
         let mut watchers = Watchers::default();
         let follower = Arc::new(Watch::new(Some(BrokerId(2))));
         watchers.add(&follower, 1);

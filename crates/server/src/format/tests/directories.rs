@@ -6,7 +6,7 @@ use klamm_log::DirLock;
 use super::*;
 
 #[test]
-fn what_is_formatted_stays() {
+fn formatted_directories_are_preserved() {
     let fixture = Fixture::new();
     let node = fixture.node("");
     fixture.format(&node, &standalone()).expect("formatted");
@@ -15,7 +15,7 @@ fn what_is_formatted_stays() {
         &standalone(),
         &fixture,
         &expect![
-            "DIR/a is formatted already, for node 1 of cluster MkU3OEVBNTcwNTJENDM2Qg; --ignore-formatted passes over such directories and formats the others"
+            "DIR/a is already formatted for node 1 of cluster MkU3OEVBNTcwNTJENDM2Qg; use --ignore-formatted to skip it and format the other directories"
         ],
     );
     let before = fixture.properties("a");
@@ -41,7 +41,7 @@ fn what_is_formatted_stays() {
         &other,
         &fixture,
         &expect![
-            "DIR/a is of cluster MkU3OEVBNTcwNTJENDM2Qg, not of W2X7vRaMSHauCfKw7b_Z8Q; format with that cluster id, or give the node other directories"
+            "DIR/a belongs to cluster MkU3OEVBNTcwNTJENDM2Qg, not W2X7vRaMSHauCfKw7b_Z8Q; format with that cluster id, or use other directories"
         ],
     );
     let moved = fixture.node("node.id=2");
@@ -49,14 +49,12 @@ fn what_is_formatted_stays() {
         &moved,
         &ignoring,
         &fixture,
-        &expect![
-            "DIR/a is of node 1, not of 2; correct node.id, or give the node other directories"
-        ],
+        &expect!["DIR/a belongs to node 1, not 2; correct node.id, or use other directories"],
     );
 }
 
 #[test]
-fn nothing_is_written_where_one_directory_is_wrong() {
+fn nothing_is_written_if_any_directory_is_invalid() {
     let other_cluster = format!("version=1\ncluster.id={OTHER_CLUSTER}\nnode.id=1\n");
     let formatted = format!("version=1\ncluster.id={CLUSTER}\nnode.id=1\n");
     let wrong = [
@@ -79,7 +77,7 @@ fn nothing_is_written_where_one_directory_is_wrong() {
 }
 
 #[test]
-fn a_link_to_nowhere_is_no_directory() {
+fn dangling_symlink_is_rejected() {
     let fixture = Fixture::new();
     std::os::unix::fs::symlink("/nowhere/at/all", fixture.path("b")).expect("linked");
     let error = fixture.format(&fixture.node(""), &standalone());
@@ -88,7 +86,7 @@ fn a_link_to_nowhere_is_no_directory() {
 }
 
 #[test]
-fn a_directory_in_use_is_left_alone() {
+fn locked_directory_is_not_modified() {
     let fixture = Fixture::new();
     fs::create_dir(fixture.path("b")).expect("made");
     let lock = DirLock::acquire(&fixture.path("b")).expect("free");
@@ -102,7 +100,7 @@ fn a_directory_in_use_is_left_alone() {
 }
 
 #[test]
-fn one_directory_under_two_names_is_found_out() {
+fn aliased_directory_is_detected() {
     let fixture = Fixture::new();
     let (one, other) = (fixture.path("x"), fixture.path("y/../x"));
     let node = fixture.node(&format!("log.dirs={},{}", one.display(), other.display()));
@@ -112,7 +110,7 @@ fn one_directory_under_two_names_is_found_out() {
 }
 
 #[test]
-fn a_format_that_did_not_end_can_be_done_again() {
+fn interrupted_format_can_be_retried() {
     let fixture = Fixture::new();
     let name = "a/__cluster_metadata-0/00000000000000000000-0000000000.checkpoint";
     fixture.write(name, "half");
@@ -127,7 +125,7 @@ fn a_format_that_did_not_end_can_be_done_again() {
 }
 
 #[test]
-fn directories_are_made_with_those_above_them() {
+fn parent_directories_are_created() {
     let fixture = Fixture::new();
     let metadata = fixture.path("far/down/meta");
     let node = fixture.node(&format!("metadata.log.dir={}", metadata.display()));

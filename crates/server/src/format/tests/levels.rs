@@ -50,20 +50,20 @@ fn levels_follow_the_release() {
         3.3-IV3
         3.8-IV0
         4.4-IV2 eligible.leader.replicas.version=1 group.version=1 share.version=2 streams.version=1 transaction.version=2
-        error: kraft.version is 1, as the voters are not those of controller.quorum.voters: leave it out, or change how the voters are given
+        error: kraft.version must be 1 for a dynamic quorum; omit it, or change the quorum options
         error: group.version has no level 2; it has levels 0 to 1
         error: group.version has no level -1; it has levels 0 to 1
-        error: there is no feature foo; there are eligible.leader.replicas.version, group.version, kraft.version, metadata.version, share.version, streams.version, transaction.version
+        error: unknown feature foo; known features: eligible.leader.replicas.version, group.version, kraft.version, metadata.version, share.version, streams.version, transaction.version
         error: the level of group.version is given twice
         error: the level of metadata.version is given twice
-        error: eligible.leader.replicas.version 1 needs metadata.version 4.0-IV1 or later, and it is 3.9-IV0
-        error: metadata.version 4.5-IV0 is not for production; the latest that is is 4.4-IV2
+        error: eligible.leader.replicas.version 1 requires metadata.version 4.0-IV1 or later, not 3.9-IV0
+        error: metadata.version 4.5-IV0 is not for production; the latest production version is 4.4-IV2
         error: metadata.version has no level 99; it has levels 7 to 33
     "#]].assert_eq(&said);
 }
 
 #[test]
-fn levels_that_are_not_for_production_have_to_be_allowed() {
+fn unstable_levels_must_be_enabled() {
     let fixture = Fixture::new();
     let node = fixture.node("unstable.feature.versions.enable=true");
     let plan = Plan::new(&node, &standalone()).expect("fine");

@@ -16,11 +16,11 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::observer_thread::{MetadataSource, ObserverThread};
 use crate::broker::combined::Combined;
 use crate::broker::feed::Feed;
-use crate::broker::lifecycle::{Keeper, LifecycleError, Signals};
+use crate::broker::lifecycle::{LifecycleError, LifecycleManager, Signals};
 use crate::broker::observer::{Inputs, Observer, Outputs};
 use crate::broker::publisher::Publisher;
-use crate::broker::replicas::{LogDir, Opening, Question, Replicas};
-use crate::broker::{ApiContext, BrokerService, Controllers, Published, questions};
+use crate::broker::replicas::{ControllerRequest, LogDir, Replicas, ReplicasConfig};
+use crate::broker::{ApiContext, BrokerService, Controllers, Published, controller_requests};
 use crate::node::dirs::{LockedDir, LockedDirs};
 use crate::node::setup::{PLAINTEXT, bind, endpoints, open_store, raft_settings, static_voters};
 use crate::node::{StartError, Workers};
@@ -119,8 +119,8 @@ pub(super) async fn start(
         settings,
         locked_dirs: Arc::new(locked_dirs),
     };
-    let (questions, queued) = mpsc::channel(MAX_CONTROLLER_REQUESTS);
-    let replicas = startup.open_replicas(questions).await?;
+    let (controller_requests, queued) = mpsc::channel(MAX_CONTROLLER_REQUESTS);
+    let replicas = startup.open_replicas(controller_requests).await?;
     let feed = Feed::default();
     let MetadataSource {
         active,
@@ -131,10 +131,10 @@ pub(super) async fn start(
         Some(shared) => follow(shared, feed.clone())?,
     };
     let controllers = startup.controllers(active);
-    tokio::spawn(questions::ask(queued, controllers.clone()));
+    tokio::spawn(controller_requests::send_all(queued, controllers.clone()));
     let published = watch::Sender::new(Published::default());
     let settings = &startup.settings;
-    let lifecycle = Keeper {
+    let lifecycle = LifecycleManager {
         channel: controllers.channel(),
         signals: Arc::clone(&signals),
         published: published.subscribe(),
@@ -181,7 +181,7 @@ pub(super) async fn start(
 /// Runs the lifecycle manager on its own thread, so that heartbeats continue while a slow disk blocks
 /// the broker's runtime.
 fn spawn_lifecycle(
-    lifecycle: Keeper,
+    lifecycle: LifecycleManager,
     closing: watch::Sender<bool>,
 ) -> Result<LifecycleThread, StartError> {
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -247,11 +247,11 @@ impl Startup {
 
     async fn open_replicas(
         &self,
-        questions: mpsc::Sender<Question>,
+        controller_requests: mpsc::Sender<ControllerRequest>,
     ) -> Result<Replicas, StartError> {
         let dirs = self.log_dirs();
         let dirs = dirs.map(|locked| LogDir::open(&locked.path, locked.directory));
-        let opening = Opening {
+        let opening = ReplicasConfig {
             broker: self.settings.node.id,
             settings: self.settings.replicas.clone(),
             inter_broker_listener: self.settings.inter_broker_listener.clone(),
@@ -259,7 +259,7 @@ impl Startup {
             locked_dirs: Some(self.locked_dirs.clone()),
             unusable: self.locked_dirs.unusable.clone(),
             clock: self.clock,
-            questions,
+            controller_requests,
             connector: Arc::clone(&self.connector),
             descriptors: Descriptors::of_process().clone(),
         };

@@ -35,13 +35,13 @@ fn defaults_are_kafkas() {
 }
 
 #[test]
-fn what_a_broker_cannot_do_is_refused() {
+fn unsupported_settings_are_rejected() {
     says(
         &format!(
             "{BROKER}authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n"
         ),
         &expect![
-            "server.properties:7: authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer: this release of klamm's brokers does not check who may read and write; remove the key if everybody may"
+            "server.properties:7: authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer: klamm's brokers do not enforce ACLs; remove the key to allow all clients"
         ],
     );
     says(
@@ -52,7 +52,7 @@ fn what_a_broker_cannot_do_is_refused() {
                 "listeners=CONTROLLER://:9093,PLAINTEXT",
             ),
         &expect![
-            "server.properties:2: process.roles=broker,controller: must be broker, which is all that klamm broker runs; klamm server runs both in one process"
+            "server.properties:2: process.roles=broker,controller: must be broker for klamm broker; klamm server runs both in one process"
         ],
     );
     says(
@@ -60,20 +60,20 @@ fn what_a_broker_cannot_do_is_refused() {
             .replace("roles=broker", "roles=controller")
             .replace("listeners=PLAINTEXT", "listeners=CONTROLLER"),
         &expect![
-            "server.properties:2: process.roles=controller: must be broker, which is all that klamm broker runs; this is for klamm controller"
+            "server.properties:2: process.roles=controller: must be broker for klamm broker; use klamm controller with this file"
         ],
     );
     says(
         &format!("{BROKER}inter.broker.listener.name=INTERNAL\n"),
         &expect![
-            "server.properties:7: inter.broker.listener.name=INTERNAL: brokers are to reach each other by INTERNAL, which is not in listeners"
+            "server.properties:7: inter.broker.listener.name=INTERNAL: the inter-broker listener INTERNAL is not in listeners"
         ],
     );
     says(
         &BROKER.replace("listeners=PLAINTEXT", "listeners=CONTROLLER"),
         &expect![[r#"
-            server.properties:4: controller.listener.names=CONTROLLER: CONTROLLER is a listener of this node, which is no controller
-            server.properties: inter.broker.listener.name: brokers are to reach each other by PLAINTEXT, which is not in listeners"#]],
+            server.properties:4: controller.listener.names=CONTROLLER: CONTROLLER must not be in listeners on a broker-only node
+            server.properties: inter.broker.listener.name: the inter-broker listener PLAINTEXT is not in listeners"#]],
     );
 }
 
@@ -89,7 +89,7 @@ fn unused_and_unknown_keys_are_reported() {
 }
 
 #[test]
-fn nobody_is_told_of_what_is_not_done() {
+fn auto_topic_creation_is_reported_as_disabled() {
     for text in ["", "auto.create.topics.enable=true\n"] {
         let (settings, _) = read(&format!("{BROKER}{text}")).expect("usable");
         let told = settings.configs.properties.get("auto.create.topics.enable");
@@ -98,7 +98,7 @@ fn nobody_is_told_of_what_is_not_done() {
 }
 
 #[test]
-fn what_topics_inherit_is_checked() {
+fn topic_defaults_are_validated() {
     let text = format!("{BROKER}log.retention.bytes=lots\nlog.segment.bytes=1\n");
     let error = read(&text).expect_err("it is refused").to_string();
     assert!(error.contains("log.retention.bytes=lots"), "{error}");

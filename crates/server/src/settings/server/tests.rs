@@ -29,7 +29,7 @@ fn says(text: &str, expected: &Expect) {
 }
 
 #[test]
-fn roles_say_what_a_file_is_for() {
+fn roles_select_the_settings() {
     let roles = |text: &str| match read(text).expect("usable").0 {
         ServerSettings::Controller(_) => "controller",
         ServerSettings::Broker(_) => "broker",
@@ -76,7 +76,7 @@ fn both_roles_have_one_file() {
 }
 
 #[test]
-fn without_roles_nothing_is_run() {
+fn roles_are_required() {
     let without = COMBINED.replace("process.roles=broker,controller\n", "");
     says(
         &without,
@@ -87,7 +87,7 @@ fn without_roles_nothing_is_run() {
     says(
         &COMBINED.replace("broker,controller", "broker,cotroller"),
         &expect![[r#"
-            server.properties:2: process.roles=broker,cotroller: "cotroller" is no role; roles are broker and controller
+            server.properties:2: process.roles=broker,cotroller: unknown role "cotroller"; roles are broker and controller
         "#]],
     );
 }
@@ -97,26 +97,26 @@ fn each_role_needs_a_listener_of_its_own() {
     says(
         &COMBINED.replace("names=CONTROLLER", "names=INTERNAL"),
         &expect![[r#"
-            server.properties:3: listeners=PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093: listener.security.protocol.map does not say how CONTROLLER is secured
-            server.properties:4: controller.listener.names=INTERNAL: none of them is in listeners, and a controller needs one that is
+            server.properties:3: listeners=PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093: listener.security.protocol.map has no entry for CONTROLLER
+            server.properties:4: controller.listener.names=INTERNAL: a controller must have at least one of these in listeners
         "#]],
     );
     says(
         &COMBINED.replace("names=CONTROLLER", "names=CONTROLLER,PLAINTEXT"),
         &expect![[r#"
-            server.properties:3: listeners=PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093: all of them are in controller.listener.names, and a broker needs one that is not
+            server.properties:3: listeners=PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093: a broker must have a listener that is not in controller.listener.names
         "#]],
     );
     says(
         &COMBINED.replace("PLAINTEXT://localhost:9092,", ""),
         &expect![[r#"
-            server.properties:3: listeners=CONTROLLER://localhost:9093: all of them are in controller.listener.names, and a broker needs one that is not
+            server.properties:3: listeners=CONTROLLER://localhost:9093: a broker must have a listener that is not in controller.listener.names
         "#]],
     );
     says(
         &format!("{COMBINED}inter.broker.listener.name=CONTROLLER\n"),
         &expect![[r#"
-            server.properties:7: inter.broker.listener.name=CONTROLLER: brokers are to reach each other by CONTROLLER, which is for controllers (controller.listener.names)
+            server.properties:7: inter.broker.listener.name=CONTROLLER: the inter-broker listener CONTROLLER is for controllers (controller.listener.names)
         "#]],
     );
     says(
@@ -124,22 +124,22 @@ fn each_role_needs_a_listener_of_its_own() {
             "{COMBINED}listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:SSL\n"
         ),
         &expect![[r#"
-            server.properties:7: listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:SSL: CONTROLLER is SSL, and this release of klamm listens as PLAINTEXT only
-            server.properties:7: listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:SSL: PLAINTEXT is SASL_PLAINTEXT, and this release of klamm listens as PLAINTEXT only
+            server.properties:7: listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:SSL: CONTROLLER is SSL, but klamm supports only PLAINTEXT listeners
+            server.properties:7: listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:SSL: PLAINTEXT is SASL_PLAINTEXT, but klamm supports only PLAINTEXT listeners
         "#]],
     );
 }
 
 #[test]
-fn what_either_role_cannot_do_is_refused() {
+fn settings_unsupported_by_either_role_are_rejected() {
     says(
         &format!(
             "{COMBINED}authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
              controller.quorum.auto.join.enable=true\nklamm.http.listener=9101\n"
         ),
         &expect![[r#"
-            server.properties:7: authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer: this release of klamm's brokers does not check who may read and write; remove the key if everybody may
-            server.properties:8: controller.quorum.auto.join.enable=true: klamm's controllers do not join a quorum by themselves yet; must be false
+            server.properties:7: authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer: klamm's brokers do not enforce ACLs; remove the key to allow all clients
+            server.properties:8: controller.quorum.auto.join.enable=true: must be false: klamm's controllers do not support auto-join
             server.properties:9: klamm.http.listener=9101: "9101" is not a server address: the port is missing; write host:port, such as localhost:9092 or [::1]:9092; give HOST:PORT, such as 127.0.0.1:9101
         "#]],
     );

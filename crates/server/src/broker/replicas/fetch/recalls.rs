@@ -1,5 +1,5 @@
-//! Followers that wait for records are to ask anew when this broker begins to lead what they follow:
-//! what they ask for next has the new partitions in it.
+//! Completes ("recalls") a follower's waiting Fetch when this broker becomes leader of another of
+//! its partitions, so that its next Fetch includes that partition.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -11,40 +11,40 @@ use tokio::time::Instant;
 
 use super::super::watchers::Watch;
 
-/// The least that a follower waits which may not know yet what it is to ask for.
-const SHORTEST: Duration = Duration::from_millis(5);
+/// The minimum fetch wait after a recall.
+const MIN_WAIT: Duration = Duration::from_millis(5);
 
-/// The followers that wait, and when there was more for them to ask for.
+/// The waiting follower fetches, and the time of each follower's last recall.
 #[derive(Debug, Default)]
 pub(crate) struct Recalls(Mutex<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// When there was more last, for each follower.
+    /// When each follower was last recalled.
     at: HashMap<BrokerId, Instant>,
     waiting: Vec<Weak<Watch>>,
 }
 
 impl Recalls {
-    /// A follower asks, and may wait. Says how long it does at most: a follower that has heard of the
-    /// metadata later than this broker did asks once more without what is new. It waits no longer
-    /// than that has been new, so that it is late by no more than twice its own delay, and asks a few
-    /// times and not forever if it never asks for what is new.
+    /// Registers a follower's fetch and returns a cap on its wait. A follower with lagging metadata
+    /// fetches again without the new partition, so the cap is the time since the recall. That
+    /// bounds its delay to twice its metadata lag, and backs off exponentially if it never adds the
+    /// partition.
     pub(super) fn begin(&self, watch: &Arc<Watch>, now: Instant) -> Option<Duration> {
         let follower = watch.follower()?;
         let mut inner = self.inner();
-        if !watch.obey() {
+        if !watch.clear_recall() {
             if inner.waiting.len() == inner.waiting.capacity() {
-                // Those that are gone make room.
+                // Prune dropped watches.
                 inner.waiting.retain(|known| known.strong_count() > 0);
             }
             inner.waiting.push(Arc::downgrade(watch));
         }
         let at = inner.at.get(&follower)?;
-        Some(now.saturating_duration_since(*at).max(SHORTEST))
+        Some(now.saturating_duration_since(*at).max(MIN_WAIT))
     }
 
-    /// There is more for these followers to ask for.
+    /// Completes the waiting fetches of these followers.
     pub(in super::super) fn recall(&self, followers: &BTreeSet<BrokerId>, now: Instant) {
         if followers.is_empty() {
             return;
@@ -63,7 +63,7 @@ impl Recalls {
     }
 }
 
-/// The brokers that have something to fetch from this one which they had not before.
+/// Returns the followers that have a new partition to fetch from this broker.
 pub(in super::super) fn newly_led(
     leader: BrokerId,
     before: &Image,
@@ -98,7 +98,7 @@ mod tests {
     const ME: BrokerId = BrokerId(2);
 
     #[test]
-    fn waits_grow_with_the_time_since_there_was_more() {
+    fn wait_grows_with_the_time_since_the_recall() {
         let recalls = Recalls::default();
         let begun = Instant::now();
         let watch = Arc::new(Watch::new(Some(ME)));
@@ -107,7 +107,7 @@ mod tests {
         assert!(!watch.is_recalled());
         recalls.recall(&BTreeSet::from([ME]), begun);
         assert!(watch.is_recalled());
-        // All waits of one that never hears of it, while it waits half a second as a rule.
+        // A follower with a 500 ms maximum wait that never learns of the election.
         let mut at = begun;
         let mut waits = Vec::new();
         loop {
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn consumers_wait_on() {
+    fn consumers_are_not_recalled() {
         let recalls = Recalls::default();
         let watch = Arc::new(Watch::new(None));
         assert_eq!(recalls.begin(&watch, Instant::now()), None);
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn those_that_are_gone_make_room() {
+    fn dropped_watches_are_pruned() {
         let recalls = Recalls::default();
         let watch = Arc::new(Watch::new(Some(ME)));
         for _ in 0..100 {

@@ -1,5 +1,4 @@
-//! What a reader asks for, and what of it is to be looked at: a partition of which everything was
-//! told is left alone until it changes.
+//! The leader's state for one fetch session. Up-to-date partitions are skipped until they change.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -9,44 +8,44 @@ use klamm_protocol::{BrokerId, SmallString, Uuid};
 
 use super::super::watchers::Watch;
 
-/// How a request names a topic.
+/// A topic name or id, depending on the request version.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum TopicKey {
     Name(SmallString),
     Id(Uuid),
 }
 
-/// The session's name for a partition. It is never given to another.
+/// A partition's identifier within a session. Never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Slot(u64);
 
-/// A partition that is asked for.
+/// A partition in the session.
 #[derive(Clone, Debug)]
-pub(super) struct Wanted {
+pub(super) struct SessionPartition {
     pub(super) topic: TopicKey,
     pub(super) asked: FetchPartition,
-    /// What was told of it last.
-    pub(super) told: Option<Told>,
-    /// Whether the watch is told of its next change.
+    /// The offsets last reported to the reader.
+    pub(super) reported: Option<ReportedOffsets>,
+    /// Whether the watch is registered for the partition's next change.
     pub(super) is_watched: bool,
     turn: u64,
 }
 
-/// What answers leave out if it is the same.
+/// The offsets that an incremental response reports only when they change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Told {
+pub(super) struct ReportedOffsets {
     pub(super) high_watermark: i64,
     pub(super) log_start: i64,
 }
 
-/// What a reader asks for.
+/// The partitions and fetch positions of one reader.
 #[derive(Debug)]
 pub(super) struct Session {
-    /// The epoch that comes next.
+    /// The next expected session epoch.
     pub(super) epoch: i32,
-    wanted: HashMap<Slot, Wanted>,
+    wanted: HashMap<Slot, SessionPartition>,
     slots: HashMap<(TopicKey, i32), Slot>,
-    /// What is to be looked at, in the order in which partitions get their turn.
+    /// The partitions to scan, in round-robin order.
     due: BTreeMap<u64, Slot>,
     next: u64,
     watch: Arc<Watch>,
@@ -65,7 +64,8 @@ impl Session {
         }
     }
 
-    /// Takes over what a request says. What it names is looked at.
+    /// Applies a request's added, updated and forgotten partitions, and marks the former for
+    /// scanning.
     pub(super) fn take(&mut self, request: &FetchRequest, uses_ids: bool) {
         let key = |name: &SmallString, id: Uuid| match uses_ids {
             true => TopicKey::Id(id),
@@ -106,42 +106,42 @@ impl Session {
         let slot = Slot(number);
         self.slots.insert(key, slot);
         self.due.insert(number, slot);
-        let wanted = Wanted {
+        let wanted = SessionPartition {
             topic: topic.clone(),
             asked: asked.clone(),
-            told: None,
+            reported: None,
             is_watched: false,
             turn: number,
         };
         self.wanted.insert(slot, wanted);
     }
 
-    /// A number that no slot and no turn has.
+    /// Allocates a unique number for a slot or round-robin position.
     fn number(&mut self) -> u64 {
         self.next += 1;
         self.next
     }
 
-    /// Whether nothing is asked for.
+    /// Whether the session has no partitions.
     pub(super) fn is_empty(&self) -> bool {
         self.wanted.is_empty()
     }
 
-    /// What wakes the reader.
+    /// The watch that wakes a waiting fetch.
     pub(super) fn watch(&self) -> &Arc<Watch> {
         &self.watch
     }
 
-    /// The name under which the watch is told of a partition.
+    /// The key under which the watch reports a partition's changes.
     pub(super) fn watch_name(slot: Slot) -> u64 {
         slot.0
     }
 
-    /// What is to be looked at, in its order; what has changed is, too.
+    /// Returns the partitions to scan in order, including those that have changed.
     pub(super) fn due(&mut self) -> Vec<Slot> {
         for name in self.watch.take_changed() {
             let slot = Slot(name);
-            // It may be forgotten meanwhile.
+            // The partition may have left the session.
             if let Some(wanted) = self.wanted.get_mut(&slot) {
                 wanted.is_watched = false;
                 self.due.insert(wanted.turn, slot);
@@ -150,19 +150,19 @@ impl Session {
         self.due.values().copied().collect()
     }
 
-    /// A partition, if it is asked for still.
-    pub(super) fn at(&mut self, slot: Slot) -> Option<&mut Wanted> {
+    /// Returns a partition if it is still in the session.
+    pub(super) fn at(&mut self, slot: Slot) -> Option<&mut SessionPartition> {
         self.wanted.get_mut(&slot)
     }
 
-    /// There is nothing to tell of a partition that was not told: it is left alone until it changes.
-    pub(super) fn settle(&mut self, slot: Slot) {
+    /// Marks a partition up to date, so that it is skipped until it changes.
+    pub(super) fn mark_up_to_date(&mut self, slot: Slot) {
         if let Some(wanted) = self.wanted.get(&slot) {
             self.due.remove(&wanted.turn);
         }
     }
 
-    /// Who has got records waits until the others had theirs.
+    /// Moves a partition that returned records to the end of the order, for fairness.
     pub(super) fn put_last(&mut self, slot: Slot) {
         let last = self.number();
         if let Some(wanted) = self.wanted.get_mut(&slot) {
@@ -209,8 +209,8 @@ mod tests {
             .collect()
     }
 
-    /// A look that finds nothing new: the partitions are watched from then on.
-    fn settle(session: &mut Session, watchers: &mut [Watchers]) {
+    /// Simulates a scan that finds nothing new and starts watching the partitions.
+    fn mark_up_to_date(session: &mut Session, watchers: &mut [Watchers]) {
         let watch = Arc::clone(session.watch());
         for slot in session.due() {
             let wanted = session.at(slot).unwrap();
@@ -219,43 +219,43 @@ mod tests {
                 watchers.add(&watch, Session::watch_name(slot));
                 wanted.is_watched = true;
             }
-            session.settle(slot);
+            session.mark_up_to_date(slot);
         }
     }
 
     #[test]
-    fn what_has_not_changed_is_left_alone() {
+    fn unchanged_partitions_are_skipped() {
         let mut watchers: [Watchers; 4] = Default::default();
         let mut session = Session::new(None);
         session.take(&request(&[0, 1, 2, 3], &[]), true);
         assert_eq!(due(&mut session), [0, 1, 2, 3]);
-        settle(&mut session, &mut watchers);
+        mark_up_to_date(&mut session, &mut watchers);
         session.take(&request(&[], &[]), true);
         assert!(due(&mut session).is_empty() && !session.is_empty());
         watchers[2].wake();
         watchers[1].wake();
         assert_eq!(due(&mut session), [1, 2]);
-        // They stay so until they are settled.
+        // They remain due until marked up to date.
         assert_eq!(due(&mut session), [1, 2]);
-        settle(&mut session, &mut watchers);
+        mark_up_to_date(&mut session, &mut watchers);
         watchers[2].wake();
         session.take(&request(&[3], &[2]), true);
         assert_eq!(due(&mut session), [3]);
-        settle(&mut session, &mut watchers);
-        // One that comes back is another.
+        mark_up_to_date(&mut session, &mut watchers);
+        // A re-added partition gets a new slot.
         session.take(&request(&[2], &[]), true);
         assert_eq!(due(&mut session), [2]);
     }
 
     #[test]
-    fn a_partition_that_had_its_turn_is_told_of_as_before() {
+    fn reordered_partition_is_still_watched() {
         let mut watchers: [Watchers; 3] = Default::default();
         let mut session = Session::new(None);
         session.take(&request(&[0, 1, 2], &[]), true);
         let first = session.due()[0];
         session.put_last(first);
         assert_eq!(due(&mut session), [1, 2, 0]);
-        settle(&mut session, &mut watchers);
+        mark_up_to_date(&mut session, &mut watchers);
         watchers[0].wake();
         assert_eq!(due(&mut session), [0]);
         session.take(&request(&[], &[0, 1, 2]), true);

@@ -1,5 +1,4 @@
-//! Fetch sessions: what a reader asks for is remembered, so that requests say what is new and answers
-//! what has changed (KIP-227).
+//! The fetch session cache, which lets requests and responses carry only changes (KIP-227).
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -10,16 +9,16 @@ use klamm_protocol::{BrokerId, ErrorCode};
 
 use super::session::Session;
 
-/// A session that was used so recently makes no room for another, unless that is a follower's.
+/// A session used more recently than this can be evicted only for a follower.
 const MIN_IDLE: Duration = Duration::from_secs(120);
 
-/// What a request is about.
+/// The session that a request resolved to.
 #[derive(Clone, Debug)]
-pub(super) struct Begun {
-    /// The session's id; 0 where there is none.
+pub(super) struct ResolvedSession {
+    /// The session id, or 0 for a sessionless fetch.
     pub(super) id: i32,
     pub(super) session: Arc<Mutex<Session>>,
-    /// Whether the answer leaves out what has not changed.
+    /// Whether the response omits unchanged partitions.
     pub(super) is_incremental: bool,
 }
 
@@ -39,7 +38,7 @@ struct Entry {
 }
 
 impl Sessions {
-    /// Room for so many sessions.
+    /// Creates a cache for `max` sessions.
     pub(crate) fn new(max: usize) -> Self {
         Self {
             max,
@@ -47,7 +46,7 @@ impl Sessions {
         }
     }
 
-    /// Finds what a request is about. `new_id` is a number by chance, for a session that begins.
+    /// Creates, resumes or closes the request's session. `new_id` generates random session ids.
     pub(super) fn begin(
         &mut self,
         request: &FetchRequest,
@@ -55,7 +54,7 @@ impl Sessions {
         follower: Option<BrokerId>,
         now: Duration,
         new_id: impl FnMut() -> i32,
-    ) -> Result<Begun, ErrorCode> {
+    ) -> Result<ResolvedSession, ErrorCode> {
         const FINAL: i32 = -1;
         const INITIAL: i32 = 0;
         let id = request.session_id;
@@ -79,23 +78,23 @@ impl Sessions {
                     };
                     self.by_id.insert(id, entry);
                 }
-                Ok(Begun {
+                Ok(ResolvedSession {
                     id,
                     session,
                     is_incremental: false,
                 })
             }
-            epoch => self.go_on(request, epoch, uses_ids, now),
+            epoch => self.resume(request, epoch, uses_ids, now),
         }
     }
 
-    fn go_on(
+    fn resume(
         &mut self,
         request: &FetchRequest,
         epoch: i32,
         uses_ids: bool,
         now: Duration,
-    ) -> Result<Begun, ErrorCode> {
+    ) -> Result<ResolvedSession, ErrorCode> {
         let id = request.session_id;
         let entry = self.by_id.get_mut(&id);
         let entry = entry.ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
@@ -108,7 +107,7 @@ impl Sessions {
         if held.epoch != epoch {
             return Err(ErrorCode::INVALID_FETCH_SESSION_EPOCH);
         }
-        // After the largest comes 1: 0 begins a session.
+        // The epoch wraps to 1, because 0 creates a session.
         held.epoch = epoch.checked_add(1).unwrap_or(1);
         held.take(request, uses_ids);
         let is_empty = held.is_empty();
@@ -116,14 +115,15 @@ impl Sessions {
         if is_empty {
             self.by_id.remove(&id);
         }
-        Ok(Begun {
+        Ok(ResolvedSession {
             id: if is_empty { 0 } else { id },
             session,
             is_incremental: true,
         })
     }
 
-    /// Whether there is room for another, by the end of one that is idle or less important perhaps.
+    /// Evicts an idle or lower-priority session if the cache is full. Returns whether a slot is
+    /// free.
     fn make_room(&mut self, is_follower: bool, now: Duration) -> bool {
         if self.by_id.len() < self.max {
             return true;
@@ -179,7 +179,10 @@ mod tests {
         }
     }
 
-    fn begin(sessions: &mut Sessions, request: &FetchRequest) -> Result<Begun, ErrorCode> {
+    fn begin(
+        sessions: &mut Sessions,
+        request: &FetchRequest,
+    ) -> Result<ResolvedSession, ErrorCode> {
         let mut last = 4;
         sessions.begin(request, true, None, NOW, || {
             last += 1;
@@ -187,7 +190,7 @@ mod tests {
         })
     }
 
-    fn wanted(begun: &Begun) -> Vec<(i32, i64)> {
+    fn wanted(begun: &ResolvedSession) -> Vec<(i32, i64)> {
         let mut session = begun.session.lock().unwrap();
         let due = session.due().into_iter();
         let offset = |slot| {
@@ -198,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_goes_on_from_what_it_knows() {
+    fn incremental_request_resumes_the_session() {
         let mut sessions = Sessions::new(10);
         let begun = begin(
             &mut sessions,
@@ -225,7 +228,7 @@ mod tests {
         assert_eq!(refused(&mut sessions, 6, 1), gone);
         let names = sessions.begin(&request(5, 3, &[], &[]), false, None, NOW, || 1);
         assert_eq!(names.unwrap_err(), ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR);
-        // One without partitions ends.
+        // A session without partitions is closed.
         let begun = begin(&mut sessions, &request(5, 3, &[], &[1, 2])).unwrap();
         assert_eq!(begun.id, 0);
         assert_eq!(refused(&mut sessions, 5, 4), gone);
@@ -237,7 +240,7 @@ mod tests {
         let begun = begin(&mut sessions, &request(0, -1, &[(0, 1)], &[])).unwrap();
         assert_eq!((begun.id, wanted(&begun)), (0, vec![(0, 1)]));
         let begun = begin(&mut sessions, &request(0, 0, &[(0, 1)], &[])).unwrap();
-        // It ends the one that there is.
+        // Epoch -1 closes the existing session.
         let last = begin(&mut sessions, &request(begun.id, -1, &[(0, 1)], &[])).unwrap();
         assert_eq!(last.id, 0);
         assert!(begin(&mut sessions, &request(begun.id, 1, &[], &[])).is_err());

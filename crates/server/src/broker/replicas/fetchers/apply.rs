@@ -1,4 +1,4 @@
-//! What a leader's answers do to the replicas.
+//! Applies a leader's Fetch responses to the follower replicas.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,34 +11,34 @@ use klamm_replica::{Fetch, FetchAnswer, Fetched, FetchedError, LeaderOffsets};
 use tokio::time::Instant;
 
 use super::super::Shared;
-use super::super::hosted::{Hosted, Moment};
+use super::super::hosted::{HostedReplica, ReplicaContext};
 use super::link::{FetchError, Link};
 use super::{Fetcher, Revised};
 
-/// A partition that was asked for, and what for.
+/// A partition and its requested fetch position.
 #[derive(Clone, Debug)]
-pub(super) struct Asked {
-    pub(super) hosted: Arc<Hosted>,
+pub(super) struct Requested {
+    pub(super) hosted: Arc<HostedReplica>,
     pub(super) fetch: Fetch,
 }
 
-/// What has changed of what is asked.
+/// Changes to the set of fetch positions.
 #[derive(Debug, Default)]
-pub(super) struct News {
-    /// The partitions for which another thing is asked, or nothing any more.
+pub(super) struct PositionChanges {
+    /// Partitions whose position changed or that were removed.
     pub(super) places: Vec<Place>,
-    /// When a partition that is left alone is due.
+    /// The next backoff deadline.
     pub(super) due: Option<Instant>,
 }
 
-impl Asked {
+impl Requested {
     /// Whether both are about the same replica in the same leader epoch.
     pub(super) fn is_like(&self, other: &Self) -> bool {
         let epochs = (self.fetch.leader_epoch, other.fetch.leader_epoch);
         epochs.0 == epochs.1 && Arc::ptr_eq(&self.hosted, &other.hosted)
     }
 
-    /// As the request has it.
+    /// Converts to the Fetch request's representation.
     pub(super) fn to_wire(&self, max_bytes: i32) -> FetchPartition {
         let Fetch {
             leader_epoch,
@@ -60,64 +60,67 @@ impl Asked {
 }
 
 impl Fetcher {
-    /// Brings `asked`, what all partitions want, up to date.
-    pub(super) fn refresh(&self, shared: &Shared, asked: &mut BTreeMap<Place, Asked>) -> News {
-        let (news, due) = self.following().take_news(Instant::now());
-        let moment = shared.moment();
-        let mut places = Vec::with_capacity(news.len());
-        for Revised { place, hosted, .. } in news {
-            let fetch = hosted.and_then(|hosted| self.wish(shared, &moment, hosted));
+    /// Updates the fetch positions of the changed partitions.
+    pub(super) fn refresh(
+        &self,
+        shared: &Shared,
+        requested: &mut BTreeMap<Place, Requested>,
+    ) -> PositionChanges {
+        let (dirty, due) = self.following().take_dirty(Instant::now());
+        let context = shared.context();
+        let mut places = Vec::with_capacity(dirty.len());
+        for Revised { place, hosted, .. } in dirty {
+            let fetch = hosted.and_then(|hosted| self.position(shared, &context, hosted));
             match fetch {
-                Some(fetch) => asked.insert(place, fetch),
-                None => asked.remove(&place),
+                Some(fetch) => requested.insert(place, fetch),
+                None => requested.remove(&place),
             };
             places.push(place);
         }
-        News { places, due }
+        PositionChanges { places, due }
     }
 
-    /// What is to be asked of this leader for a replica, if anything is.
-    pub(super) fn wish(
+    /// Returns the replica's next fetch from this leader, if any.
+    pub(super) fn position(
         &self,
         shared: &Shared,
-        moment: &Moment,
-        hosted: Arc<Hosted>,
-    ) -> Option<Asked> {
-        let fetch = shared.with(&hosted, moment, |state| Ok(state.replica.next_fetch()));
+        context: &ReplicaContext,
+        hosted: Arc<HostedReplica>,
+    ) -> Option<Requested> {
+        let fetch = shared.with(&hosted, context, |state| Ok(state.replica.next_fetch()));
         let fetch = fetch.ok()??;
-        (fetch.leader == self.leader).then_some(Asked { hosted, fetch })
+        (fetch.leader == self.leader).then_some(Requested { hosted, fetch })
     }
 
-    /// Takes an answer, and asks for the ends of the leader's log where that does not go with the
-    /// replica's.
+    /// Applies a response, then lists the leader's offsets for partitions that were out of range.
     pub(super) async fn take(
         &self,
         shared: &Shared,
         link: &Link,
-        asked: &BTreeMap<Place, Asked>,
+        requested: &BTreeMap<Place, Requested>,
         response: FetchResponse,
     ) -> Result<(), FetchError> {
-        let mut unasked = Unasked {
+        let mut pending_offsets = PendingOffsets {
             fetcher: self,
             shared,
-            asked: self.apply(shared, asked, response),
+            requested: self.apply(shared, requested, response),
         };
-        while let Some(asked) = unasked.asked.last() {
-            let offsets = link.ends(shared, asked).await?;
-            self.offsets(shared, asked, offsets);
-            unasked.asked.pop();
+        while let Some(requested) = pending_offsets.requested.last() {
+            let offsets = link.ends(shared, requested).await?;
+            self.offsets(shared, requested, offsets);
+            pending_offsets.requested.pop();
         }
         Ok(())
     }
 
-    /// Takes an answer: those whose offsets the leader has to be asked for.
+    /// Applies a response and returns the partitions that need the leader's offsets.
     fn apply(
         &self,
         shared: &Shared,
-        asked: &BTreeMap<Place, Asked>,
+        requested: &BTreeMap<Place, Requested>,
         response: FetchResponse,
-    ) -> Vec<Asked> {
-        let moment = shared.moment();
+    ) -> Vec<Requested> {
+        let context = shared.context();
         let mut out_of_range = Vec::new();
         for topic in response.responses {
             for partition in topic.partitions {
@@ -125,27 +128,27 @@ impl Fetcher {
                     topic: topic.topic_id,
                     index: PartitionIndex(partition.partition_index),
                 };
-                let Some(asked) = asked.get(&place) else {
+                let Some(requested) = requested.get(&place) else {
                     continue;
                 };
-                match self.take_one(shared, &moment, asked, partition) {
-                    Taken::Good => self.succeeded(place),
-                    Taken::AskOffsets => out_of_range.push(asked.clone()),
-                    Taken::Later => self.failed(place, shared.settings.fetch.backoff),
+                match self.apply_partition(shared, &context, requested, partition) {
+                    ApplyOutcome::Good => self.succeeded(place),
+                    ApplyOutcome::AskOffsets => out_of_range.push(requested.clone()),
+                    ApplyOutcome::Later => self.failed(place, shared.settings.fetch.backoff),
                 }
             }
         }
         out_of_range
     }
 
-    fn take_one(
+    fn apply_partition(
         &self,
         shared: &Shared,
-        moment: &Moment,
-        asked: &Asked,
+        context: &ReplicaContext,
+        requested: &Requested,
         answer: PartitionData,
-    ) -> Taken {
-        let Asked { hosted, fetch } = asked;
+    ) -> ApplyOutcome {
+        let Requested { hosted, fetch } = requested;
         let answer = FetchAnswer {
             error: ErrorCode(answer.error_code),
             diverging: (answer.diverging_epoch.epoch >= 0).then_some(EpochEnd {
@@ -156,16 +159,16 @@ impl Fetcher {
             log_start: Offset(answer.log_start_offset),
             records: answer.records.unwrap_or_default(),
         };
-        let taken = shared.with(hosted, moment, |state| {
+        let taken = shared.with(hosted, context, |state| {
             let fetched = match state.replica.fetched(fetch, answer) {
                 Ok(fetched) => fetched,
-                Err(error) => return Ok(Err(Trouble::Records(error))),
+                Err(error) => return Ok(Err(ApplyError::Records(error))),
             };
-            state.carry_out(moment, hosted)?;
+            state.drain_outputs(context, hosted)?;
             match fetched {
-                Fetched::Append(replication) => match state.replicate(replication, moment)? {
+                Fetched::Append(replication) => match state.replicate(replication, context)? {
                     Ok(()) => Ok(Ok(Fetched::NoRecords)),
-                    Err(error) => Ok(Err(Trouble::Log(error))),
+                    Err(error) => Ok(Err(ApplyError::Log(error))),
                 },
                 other => Ok(Ok(other)),
             }
@@ -173,13 +176,13 @@ impl Fetcher {
         let name = hosted.name.name();
         let leader = self.leader;
         match taken {
-            // It is offline or gone, which has been told.
-            Err(_) => Taken::Later,
+            // The replica is offline or removed; that is logged elsewhere.
+            Err(_) => ApplyOutcome::Later,
             Ok(Ok(Fetched::Retry(error))) => {
-                tracing::debug!(partition = %name, %leader, %error, "fetching again");
-                Taken::Later
+                tracing::debug!(partition = %name, %leader, %error, "retrying fetch");
+                ApplyOutcome::Later
             }
-            Ok(Ok(Fetched::AskOffsets)) => Taken::AskOffsets,
+            Ok(Ok(Fetched::AskOffsets)) => ApplyOutcome::AskOffsets,
             Ok(Ok(Fetched::Cut {
                 below_high_watermark: true,
             })) => {
@@ -188,34 +191,39 @@ impl Fetcher {
                     "truncated below the high watermark: an unclean leader election lost \
                      committed records"
                 );
-                Taken::Good
+                ApplyOutcome::Good
             }
-            Ok(Ok(_)) => Taken::Good,
-            Ok(Err(Trouble::Records(error))) => {
+            Ok(Ok(_)) => ApplyOutcome::Good,
+            Ok(Err(ApplyError::Records(error))) => {
                 tracing::error!(partition = %name, %leader, %error, "rejected the leader's fetch response");
-                Taken::Later
+                ApplyOutcome::Later
             }
-            Ok(Err(Trouble::Log(error))) => {
+            Ok(Err(ApplyError::Log(error))) => {
                 tracing::error!(partition = %name, %leader, %error, "failed to append fetched records");
-                Taken::Later
+                ApplyOutcome::Later
             }
         }
     }
 
-    /// Where the leader's log begins and ends, or why it does not say.
-    fn offsets(&self, shared: &Shared, asked: &Asked, offsets: Result<LeaderOffsets, ErrorCode>) {
-        let moment = shared.moment();
-        let place = asked.hosted.place;
-        // What cannot be used has been told.
-        let _ = shared.with(&asked.hosted, &moment, |state| {
-            state.replica.leader_offsets(&asked.fetch, offsets);
+    /// Passes the leader's log start and end offsets, or the lookup error, to the replica.
+    fn offsets(
+        &self,
+        shared: &Shared,
+        requested: &Requested,
+        offsets: Result<LeaderOffsets, ErrorCode>,
+    ) {
+        let context = shared.context();
+        let place = requested.hosted.place;
+        // `with` logs disk errors.
+        let _ = shared.with(&requested.hosted, &context, |state| {
+            state.replica.leader_offsets(&requested.fetch, offsets);
             Ok(())
         });
         match offsets {
             Ok(LeaderOffsets { start, end }) => {
-                let name = asked.hosted.name.name();
+                let name = requested.hosted.name.name();
                 tracing::warn!(
-                    partition = %name, offset = %asked.fetch.offset, %start, %end,
+                    partition = %name, offset = %requested.fetch.offset, %start, %end,
                     "fetch offset is out of range on the leader"
                 );
                 self.succeeded(place);
@@ -225,32 +233,32 @@ impl Fetcher {
     }
 }
 
-/// Those whose offsets the leader has yet to be asked for. Where it cannot be they fetch again, for
-/// until then they do not.
-struct Unasked<'a> {
+/// Partitions waiting for the leader's offsets. They do not fetch meanwhile, so dropping this guard
+/// fails their lookups and lets them resume.
+struct PendingOffsets<'a> {
     fetcher: &'a Fetcher,
     shared: &'a Shared,
-    asked: Vec<Asked>,
+    requested: Vec<Requested>,
 }
 
-impl Drop for Unasked<'_> {
+impl Drop for PendingOffsets<'_> {
     fn drop(&mut self) {
-        for asked in &self.asked {
+        for requested in &self.requested {
             let unknown = Err(ErrorCode::NETWORK_EXCEPTION);
-            self.fetcher.offsets(self.shared, asked, unknown);
+            self.fetcher.offsets(self.shared, requested, unknown);
         }
     }
 }
 
-/// What came of a partition's answer.
-enum Taken {
+/// The result of applying one partition's response.
+enum ApplyOutcome {
     Good,
     AskOffsets,
     Later,
 }
 
-/// Why the leader's records are not taken.
-enum Trouble {
+/// Why fetched records were not appended.
+enum ApplyError {
     Records(FetchedError),
     Log(LogError),
 }

@@ -14,14 +14,14 @@ use tokio::time::Instant;
 
 use super::super::Shared;
 use super::Fetcher;
-use super::apply::Asked;
+use super::apply::Requested;
 use super::session::{Draft, Session};
 
-/// The versions of Fetch that name topics by id and tell the epoch of the broker that asks.
+/// The Fetch versions with topic ids and the follower's broker epoch.
 const FETCH_VERSIONS: VersionRange = VersionRange::new(15, i16::MAX);
 /// The versions of ListOffsets that check the leader epoch.
 const LIST_OFFSETS_VERSIONS: VersionRange = VersionRange::new(4, i16::MAX);
-/// The timestamps that stand for the ends of a log.
+/// The ListOffsets timestamps for the latest and earliest offsets.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 
@@ -33,23 +33,23 @@ pub(super) struct Link {
     pub(super) session: Session,
 }
 
-/// The leader cannot be fetched from.
+/// A fetch from the leader failed.
 #[derive(Debug, Error)]
 pub(super) enum FetchError {
     /// This broker has not registered.
-    #[error("this broker has no epoch yet")]
+    #[error("this broker is not registered yet")]
     NoEpoch,
-    /// The metadata does not say where the leader listens.
+    /// The metadata has no inter-broker endpoint for the leader.
     #[error("broker {leader} has no listener {listener}")]
     NoAddress { leader: i32, listener: String },
-    /// The connection.
+    /// The connection failed.
     #[error(transparent)]
     Net(#[from] VersionsError),
-    /// The leader has no version that will do.
-    #[error("{server} offers no version of {api} that a follower of klamm can use")]
+    /// The leader supports no usable API version.
+    #[error("{server} supports no version of {api} that klamm's followers can use")]
     Version { server: ServerAddress, api: ApiKey },
-    /// The whole request was refused.
-    #[error("{server} answered a Fetch with {code}")]
+    /// The response has a top-level error.
+    #[error("Fetch from {server} failed with {code}")]
     Refused {
         server: ServerAddress,
         code: ErrorCode,
@@ -84,7 +84,7 @@ impl Link {
         })
     }
 
-    /// Another connection to the same server, which speaks the same versions.
+    /// Opens another connection to the same leader, reusing the negotiated versions.
     pub(super) async fn another(&self, shared: &Shared) -> Result<Self, FetchError> {
         let deadline = Instant::now() + shared.settings.fetch.timeout;
         let connector = &*shared.fetchers.connector;
@@ -102,7 +102,7 @@ impl Link {
         self.connection.is_closed()
     }
 
-    /// That the leader refuses a whole request.
+    /// Builds the error for a top-level error code.
     pub(super) fn refused(&self, code: ErrorCode) -> FetchError {
         FetchError::Refused {
             server: self.connection.server().clone(),
@@ -138,36 +138,36 @@ impl Link {
         Ok(answer.await.map_err(VersionsError::from)?)
     }
 
-    /// Where the leader's log begins and ends.
+    /// Lists the leader's log start and end offsets.
     pub(super) async fn ends(
         &self,
         shared: &Shared,
-        asked: &Asked,
+        requested: &Requested,
     ) -> Result<Result<LeaderOffsets, ErrorCode>, FetchError> {
-        let start = match self.offset(shared, asked, EARLIEST).await? {
+        let start = match self.offset(shared, requested, EARLIEST).await? {
             Ok(start) => start,
             Err(code) => return Ok(Err(code)),
         };
-        let end = self.offset(shared, asked, LATEST).await?;
+        let end = self.offset(shared, requested, LATEST).await?;
         Ok(end.map(|end| LeaderOffsets { start, end }))
     }
 
     async fn offset(
         &self,
         shared: &Shared,
-        asked: &Asked,
+        requested: &Requested,
         timestamp: i64,
     ) -> Result<Result<Offset, ErrorCode>, FetchError> {
         let partition = ListOffsetsPartition {
-            partition_index: asked.hosted.place.index.0,
-            current_leader_epoch: asked.fetch.leader_epoch.0,
+            partition_index: requested.hosted.place.index.0,
+            current_leader_epoch: requested.fetch.leader_epoch.0,
             timestamp,
             ..ListOffsetsPartition::default()
         };
         let request = ListOffsetsRequest {
             replica_id: shared.broker.0,
             topics: vec![ListOffsetsTopic {
-                name: asked.hosted.name.topic.as_str().into(),
+                name: requested.hosted.name.topic.as_str().into(),
                 partitions: vec![partition],
                 ..ListOffsetsTopic::default()
             }],

@@ -1,5 +1,4 @@
-//! What the leader remembers of what a follower asks for, so that a Fetch only says what is new
-//! (KIP-227). Pure.
+//! The follower's side of an incremental fetch session (KIP-227). Performs no I/O.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -10,15 +9,15 @@ use klamm_protocol::{SmallVec, Uuid};
 /// A session as the follower sees it.
 #[derive(Debug, Default)]
 pub(super) struct Session {
-    /// 0 where there is none.
+    /// The session id, or 0 without a session.
     id: i32,
-    /// 0 begins a session.
+    /// The next session epoch; 0 creates a session.
     epoch: i32,
-    /// What the leader knows to be asked.
+    /// The fetch positions that the leader has cached.
     known: HashMap<Place, FetchPartition>,
 }
 
-/// The parts of a Fetch that a session decides.
+/// The session-dependent fields of a Fetch request.
 #[derive(Debug, PartialEq)]
 pub(super) struct Draft {
     pub(super) session_id: i32,
@@ -28,11 +27,11 @@ pub(super) struct Draft {
 }
 
 impl Draft {
-    /// A request of which the leader remembers nothing.
-    pub(super) fn once(asked: impl IntoIterator<Item = (Place, FetchPartition)>) -> Self {
+    /// A sessionless request.
+    pub(super) fn once(requested: impl IntoIterator<Item = (Place, FetchPartition)>) -> Self {
         let mut topics: BTreeMap<Uuid, Vec<FetchPartition>> = BTreeMap::new();
-        for (place, asked) in asked {
-            topics.entry(place.topic).or_default().push(asked);
+        for (place, requested) in requested {
+            topics.entry(place.topic).or_default().push(requested);
         }
         Self {
             session_id: 0,
@@ -53,28 +52,28 @@ fn to_wire(topics: BTreeMap<Uuid, Vec<FetchPartition>>) -> Vec<FetchTopic> {
 }
 
 impl Session {
-    /// Whether the next request has to name everything.
+    /// Whether the next request must be a full fetch.
     pub(super) fn is_new(&self) -> bool {
         self.epoch == 0
     }
 
-    /// A request, of which `news` is what is to be asked of partitions, `None` where that is nothing
-    /// any more. A session that begins is told of all partitions.
+    /// Builds a request from the changed positions; `None` removes a partition. For a new session
+    /// the caller must pass all partitions.
     pub(super) fn draft(
         &mut self,
-        news: impl IntoIterator<Item = (Place, Option<FetchPartition>)>,
+        dirty: impl IntoIterator<Item = (Place, Option<FetchPartition>)>,
     ) -> Draft {
         if self.is_new() {
             self.known.clear();
         }
         let mut topics: BTreeMap<Uuid, Vec<FetchPartition>> = BTreeMap::new();
         let mut forgotten: BTreeMap<Uuid, SmallVec<[i32; 14]>> = BTreeMap::new();
-        for (place, asked) in news {
-            match asked {
-                Some(asked) if self.known.get(&place) != Some(&asked) => {
+        for (place, requested) in dirty {
+            match requested {
+                Some(requested) if self.known.get(&place) != Some(&requested) => {
                     let partitions = topics.entry(place.topic).or_default();
-                    partitions.push(asked.clone());
-                    self.known.insert(place, asked);
+                    partitions.push(requested.clone());
+                    self.known.insert(place, requested);
                 }
                 Some(_) => {}
                 None => {
@@ -100,18 +99,17 @@ impl Session {
         }
     }
 
-    /// The leader has answered, with the session's id; 0 where it has no room for one.
-    pub(super) fn answered(&mut self, id: i32) {
+    /// Advances the session after a response. `id` is 0 if the leader's session cache is full.
+    pub(super) fn advance(&mut self, id: i32) {
         self.id = id;
         self.epoch = match id {
             0 => 0,
-            // After the largest comes 1: 0 begins a session.
+            // The epoch wraps to 1, because 0 creates a session.
             _ => self.epoch.checked_add(1).unwrap_or(1),
         };
     }
 
-    /// The next request begins anew, for the leader does not know the session, or nobody knows
-    /// whether it does.
+    /// Resets to a full fetch, because the leader has or may have lost the session.
     pub(super) fn lost(&mut self) {
         *self = Self::default();
     }
@@ -125,78 +123,78 @@ mod tests {
 
     const TOPIC: Uuid = Uuid::from_bytes([7; 16]);
 
-    fn news(offsets: &[(i32, i64)], gone: &[i32]) -> Vec<(Place, Option<FetchPartition>)> {
+    fn dirty(offsets: &[(i32, i64)], gone: &[i32]) -> Vec<(Place, Option<FetchPartition>)> {
         let place = |index: i32| Place {
             topic: TOPIC,
             index: PartitionIndex(index),
         };
         let one = |(index, offset): &(i32, i64)| {
-            let asked = FetchPartition {
+            let requested = FetchPartition {
                 partition: *index,
                 fetch_offset: *offset,
                 ..FetchPartition::default()
             };
-            (place(*index), Some(asked))
+            (place(*index), Some(requested))
         };
         let gone = gone.iter().map(|index| (place(*index), None));
         offsets.iter().map(one).chain(gone).collect()
     }
 
-    fn asked(draft: &Draft) -> Vec<(i32, i64)> {
+    fn requested(draft: &Draft) -> Vec<(i32, i64)> {
         let partitions = draft.topics.iter().flat_map(|topic| &topic.partitions);
         partitions
-            .map(|asked| (asked.partition, asked.fetch_offset))
+            .map(|requested| (requested.partition, requested.fetch_offset))
             .collect()
     }
 
     #[test]
-    fn only_news_is_said() {
+    fn incremental_request_contains_only_changes() {
         let mut session = Session::default();
-        let draft = session.draft(news(&[(0, 5), (1, 6)], &[4]));
+        let draft = session.draft(dirty(&[(0, 5), (1, 6)], &[4]));
         assert_eq!((draft.session_id, draft.session_epoch), (0, 0));
-        assert_eq!(asked(&draft), [(0, 5), (1, 6)]);
-        // What the leader was never told of needs not be forgotten.
+        assert_eq!(requested(&draft), [(0, 5), (1, 6)]);
+        // A partition that was never sent need not be forgotten.
         assert!(draft.forgotten.is_empty());
-        session.answered(9);
+        session.advance(9);
         assert!(!session.is_new());
-        let draft = session.draft(news(&[(0, 5), (2, 1)], &[1]));
+        let draft = session.draft(dirty(&[(0, 5), (2, 1)], &[1]));
         assert_eq!((draft.session_id, draft.session_epoch), (9, 1));
-        assert_eq!(asked(&draft), [(2, 1)]);
+        assert_eq!(requested(&draft), [(2, 1)]);
         assert_eq!(draft.forgotten[0].partitions[..], [1]);
-        session.answered(9);
-        let draft = session.draft(news(&[(0, 7)], &[1]));
-        assert_eq!((draft.session_epoch, asked(&draft)), (2, vec![(0, 7)]));
+        session.advance(9);
+        let draft = session.draft(dirty(&[(0, 7)], &[1]));
+        assert_eq!((draft.session_epoch, requested(&draft)), (2, vec![(0, 7)]));
         assert!(draft.forgotten.is_empty());
     }
 
     #[test]
-    fn once_is_outside_of_any_session() {
-        let asked = news(&[(0, 5), (1, 6)], &[]).into_iter();
-        let draft = Draft::once(asked.map(|(place, asked)| (place, asked.unwrap())));
+    fn one_off_request_is_sessionless() {
+        let requested = dirty(&[(0, 5), (1, 6)], &[]).into_iter();
+        let draft = Draft::once(requested.map(|(place, requested)| (place, requested.unwrap())));
         assert_eq!((draft.session_id, draft.session_epoch), (0, -1));
         assert_eq!(
-            (self::asked(&draft), draft.topics.len()),
+            (self::requested(&draft), draft.topics.len()),
             (vec![(0, 5), (1, 6)], 1)
         );
     }
 
     #[test]
-    fn all_is_said_without_a_session() {
+    fn requests_are_full_without_a_session() {
         let mut session = Session::default();
         for _ in 0..2 {
             assert!(session.is_new());
-            let draft = session.draft(news(&[(0, 5)], &[]));
+            let draft = session.draft(dirty(&[(0, 5)], &[]));
             assert_eq!((draft.session_id, draft.session_epoch), (0, 0));
-            assert_eq!(asked(&draft), [(0, 5)]);
-            session.answered(0);
+            assert_eq!(requested(&draft), [(0, 5)]);
+            session.advance(0);
         }
-        session.draft(news(&[(0, 5), (1, 1)], &[]));
-        session.answered(4);
+        session.draft(dirty(&[(0, 5), (1, 1)], &[]));
+        session.advance(4);
         session.lost();
         assert!(session.is_new());
-        let draft = session.draft(news(&[(0, 5)], &[1]));
+        let draft = session.draft(dirty(&[(0, 5)], &[1]));
         assert_eq!((draft.session_id, draft.session_epoch), (0, 0));
-        assert_eq!(asked(&draft), [(0, 5)]);
+        assert_eq!(requested(&draft), [(0, 5)]);
         assert!(draft.forgotten.is_empty());
     }
 }

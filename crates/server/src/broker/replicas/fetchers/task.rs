@@ -9,33 +9,33 @@ use klamm_protocol::ErrorCode;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::super::Shared;
-use super::apply::{Asked, News};
+use super::apply::{PositionChanges, Requested};
 use super::link::{FetchError, Link};
-use super::{Fetcher, errand};
+use super::{Fetcher, side_fetch};
 
-/// How long a leader may be away before it is worth a line in the log.
-const QUIET: Duration = Duration::from_secs(2);
+/// How long fetches must fail before a warning is logged.
+const WARN_AFTER: Duration = Duration::from_secs(2);
 
-/// What is to be fetched.
+/// The fetch positions of the task's partitions.
 #[derive(Default)]
-struct Wishes {
-    asked: BTreeMap<Place, Asked>,
-    /// Those of which the leader is to be told in the next request.
-    untold: BTreeSet<Place>,
+struct Positions {
+    requested: BTreeMap<Place, Requested>,
+    /// The partitions to include in the next incremental request.
+    unsent: BTreeSet<Place>,
 }
 
-/// Fetches until it is ended, or the replicas are gone.
+/// Fetches until the task is aborted or the replica manager is dropped.
 pub(super) async fn run(shared: Weak<Shared>, fetcher: Arc<Fetcher>) {
     let mut link = None;
-    let mut down: Option<Down> = None;
-    let mut wishes = Wishes::default();
+    let mut down: Option<Outage> = None;
+    let mut positions = Positions::default();
     loop {
         let Some(current) = shared.upgrade() else {
             return;
         };
-        let News { places, due } = fetcher.refresh(&current, &mut wishes.asked);
-        wishes.untold.extend(places);
-        if wishes.asked.is_empty() {
+        let PositionChanges { places, due } = fetcher.refresh(&current, &mut positions.requested);
+        positions.unsent.extend(places);
+        if positions.requested.is_empty() {
             drop(current);
             if fetcher.is_idle() {
                 link = None;
@@ -46,18 +46,18 @@ pub(super) async fn run(shared: Weak<Shared>, fetcher: Arc<Fetcher>) {
             }
             continue;
         }
-        match round(&current, &fetcher, &mut link, &mut wishes).await {
+        match round(&current, &fetcher, &mut link, &mut positions).await {
             Ok(()) => {
-                if down.take().is_some_and(|down| down.is_told) {
-                    tracing::info!(leader = %fetcher.leader, "fetching goes on");
+                if down.take().is_some_and(|down| down.has_warned) {
+                    tracing::info!(leader = %fetcher.leader, "resumed fetching from the leader");
                 }
             }
             Err(error) => {
                 link = None;
-                let down = down.get_or_insert_with(Down::now);
-                if down.is_to_be_told() && !matches!(error, FetchError::NoEpoch) {
-                    tracing::warn!(leader = %fetcher.leader, %error, "cannot fetch");
-                    down.is_told = true;
+                let down = down.get_or_insert_with(Outage::now);
+                if down.should_warn() && !matches!(error, FetchError::NoEpoch) {
+                    tracing::warn!(leader = %fetcher.leader, %error, "failed to fetch from the leader");
+                    down.has_warned = true;
                 }
                 let wait = current.settings.fetch.backoff.min(super::FIRST_BACKOFF * 5);
                 drop(current);
@@ -67,27 +67,27 @@ pub(super) async fn run(shared: Weak<Shared>, fetcher: Arc<Fetcher>) {
     }
 }
 
-/// A leader that cannot be fetched from.
-struct Down {
+/// An ongoing failure to fetch from the leader.
+struct Outage {
     since: Instant,
-    is_told: bool,
+    has_warned: bool,
 }
 
-impl Down {
+impl Outage {
     fn now() -> Self {
         Self {
             since: Instant::now(),
-            is_told: false,
+            has_warned: false,
         }
     }
 
-    /// Once is enough while it lasts, and what is over at once is a leader that stops or moves.
-    fn is_to_be_told(&self) -> bool {
-        !self.is_told && self.since.elapsed() >= QUIET
+    /// Whether to warn: once per outage, and not for the brief ones of a shutdown or election.
+    fn should_warn(&self) -> bool {
+        !self.has_warned && self.since.elapsed() >= WARN_AFTER
     }
 }
 
-/// Waits for this time, where there is one.
+/// Sleeps until the deadline, or forever without one.
 pub(super) async fn until(due: Option<Instant>) {
     match due {
         Some(due) => sleep_until(due).await,
@@ -95,12 +95,12 @@ pub(super) async fn until(due: Option<Instant>) {
     }
 }
 
-/// One request and its answer.
+/// Sends one Fetch and applies its response.
 async fn round(
     shared: &Arc<Shared>,
     fetcher: &Arc<Fetcher>,
     link: &mut Option<Link>,
-    Wishes { asked, untold }: &mut Wishes,
+    Positions { requested, unsent }: &mut Positions,
 ) -> Result<(), FetchError> {
     let link = match link {
         Some(link) if !link.is_closed() => link,
@@ -108,24 +108,27 @@ async fn round(
     };
     let max_bytes = shared.settings.fetch.max_bytes;
     if link.session.is_new() {
-        untold.extend(asked.keys());
+        unsent.extend(requested.keys());
     }
-    let wish = |place| {
-        let asked: Option<&Asked> = asked.get(&place);
-        (place, asked.map(|asked| asked.to_wire(max_bytes)))
+    let position = |place| {
+        let requested: Option<&Requested> = requested.get(&place);
+        (
+            place,
+            requested.map(|requested| requested.to_wire(max_bytes)),
+        )
     };
     let draft = link
         .session
-        .draft(std::mem::take(untold).into_iter().map(wish));
+        .draft(std::mem::take(unsent).into_iter().map(position));
     let answer = link.fetch(shared, draft);
-    let response = errand::meanwhile(shared, fetcher, link, asked, answer).await?;
+    let response = side_fetch::run_during(shared, fetcher, link, requested, answer).await?;
     match ErrorCode(response.error_code) {
-        ErrorCode::NONE => link.session.answered(response.session_id),
+        ErrorCode::NONE => link.session.advance(response.session_id),
         ErrorCode::FETCH_SESSION_ID_NOT_FOUND | ErrorCode::INVALID_FETCH_SESSION_EPOCH => {
             link.session.lost();
             return Ok(());
         }
         code => return Err(link.refused(code)),
     }
-    fetcher.take(shared, link, asked, response).await
+    fetcher.take(shared, link, requested, response).await
 }

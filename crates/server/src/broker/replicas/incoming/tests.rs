@@ -52,14 +52,14 @@ fn forged(bytes: &Bytes, change: impl FnOnce(&mut [u8])) -> Bytes {
 }
 
 #[test]
-fn a_good_batch_is_written_as_it_is() {
+fn valid_batch_is_unchanged() {
     let sent = plain(&[NOW, NOW + 5]);
     let taken = check(Some(sent.clone()), &topic(), 13, NOW).unwrap();
     assert_eq!(taken.bytes(), &sent);
 }
 
 #[test]
-fn records_are_one_whole_batch() {
+fn exactly_one_complete_batch_is_required() {
     let one = plain(&[NOW]);
     let two = [&one[..], &one[..]].concat().into();
     let cut = one.slice(..one.len() - 1);
@@ -74,7 +74,7 @@ fn records_are_one_whole_batch() {
 }
 
 #[test]
-fn headers_are_held_to_what_they_say() {
+fn inconsistent_headers_are_rejected() {
     let one = plain(&[NOW, NOW]);
     let set = |at: usize, bytes: &'static [u8]| {
         forged(&one, move |batch| {
@@ -117,7 +117,7 @@ fn headers_are_held_to_what_they_say() {
 }
 
 #[test]
-fn a_batch_has_its_limits() {
+fn batch_limits_are_enforced() {
     let mut small = topic();
     small.max_batch_bytes = 80;
     assert_eq!(
@@ -135,7 +135,7 @@ fn a_batch_has_its_limits() {
 }
 
 #[test]
-fn wrong_records_are_named() {
+fn invalid_records_are_reported_by_index() {
     let mut late = topic();
     late.timestamps.before_max_ms = 100;
     late.timestamps.after_max_ms = 10;
@@ -154,13 +154,13 @@ fn wrong_records_are_named() {
 }
 
 #[test]
-fn topics_say_which_time_and_compression_batches_have() {
+fn topic_sets_timestamp_type_and_compression() {
     let mut topic = topic();
     topic.append_time = true;
     let taken = check(Some(plain(&[5, 9])), &topic, 13, NOW).unwrap();
     taken.verify_crc().unwrap();
     assert_eq!(taken.header().append_time(), Some(NOW));
-    // With a timestamp in the header that its records do not have.
+    // The header's timestamp does not match the records.
     topic.append_time = false;
     let wrong = forged(&plain(&[NOW, NOW + 9]), |batch| batch[42] ^= 0x40);
     let taken = check(Some(wrong), &topic, 13, NOW).unwrap();

@@ -1,4 +1,4 @@
-//! What clients ask for.
+//! Builders for client requests.
 
 use bytes::Bytes;
 use klamm_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
@@ -62,7 +62,7 @@ pub(super) fn produce_request(index: i32, acks: i16, records: Bytes) -> ProduceR
     }
 }
 
-/// Produces, and returns the partition's answer.
+/// Produces and returns the partition's response.
 pub(super) async fn produce(
     replicas: &Replicas,
     index: i32,
@@ -70,7 +70,7 @@ pub(super) async fn produce(
     records: Bytes,
 ) -> PartitionProduceResponse {
     let request = produce_request(index, acks, records);
-    let Produced::Answer(response) = replicas.produce(request, PRODUCE, "PLAINTEXT").await else {
+    let Produced::Response(response) = replicas.produce(request, PRODUCE, "PLAINTEXT").await else {
         panic!("no answer");
     };
     response.responses[0].partition_responses[0].clone()
@@ -94,7 +94,7 @@ pub(super) fn fetch_request(index: i32, offset: i64) -> FetchRequest {
     }
 }
 
-/// Fetches as a consumer, and returns the partition's answer.
+/// Fetches as a consumer and returns the partition's response.
 pub(super) async fn fetch(replicas: &Replicas, index: i32, offset: i64) -> PartitionData {
     let request = fetch_request(index, offset);
     let response = replicas.fetch(request, FETCH, "PLAINTEXT").await.read();

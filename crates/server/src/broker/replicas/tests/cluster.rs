@@ -17,14 +17,14 @@ use tokio::sync::{mpsc, watch};
 
 use super::controller::Controller;
 use super::serving::{Leaders, Serving};
-use crate::broker::Touched;
-use crate::broker::replicas::{LogDir, OpenError, Opening, Question, Replicas};
+use crate::broker::MetadataDelta;
+use crate::broker::replicas::{ControllerRequest, LogDir, OpenError, Replicas, ReplicasConfig};
 use crate::os::{Clock, Descriptors};
 use crate::rpc::{BoundListener, Limits, RequestMemory};
 use crate::settings::BrokerSettings;
 
-/// How long a condition is waited for. It is there after milliseconds, or never.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+/// Timeout for conditions, which normally hold within milliseconds.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) const TOPIC: &str = "orders";
 pub(super) const TOPIC_ID: Uuid = Uuid::from_bytes([7; 16]);
@@ -40,7 +40,7 @@ pub(super) fn place(index: i32) -> Place {
 /// Brokers 1, 2 and so on.
 pub(super) struct Cluster {
     pub(super) controller: Controller,
-    /// How leaders are, and what they were asked.
+    /// The leaders' behaviour and request log.
     pub(super) leaders: Leaders,
     dirs: Vec<tempfile::TempDir>,
     brokers: Vec<Option<Broker>>,
@@ -54,13 +54,13 @@ struct Broker {
 }
 
 impl Cluster {
-    /// So many brokers, with properties in their files.
+    /// Starts `count` brokers with these extra properties.
     pub(super) async fn start(count: usize, properties: &str) -> Self {
         Self::start_with(count, properties, false).await
     }
 
-    /// The same. As leaders they may be as Apache Kafka's: a Fetch that waits is not called back, and
-    /// what a leader does not know yet is an error at once.
+    /// With `is_apache`, leaders mimic Apache Kafka: they do not recall waiting fetches, and they
+    /// fail unknown partitions immediately.
     pub(super) async fn start_with(count: usize, properties: &str, is_apache: bool) -> Self {
         let temporary = |_| tempfile::tempdir().unwrap();
         let mut cluster = Self {
@@ -76,7 +76,7 @@ impl Cluster {
         cluster
     }
 
-    /// Makes the topic: each partition's replicas, whose first leads.
+    /// Creates the topic with these assignments; each first replica is the leader.
     pub(super) fn create(&self, partitions: &[&[i32]]) {
         self.create_named(TOPIC, partitions);
     }
@@ -113,7 +113,7 @@ impl Cluster {
         .into()]);
     }
 
-    /// The broker is known to be gone.
+    /// Fences a broker.
     pub(super) fn fence(&self, id: i32) {
         let image = self.controller.image();
         let broker = image.cluster().broker(BrokerId(id)).unwrap();
@@ -155,7 +155,7 @@ impl Cluster {
         let (told, mut news) = mpsc::unbounded_channel();
         let epoch = {
             let mut inner = self.controller.inner();
-            told.send((inner.published(), Touched::All)).unwrap();
+            told.send((inner.published(), MetadataDelta::All)).unwrap();
             inner.brokers.retain(|(other, _)| *other != id);
             inner.brokers.push((id, told));
             inner.end
@@ -171,10 +171,10 @@ impl Cluster {
                         _ = closing.wait_for(|closing| *closing) => None,
                         next = news.recv() => next,
                     };
-                    let Some((published, touched)) = next else {
+                    let Some((published, delta)) = next else {
                         return;
                     };
-                    replicas.publish(&published, &touched).await;
+                    replicas.publish(&published, &delta).await;
                 }
             }
         };
@@ -197,12 +197,19 @@ impl Cluster {
         });
     }
 
-    /// Opens a broker's replicas, and nothing more of it.
+    /// Opens only a broker's replica manager.
     pub(super) fn open_broker(&self, id: i32) -> Result<Replicas, OpenError> {
         Replicas::open(self.opening(id).1)
     }
 
-    fn opening(&self, id: i32) -> (BrokerSettings, Opening, mpsc::Receiver<Question>) {
+    fn opening(
+        &self,
+        id: i32,
+    ) -> (
+        BrokerSettings,
+        ReplicasConfig,
+        mpsc::Receiver<ControllerRequest>,
+    ) {
         let text = format!(
             "node.id={id}\nprocess.roles=broker\nlisteners={LISTENER}://127.0.0.1:9092\n\
              controller.listener.names=CONTROLLER\n\
@@ -213,8 +220,8 @@ impl Cluster {
         );
         let properties = Properties::parse("server.properties", &text).unwrap();
         let settings = BrokerSettings::read(&properties).unwrap().0;
-        let (questions, asked) = mpsc::channel(16);
-        let opening = Opening {
+        let (controller_requests, asked) = mpsc::channel(16);
+        let opening = ReplicasConfig {
             broker: BrokerId(id),
             settings: settings.replicas.clone(),
             inter_broker_listener: LISTENER.to_owned(),
@@ -222,7 +229,7 @@ impl Cluster {
             dirs: vec![LogDir::open(self.dir(id), Uuid::from_bytes([id as u8; 16])).unwrap()],
             unusable: Vec::new(),
             clock: Clock::start(),
-            questions,
+            controller_requests,
             connector: Arc::new(TcpConnector::default()),
             descriptors: Descriptors::within(10_000),
         };
@@ -248,13 +255,13 @@ impl Cluster {
         broker.replicas.close().await;
     }
 
-    /// Ends a broker as `kill -9` does: nothing of it is done any more.
+    /// Stops a broker without cleanup, like `kill -9`.
     pub(super) async fn kill(&mut self, id: i32) {
         let broker = self.take(id);
         broker.replicas.kill().await;
     }
 
-    /// The directories of logs that the broker has.
+    /// The broker's partition directories.
     pub(super) fn log_dirs(&self, id: i32) -> Vec<std::path::PathBuf> {
         let entries = std::fs::read_dir(self.dir(id)).unwrap();
         let paths = entries.map(|entry| entry.unwrap().path());
@@ -276,27 +283,27 @@ impl Cluster {
             .collect()
     }
 
-    /// Waits until a broker has taken over what the metadata says of a partition.
+    /// Waits until a broker has applied a partition's current metadata.
     pub(super) async fn hosts(&self, id: i32, index: i32) {
         let until = || {
             let image = self.controller.image();
             let wanted = image.topics().partition(place(index))?.partition_epoch();
             let shared = &self.replicas(id).0;
             let hosted = shared.hosted(place(index))?;
-            let known = shared.with(&hosted, &shared.moment(), |state| {
+            let known = shared.with(&hosted, &shared.context(), |state| {
                 Ok(state.replica.partition_epoch())
             });
             (known.ok()? >= wanted).then_some(())
         };
         eventually("the metadata is known", until).await;
         // The rest of that metadata update, such as recalling followers, happens under this lock.
-        drop(self.replicas(id).0.publishing_is_over.lock());
+        drop(self.replicas(id).0.publishing_stopped.lock());
     }
 }
 
-/// Waits until something is there.
+/// Polls until `found` returns a value.
 pub(super) async fn eventually<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> T {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     loop {
         if let Some(found) = found() {
             return found;

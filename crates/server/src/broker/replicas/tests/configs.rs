@@ -7,12 +7,12 @@ use klamm_protocol::records::{BatchBuilder, BatchOptions, NewRecord};
 
 use super::clients::{batch, produce};
 use super::cluster::{Cluster, eventually, place};
-use crate::broker::replicas::rounds::retain;
+use crate::broker::replicas::periodic::retain;
 
 fn offset(cluster: &Cluster, broker: i32, get: fn(&Log) -> Offset) -> i64 {
     let shared = &cluster.replicas(broker).0;
     let hosted = shared.hosted(place(0)).unwrap();
-    let offset = shared.with(&hosted, &shared.moment(), |state| Ok(get(&state.log)));
+    let offset = shared.with(&hosted, &shared.context(), |state| Ok(get(&state.log)));
     offset.unwrap().0
 }
 

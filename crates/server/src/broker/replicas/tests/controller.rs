@@ -1,4 +1,4 @@
-//! A controller that is a function.
+//! An in-memory fake controller.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -14,23 +14,23 @@ use klamm_protocol::{ErrorCode, Offset, PartitionIndex};
 use tokio::sync::mpsc;
 
 use super::cluster::{TOPIC_ID, place};
-use crate::broker::replicas::Question;
-use crate::broker::{Published, Touched};
+use crate::broker::replicas::ControllerRequest;
+use crate::broker::{MetadataDelta, Published};
 
-/// The metadata, and who is told of it.
+/// The metadata and its subscribers.
 #[derive(Clone)]
 pub(super) struct Controller(Arc<Mutex<Inner>>);
 
 pub(super) struct Inner {
     image: Image,
     pub(super) end: i64,
-    pub(super) brokers: Vec<(i32, mpsc::UnboundedSender<(Published, Touched)>)>,
-    /// What brokers are not told yet, of those that hear of nothing for now.
-    held: BTreeMap<i32, Vec<(Published, Touched)>>,
+    pub(super) brokers: Vec<(i32, mpsc::UnboundedSender<(Published, MetadataDelta)>)>,
+    /// Updates withheld from paused brokers.
+    held: BTreeMap<i32, Vec<(Published, MetadataDelta)>>,
     next_producer_id: i64,
-    /// Whether questions get no answer.
+    /// Whether requests are dropped.
     is_deaf: bool,
-    /// How many got none.
+    /// The number of dropped requests.
     unheard: usize,
 }
 
@@ -66,16 +66,16 @@ impl Controller {
         self.inner().unheard
     }
 
-    /// Appends records, and tells every broker.
+    /// Appends records and publishes them to every broker.
     pub(super) fn write(&self, records: &[Record]) {
         let mut inner = self.inner();
-        let mut touched = Touched::default();
+        let mut delta = MetadataDelta::default();
         for record in records {
             inner.image.apply(record).unwrap();
             inner.end += 1;
-            touched.note(record);
+            delta.note(record);
         }
-        let news = (inner.published(), touched);
+        let news = (inner.published(), delta);
         let Inner { brokers, held, .. } = &mut *inner;
         brokers.retain(|(id, told)| match held.get_mut(id) {
             Some(held) => {
@@ -86,12 +86,12 @@ impl Controller {
         });
     }
 
-    /// From now on a broker hears of nothing.
+    /// Pauses metadata delivery to a broker.
     pub(super) fn hold(&self, id: i32) {
         self.inner().held.insert(id, Vec::new());
     }
 
-    /// A broker hears of everything again.
+    /// Resumes metadata delivery to a broker.
     pub(super) fn release(&self, id: i32) {
         let mut inner = self.inner();
         let held = inner.held.remove(&id).unwrap();
@@ -112,7 +112,7 @@ impl Controller {
         partition.isr().iter().map(|id| id.0).collect()
     }
 
-    /// Elects a leader; the ISR is as it is told.
+    /// Sets a partition's leader and ISR.
     pub(super) fn elect(&self, index: i32, leader: i32, isr: &[i32]) {
         self.write(&[PartitionChangeRecord {
             topic_id: TOPIC_ID,
@@ -178,8 +178,8 @@ impl Controller {
         }
     }
 
-    pub(super) async fn answer(self, mut questions: mpsc::Receiver<Question>) {
-        while let Some(question) = questions.recv().await {
+    pub(super) async fn answer(self, mut controller_requests: mpsc::Receiver<ControllerRequest>) {
+        while let Some(controller_request) = controller_requests.recv().await {
             {
                 let mut inner = self.inner();
                 if inner.is_deaf {
@@ -187,12 +187,12 @@ impl Controller {
                     continue;
                 }
             }
-            // Who asks may be gone.
-            match question {
-                Question::AlterPartition(request, answer) => {
+            // The caller may have stopped waiting.
+            match controller_request {
+                ControllerRequest::AlterPartition(request, answer) => {
                     let _ = answer.send(self.alter_partition(&request));
                 }
-                Question::AllocateProducerIds(_, answer) => {
+                ControllerRequest::AllocateProducerIds(_, answer) => {
                     let mut inner = self.inner();
                     let start = inner.next_producer_id;
                     inner.next_producer_id += 2;
@@ -202,7 +202,7 @@ impl Controller {
                         ..AllocateProducerIdsResponse::default()
                     });
                 }
-                Question::AssignReplicasToDirs(_, answer) => {
+                ControllerRequest::AssignReplicasToDirs(_, answer) => {
                     let _ = answer.send(AssignReplicasToDirsResponse::default());
                 }
             }

@@ -1,5 +1,5 @@
-//! A log directory that fails takes its replicas offline. That a broker ends with its last one is its
-//! keeper's doing, and not here.
+//! A failed log directory takes its replicas offline. Exiting after the last directory fails is the
+//! lifecycle manager's job and is not tested here.
 
 use klamm_protocol::ErrorCode;
 use klamm_protocol::Uuid;
@@ -11,7 +11,7 @@ use super::cluster::{Cluster, TOPIC, place};
 #[tokio::test]
 async fn a_failed_write_takes_the_directory_offline() {
     let cluster = Cluster::start(1, "").await;
-    // Before there are replicas: they begin with it then.
+    // Configure first, so that the replicas start with this size.
     cluster.configure("segment.bytes", "1048576");
     cluster.create(&[&[1], &[1]]);
     cluster.hosts(1, 0).await;
@@ -21,7 +21,7 @@ async fn a_failed_write_takes_the_directory_offline() {
     let half = "x".repeat(600_000);
     let written = produce(broker, 0, 1, batch(&[&half])).await;
     assert_eq!(ErrorCode(written.error_code), ErrorCode::NONE);
-    // The next segment cannot be made.
+    // Make the next segment roll fail.
     std::fs::remove_dir_all(cluster.dir(1).join(format!("{TOPIC}-0"))).unwrap();
     let failed = produce(broker, 0, 1, batch(&[&half])).await;
     assert_eq!(ErrorCode(failed.error_code), ErrorCode::KAFKA_STORAGE_ERROR);
@@ -46,7 +46,7 @@ async fn a_failed_write_takes_the_directory_offline() {
 }
 
 #[tokio::test]
-async fn who_waits_is_told_that_the_directory_has_failed() {
+async fn directory_failure_fails_waiting_requests() {
     let cluster = Cluster::start(1, "").await;
     cluster.create(&[&[1, 2]]);
     cluster.hosts(1, 0).await;
@@ -71,10 +71,9 @@ async fn who_waits_is_told_that_the_directory_has_failed() {
     assert_eq!(ErrorCode(answer.error_code), ErrorCode::KAFKA_STORAGE_ERROR);
 }
 
-/// A directory whose logs cannot be opened does not come online; where it is the only one the broker
-/// does not start.
+/// A directory with unreadable logs stays offline. If it is the only one, startup fails.
 #[tokio::test]
-async fn damage_is_told_at_the_start() {
+async fn corruption_is_reported_at_startup() {
     let mut cluster = Cluster::start(1, "").await;
     cluster.create(&[&[1]]);
     cluster.hosts(1, 0).await;

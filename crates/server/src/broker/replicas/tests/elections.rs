@@ -12,11 +12,11 @@ use klamm_protocol::data::metadata::PartitionChangeRecord;
 use klamm_protocol::messages::fetch::{FetchRequest, FetchResponse};
 
 use super::clients::{FETCH, batch, fetch_request, produce};
-use super::cluster::{Cluster, PATIENCE, TOPIC_ID, eventually, place};
+use super::cluster::{Cluster, TIMEOUT, TOPIC_ID, eventually, place};
 
 const LONG: &str = "replica.fetch.wait.max.ms=600000\nreplica.lag.time.max.ms=1000000\n";
 
-/// Which of two brokers hears of an election first.
+/// Which broker learns of an election first.
 #[derive(Clone, Copy, Debug)]
 enum First {
     Leader,
@@ -25,7 +25,7 @@ enum First {
 }
 
 async fn soon<T>(what: &str, happens: impl Future<Output = T>) -> T {
-    let happened = tokio::time::timeout(PATIENCE, happens).await;
+    let happened = tokio::time::timeout(TIMEOUT, happens).await;
     happened.unwrap_or_else(|_| panic!("not in time: {what}"))
 }
 
@@ -59,7 +59,7 @@ async fn await_next_fetch(cluster: &Cluster, leader: i32) {
     eventually("another fetch", next).await;
 }
 
-/// Elects a leader of a partition, and has a record committed by it.
+/// Elects a leader and commits a record through it.
 async fn elect(cluster: &Cluster, index: i32, leader: i32, first: First) {
     let follower = 3 - leader;
     let (first, last) = match first {
@@ -88,7 +88,7 @@ async fn elect(cluster: &Cluster, index: i32, leader: i32, first: First) {
 }
 
 #[tokio::test]
-async fn a_new_leader_has_its_followers_at_once() {
+async fn followers_fetch_from_a_new_leader_immediately() {
     let cluster = two_brokers(false).await;
     for first in [First::Leader, First::Follower, First::Any] {
         elect(&cluster, 1, 1, first).await;
@@ -114,10 +114,10 @@ async fn fetch_rate_decays_after_an_election() {
 }
 
 #[tokio::test]
-async fn a_leader_of_apache_kafka_has_its_followers_at_once() {
+async fn followers_fetch_from_a_new_apache_leader_immediately() {
     let cluster = two_brokers(true).await;
     for first in [First::Leader, First::Follower, First::Any] {
-        // The fetch of what it leads already is not answered, and neither is the next one.
+        // The in-flight fetch keeps waiting and would block a second request.
         elect(&cluster, 1, 1, first).await;
         elect(&cluster, 2, 1, first).await;
         elect(&cluster, 1, 2, first).await;
@@ -126,7 +126,7 @@ async fn a_leader_of_apache_kafka_has_its_followers_at_once() {
 }
 
 #[tokio::test]
-async fn the_first_fetch_names_all() {
+async fn first_fetch_includes_all_partitions() {
     let cluster = Cluster::start(2, LONG).await;
     cluster.create(&[&[1, 2][..]; 40]);
     let first = || {
@@ -136,13 +136,13 @@ async fn the_first_fetch_names_all() {
     assert_eq!(eventually("a fetch", first).await, (1, 40));
 }
 
-/// Asks as broker 2 does, which nobody runs.
+/// Fetches on behalf of broker 2, which is not running.
 async fn follow(cluster: &Cluster, request: FetchRequest) -> FetchResponse {
     let answer = cluster.replicas(1).fetch(request, FETCH, "PLAINTEXT");
     soon("an answer", answer).await.read()
 }
 
-/// What broker 2 asks for a partition in a leader epoch.
+/// Broker 2's request for a partition in a leader epoch.
 fn following(index: i32, leader_epoch: i32) -> FetchRequest {
     let mut request = fetch_request(index, 0);
     request.replica_state.replica_id = 2;
@@ -150,7 +150,7 @@ fn following(index: i32, leader_epoch: i32) -> FetchRequest {
     request
 }
 
-/// The same in a session, for so long; partitions are named once.
+/// Makes the request an incremental fetch in `session`.
 fn within(mut request: FetchRequest, session: &FetchResponse, epoch: i32) -> FetchRequest {
     request.session_id = session.session_id;
     request.session_epoch = epoch;
@@ -174,7 +174,7 @@ fn nothing_new() -> FetchRequest {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_follower_that_waits_is_called_back() {
+async fn waiting_fetch_is_recalled() {
     let cluster = Cluster::start(1, LONG).await;
     cluster.create(&[&[1, 2], &[2, 1], &[1]]);
     for index in [0, 1, 2] {
@@ -197,12 +197,12 @@ async fn a_follower_that_waits_is_called_back() {
     let events: [(&dyn Fn(), i32); 2] = [(&begins_to_lead, 1), (&is_followed, 2)];
     let mut epoch = 1;
     for (event, index) in events {
-        // It waits for long when what broker 1 leads is not new any more.
+        // The wait cap grows as the last election recedes.
         let answer = loop {
             let waiting = within(nothing_new(), &session, epoch);
             let mut waiting = std::pin::pin!(follow(&cluster, waiting));
-            let moment = Duration::from_millis(50);
-            if tokio::time::timeout(moment, &mut waiting).await.is_err() {
+            let context = Duration::from_millis(50);
+            if tokio::time::timeout(context, &mut waiting).await.is_err() {
                 event();
                 break waiting.await;
             }
@@ -210,7 +210,7 @@ async fn a_follower_that_waits_is_called_back() {
         };
         assert_eq!((answer.error_code, answer.responses.len()), (0, 0));
         cluster.hosts(1, index).await;
-        // It has not heard of it: soon it may ask again, and again.
+        // A follower that has not seen the election gets short waits.
         for _ in 0..3 {
             epoch += 1;
             let answer = follow(&cluster, within(nothing_new(), &session, epoch)).await;
@@ -221,13 +221,13 @@ async fn a_follower_that_waits_is_called_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_follower_that_knows_more_waits_for_its_leader() {
+async fn follower_with_newer_metadata_waits_for_the_leader() {
     let cluster = Cluster::start(1, LONG).await;
     cluster.create(&[&[1, 2], &[2, 1]]);
     cluster.hosts(1, 0).await;
     cluster.hosts(1, 1).await;
     let session = session(&cluster).await;
-    // In time it is told what is wrong.
+    // The error is returned when the wait expires.
     let error = |answer: &FetchResponse| {
         let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
         let errors: Vec<_> = partitions
@@ -246,11 +246,11 @@ async fn a_follower_that_knows_more_waits_for_its_leader() {
         if !told.is_empty() {
             break told;
         }
-        // It was called back before, since broker 1 has just begun to lead.
+        // The fetch was recalled early, because broker 1 just became leader.
         asked = nothing_new();
     };
     assert_eq!(told, [(1, unknown)]);
-    // What is known of another partition does not wait, and says nothing of this one.
+    // Another partition's records are returned immediately, without this partition.
     produce(cluster.replicas(1), 0, 1, batch(&["a"])).await;
     let answer = follow(&cluster, within(nothing_new(), &session, epoch)).await;
     assert_eq!(error(&answer), [(0, 0)]);

@@ -1,4 +1,4 @@
-//! Followers: they fetch, leave and join the ISR, and part with what their leader does not have.
+//! Followers: replication, ISR membership and truncation.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ async fn isr(cluster: &Cluster, expected: &[i32]) {
 }
 
 #[tokio::test]
-async fn what_is_acknowledged_by_all_is_everywhere() {
+async fn acknowledged_records_are_on_all_replicas() {
     let cluster = Cluster::start(3, "").await;
     cluster.create(&[&[1, 2, 3], &[2, 3, 1]]);
     settled(&cluster, 0, &[1, 2, 3]).await;
@@ -59,7 +59,7 @@ async fn what_is_acknowledged_by_all_is_everywhere() {
         // Consumers may read from a follower, up to what it knows to be committed.
         let follower = cluster.replicas(3);
         let known = || async { fetch(follower, index, 0).await.high_watermark };
-        let deadline = tokio::time::Instant::now() + super::cluster::PATIENCE;
+        let deadline = tokio::time::Instant::now() + super::cluster::TIMEOUT;
         while known().await < 20 {
             assert!(
                 tokio::time::Instant::now() < deadline,
@@ -72,13 +72,13 @@ async fn what_is_acknowledged_by_all_is_everywhere() {
 }
 
 #[tokio::test]
-async fn who_is_gone_leaves_the_isr_and_comes_back() {
+async fn stopped_follower_leaves_and_rejoins_the_isr() {
     let mut cluster = Cluster::start(3, SOON).await;
     cluster.create(&[&[1, 2, 3]]);
     settled(&cluster, 0, &[1, 2, 3]).await;
     produce(cluster.replicas(1), 0, -1, batch(&["a"])).await;
     cluster.kill(3).await;
-    // While nothing is written it has all that there is.
+    // A follower does not lag until something is written.
     produce(cluster.replicas(1), 0, 1, batch(&["b"])).await;
     isr(&cluster, &[1, 2]).await;
     let written = produce(cluster.replicas(1), 0, -1, batch(&["b"])).await;
@@ -88,9 +88,9 @@ async fn who_is_gone_leaves_the_isr_and_comes_back() {
     equal(&cluster, 0, &[1, 2, 3], 100).await;
 }
 
-/// No checksum covers a batch's offset. In the leader's log there is something at the wrong one, too.
+/// The checksum does not cover the base offset, and the corrupt offset also exists on the leader.
 #[tokio::test]
-async fn a_batch_that_has_moved_is_fetched_again() {
+async fn batch_with_a_corrupt_offset_is_refetched() {
     let mut cluster = Cluster::start(2, "").await;
     cluster.create(&[&[1, 2]]);
     settled(&cluster, 0, &[1, 2]).await;
@@ -114,7 +114,7 @@ async fn a_batch_that_has_moved_is_fetched_again() {
 }
 
 #[tokio::test]
-async fn a_proposal_that_is_not_answered_is_made_again() {
+async fn lost_isr_proposal_is_resent() {
     let mut cluster = Cluster::start(2, SOON).await;
     cluster.controller.set_deaf(true);
     cluster.create(&[&[1, 2]]);
@@ -131,7 +131,7 @@ async fn a_proposal_that_is_not_answered_is_made_again() {
 }
 
 #[tokio::test]
-async fn what_the_new_leader_does_not_have_goes() {
+async fn diverging_records_are_truncated() {
     let mut cluster = Cluster::start(2, SOON).await;
     cluster.create(&[&[1, 2]]);
     settled(&cluster, 0, &[1, 2]).await;
@@ -159,7 +159,7 @@ async fn what_the_new_leader_does_not_have_goes() {
     equal(&cluster, 0, &[1, 2], 100).await;
     let fetched = fetch(cluster.replicas(2), 0, 0).await;
     assert_eq!(values(&fetched), ["both", "kept"]);
-    // What is known of producers is that of the records that are left.
+    // The producer state reflects only the remaining records.
     cluster.controller.elect(0, 1, &[1, 2]);
     settled(&cluster, 0, &[1, 2]).await;
     let next = produce(cluster.replicas(1), 0, 1, batch_from(7, 0, 1, &["next"])).await;
@@ -197,10 +197,9 @@ async fn leaders_change_and_nothing_is_lost() {
     assert_eq!((epochs(1), epochs(1)), (epochs(2), epochs(3)));
 }
 
-/// A follower whose log was behind what the leader has deleted begins anew, also where its connection
-/// breaks while it asks where the leader's log begins.
+/// This holds even if the connection breaks during the ListOffsets request.
 #[tokio::test]
-async fn a_follower_begins_anew_where_the_leader_begins() {
+async fn lagging_follower_restarts_at_the_leaders_log_start() {
     let mut cluster = Cluster::start(2, SOON).await;
     cluster.create(&[&[1, 2]]);
     settled(&cluster, 0, &[1, 2]).await;
@@ -211,7 +210,7 @@ async fn a_follower_begins_anew_where_the_leader_begins() {
     }
     isr(&cluster, &[1]).await;
     cluster.fence(2);
-    // Nothing more is committed before the leader knows, and nothing else can be deleted.
+    // Only committed records can be deleted, so the leader must see the new ISR first.
     cluster.hosts(1, 0).await;
     let deleted = super::offsets::delete(cluster.replicas(1), 0, 3).await;
     assert_eq!(deleted, Ok(3));
@@ -222,7 +221,7 @@ async fn a_follower_begins_anew_where_the_leader_begins() {
     produce(cluster.replicas(1), 0, -1, batch(&["e"])).await;
     cluster.controller.elect(0, 2, &[1, 2]);
     settled(&cluster, 0, &[1, 2]).await;
-    // A new leader tells what is committed when it has heard of the others.
+    // A new leader's high watermark advances only after its followers fetch.
     let both = async {
         while values(&fetch(cluster.replicas(2), 0, 3).await) != ["d", "e"] {
             tokio::task::yield_now().await;

@@ -1,4 +1,4 @@
-//! A leader alone: what it takes, refuses and gives.
+//! Produce and Fetch on a single leader.
 
 use std::future::Future;
 
@@ -10,7 +10,7 @@ use klamm_protocol::records::Batches;
 use super::clients::{
     FETCH, PRODUCE, batch, batch_from, fetch, fetch_request, produce, produce_request, values,
 };
-use super::cluster::{Cluster, PATIENCE, TOPIC_ID, eventually};
+use super::cluster::{Cluster, TIMEOUT, TOPIC_ID, eventually};
 use crate::broker::replicas::Produced;
 
 async fn alone() -> Cluster {
@@ -33,7 +33,7 @@ fn code(code: i16) -> ErrorCode {
 }
 
 #[tokio::test]
-async fn what_is_produced_is_fetched() {
+async fn produced_records_are_fetched() {
     let cluster = alone().await;
     let broker = cluster.replicas(1);
     let first = produce(broker, 0, -1, batch(&["a", "b"])).await;
@@ -56,7 +56,7 @@ async fn what_is_produced_is_fetched() {
         assert_eq!(code(refused.error_code), ErrorCode::OFFSET_OUT_OF_RANGE);
     }
     assert!(values(&fetch(broker, 1, 0).await).is_empty());
-    // What is in the file is what was sent, with the leader's epoch.
+    // The segment holds the produced bytes with the leader epoch set.
     assert_eq!(
         cluster.log_bytes(1, 0),
         fetch(broker, 0, 0).await.records.unwrap()
@@ -64,7 +64,7 @@ async fn what_is_produced_is_fetched() {
 }
 
 #[tokio::test]
-async fn what_is_wrong_is_refused() {
+async fn invalid_requests_are_rejected() {
     let cluster = alone().await;
     let broker = cluster.replicas(1);
     let missing = produce(broker, 7, 1, batch(&["a"])).await;
@@ -77,10 +77,10 @@ async fn what_is_wrong_is_refused() {
     let nothing = produce(broker, 0, 1, bytes::Bytes::new()).await;
     assert_eq!(code(nothing.error_code), ErrorCode::INVALID_RECORD);
     assert!(nothing.error_message.is_some());
-    // With acks=0 the connection says it.
+    // With acks=0 an error closes the connection.
     let request = produce_request(0, 0, batch(&["a"]));
     let sent = broker.produce(request, PRODUCE, "PLAINTEXT").await;
-    assert!(matches!(sent, Produced::Silence), "{sent:?}");
+    assert!(matches!(sent, Produced::NoResponse), "{sent:?}");
     let request = produce_request(0, 0, bytes::Bytes::new());
     let sent = broker.produce(request, PRODUCE, "PLAINTEXT").await;
     assert!(matches!(sent, Produced::Close), "{sent:?}");
@@ -107,7 +107,7 @@ async fn produce_to_internal_topics_is_refused_by_name_and_by_id() {
         for (version, sent_name) in [(12, name), (13, "")] {
             let mut request = produce_request(0, 1, batch(&["a"]));
             request.topic_data[0].name = sent_name.into();
-            let Produced::Answer(response) = broker.produce(request, version, "PLAINTEXT").await
+            let Produced::Response(response) = broker.produce(request, version, "PLAINTEXT").await
             else {
                 panic!("no response");
             };
@@ -141,7 +141,7 @@ async fn an_idempotent_producers_batch_is_written_once() {
 }
 
 #[tokio::test]
-async fn with_too_few_in_sync_nothing_is_taken_for_all() {
+async fn acks_all_is_rejected_below_min_isr() {
     let cluster = Cluster::start(1, "").await;
     cluster.create(&[&[1, 2]]);
     cluster.configure("min.insync.replicas", "2");
@@ -152,15 +152,15 @@ async fn with_too_few_in_sync_nothing_is_taken_for_all() {
     assert_eq!(code(refused.error_code), ErrorCode::NOT_ENOUGH_REPLICAS);
     let taken = produce(broker, 0, 1, batch(&["b"])).await;
     assert_eq!(code(taken.error_code), ErrorCode::NONE);
-    // It is not committed before enough are in sync, whatever acks said.
+    // Below min ISR nothing is committed, regardless of acks.
     assert!(values(&fetch(broker, 0, 0).await).is_empty());
 }
 
-/// Connections begin with the next Produce then.
+/// A connection starts its next Produce after the first poll.
 #[tokio::test]
-async fn everything_is_written_when_it_is_asked_for_once() {
+async fn first_poll_appends_all_batches() {
     let cluster = Cluster::start(1, "").await;
-    // The other one has them all, and is not there: nothing is committed.
+    // The follower is in the ISR but not running, so nothing is committed.
     cluster.create(&[&[1, 2], &[1, 2]]);
     cluster.hosts(1, 0).await;
     cluster.hosts(1, 1).await;
@@ -181,19 +181,19 @@ async fn everything_is_written_when_it_is_asked_for_once() {
 }
 
 #[tokio::test]
-async fn what_is_not_committed_in_time_is_told() {
+async fn uncommitted_produce_times_out() {
     let cluster = Cluster::start(1, "").await;
     cluster.create(&[&[1, 2]]);
     cluster.hosts(1, 0).await;
     let broker = cluster.replicas(1);
     let mut request = produce_request(0, -1, batch(&["a"]));
     request.timeout_ms = 50;
-    let Produced::Answer(late) = broker.produce(request, PRODUCE, "PLAINTEXT").await else {
+    let Produced::Response(late) = broker.produce(request, PRODUCE, "PLAINTEXT").await else {
         panic!("no answer");
     };
     let error = late.responses[0].partition_responses[0].error_code;
     assert_eq!(code(error), ErrorCode::REQUEST_TIMED_OUT);
-    // Who waits when another is elected is told at once.
+    // A leader change fails waiting requests immediately.
     let waiting = {
         let broker = broker.clone();
         tokio::spawn(async move { produce(&broker, 0, -1, batch(&["b"])).await })
@@ -219,7 +219,7 @@ async fn a_fetch_waits_for_records() {
     let broker = cluster.replicas(1).clone();
     let mut request = fetch_request(0, 0);
     request.max_wait_ms = i32::MAX;
-    // With a second partition, to which nothing happens.
+    // Add a second, idle partition.
     request.topics[0].partitions.push(FetchPartition {
         partition: 1,
         partition_max_bytes: 1000,
@@ -229,14 +229,14 @@ async fn a_fetch_waits_for_records() {
     let mut context = std::task::Context::from_waker(std::task::Waker::noop());
     assert!(waiting.as_mut().poll(&mut context).is_pending());
     produce(&broker, 0, 1, batch(&["a"])).await;
-    let answer = tokio::time::timeout(PATIENCE, waiting).await;
+    let answer = tokio::time::timeout(TIMEOUT, waiting).await;
     let answer = answer.expect("the record completes the fetch").read();
     assert_eq!(values(&answer.responses[0].partitions[0]), ["a"]);
     assert_eq!(answer.responses[0].topic_id, TOPIC_ID);
 }
 
 #[tokio::test]
-async fn a_session_tells_what_has_changed() {
+async fn incremental_fetch_returns_only_changes() {
     let cluster = alone().await;
     let broker = cluster.replicas(1);
     let mut request = fetch_request(0, 0);
@@ -269,7 +269,7 @@ async fn a_session_tells_what_has_changed() {
 }
 
 #[tokio::test]
-async fn limits_hold_but_for_one_batch() {
+async fn only_the_first_batch_may_exceed_fetch_limits() {
     let cluster = alone().await;
     let broker = cluster.replicas(1);
     let value = "x".repeat(500);
@@ -306,7 +306,7 @@ async fn limits_hold_but_for_one_batch() {
 }
 
 #[tokio::test]
-async fn producers_get_ids_of_their_own() {
+async fn producer_ids_are_unique() {
     let cluster = alone().await;
     let broker = cluster.replicas(1);
     let mut ids = Vec::new();

@@ -1,4 +1,4 @@
-//! A Fetch that wants more than a record: when it waits, and for how long.
+//! The effect of `min_bytes` on how long a Fetch waits.
 
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
@@ -9,10 +9,10 @@ use super::clients::{FETCH, batch, fetch_request, produce, values};
 use super::cluster::{Cluster, LISTENER};
 use crate::broker::replicas::Replicas;
 
-/// How long a Fetch may wait that is not to see the end of it.
+/// A maximum wait that never expires during a test.
 const LONG_MS: i32 = 3_600_000;
 
-/// A broker with a partition that it leads, and with more than one segment after a megabyte.
+/// A single leader whose segments roll at one megabyte.
 async fn alone() -> Cluster {
     let cluster = Cluster::start(1, "").await;
     cluster.configure("segment.bytes", "1048576");
@@ -21,7 +21,7 @@ async fn alone() -> Cluster {
     cluster
 }
 
-/// Fetches at least so many bytes from an offset on, and no more than `max`: the records' values.
+/// Fetches between `min` and `max` bytes and returns the record values.
 async fn fetch(broker: &Replicas, offset: i64, min: i32, max: i32, wait_ms: i32) -> Vec<String> {
     let mut request = fetch_request(0, offset);
     (request.min_bytes, request.max_bytes) = (min, max);
@@ -30,7 +30,7 @@ async fn fetch(broker: &Replicas, offset: i64, min: i32, max: i32, wait_ms: i32)
     values(&response.responses[0].partitions[0])
 }
 
-/// What it brings where it need not wait, once it has seen all that is there.
+/// The result of the fetch, if it completes without waiting for more records.
 async fn at_once(mut fetch: Pin<&mut impl Future<Output = Vec<String>>>) -> Option<Vec<String>> {
     poll_fn(|context| match fetch.as_mut().poll(context) {
         Poll::Ready(values) => Poll::Ready(Some(values)),
@@ -40,7 +40,7 @@ async fn at_once(mut fetch: Pin<&mut impl Future<Output = Vec<String>>>) -> Opti
 }
 
 #[tokio::test]
-async fn it_waits_for_as_many_bytes() {
+async fn waits_for_min_bytes() {
     let cluster = alone().await;
     let broker = cluster.replicas(1);
     let one = batch(&["a"]).len() as i32;
@@ -55,7 +55,7 @@ async fn it_waits_for_as_many_bytes() {
 }
 
 #[tokio::test]
-async fn it_brings_what_is_there_when_time_is_up() {
+async fn returns_available_records_on_timeout() {
     let cluster = alone().await;
     let broker = cluster.replicas(1);
     produce(broker, 0, 1, batch(&["a"])).await;
@@ -66,7 +66,7 @@ async fn it_brings_what_is_there_when_time_is_up() {
 
 /// Apache Kafka takes the smaller of the two for the minimum.
 #[tokio::test]
-async fn it_does_not_wait_for_more_than_it_may_have() {
+async fn min_bytes_is_capped_by_max_bytes() {
     let cluster = alone().await;
     let broker = cluster.replicas(1);
     for value in ["a", "b", "c"] {
@@ -80,9 +80,9 @@ async fn it_does_not_wait_for_more_than_it_may_have() {
     }
 }
 
-/// An answer has records of one segment.
+/// A response reads from one segment only.
 #[tokio::test]
-async fn it_does_not_wait_in_an_older_segment() {
+async fn does_not_wait_in_an_older_segment() {
     let cluster = alone().await;
     let broker = cluster.replicas(1);
     let half = "x".repeat(600_000);

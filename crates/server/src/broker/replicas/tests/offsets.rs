@@ -1,4 +1,4 @@
-//! Where things are in a log, and what is deleted.
+//! Offset lookups, DeleteRecords and retention.
 
 use klamm_protocol::ErrorCode;
 use klamm_protocol::messages::delete_records::{
@@ -15,9 +15,9 @@ use klamm_protocol::records::{BatchBuilder, BatchOptions, NewRecord};
 
 use super::clients::{batch, fetch, produce, values};
 use super::cluster::{Cluster, TOPIC};
-use crate::broker::replicas::{Replicas, rounds};
+use crate::broker::replicas::{Replicas, periodic};
 
-/// Deletes records before an offset: the low watermark.
+/// Deletes the records before an offset and returns the low watermark.
 pub(super) async fn delete(replicas: &Replicas, index: i32, offset: i64) -> Result<i64, ErrorCode> {
     let request = DeleteRecordsRequest {
         timeout_ms: 60_000,
@@ -157,13 +157,13 @@ async fn records_are_deleted_everywhere() {
         .0
         .hosted(super::cluster::place(0))
         .unwrap();
-    let moment = cluster.replicas(2).0.moment();
-    let start = start.with(&moment, |state| Ok(state.log.start().0));
+    let context = cluster.replicas(2).0.context();
+    let start = start.with(&context, |state| Ok(state.log.start().0));
     assert_eq!(start.unwrap(), 3);
     cluster.configure("cleanup.policy", "compact");
     let configured = || {
         let hosted = broker.0.hosted(super::cluster::place(0)).unwrap();
-        let topic = hosted.with(&broker.0.moment(), |state| Ok(state.topic.clone()));
+        let topic = hosted.with(&broker.0.context(), |state| Ok(state.topic.clone()));
         topic.unwrap().compacts.then_some(())
     };
     super::cluster::eventually("the config is known", configured).await;
@@ -174,7 +174,7 @@ async fn records_are_deleted_everywhere() {
 }
 
 #[tokio::test]
-async fn old_records_go() {
+async fn retention_deletes_old_records() {
     let cluster = Cluster::start(1, "").await;
     cluster.create(&[&[1]]);
     cluster.configure("retention.ms", "1000");
@@ -182,7 +182,7 @@ async fn old_records_go() {
     let broker = cluster.replicas(1);
     let configured = || {
         let hosted = broker.0.hosted(super::cluster::place(0)).unwrap();
-        let topic = hosted.with(&broker.0.moment(), |state| Ok(state.topic.clone()));
+        let topic = hosted.with(&broker.0.context(), |state| Ok(state.topic.clone()));
         (topic.unwrap().retention.ms == Some(1000)).then_some(())
     };
     super::cluster::eventually("the config is known", configured).await;
@@ -192,7 +192,7 @@ async fn old_records_go() {
     let before = broker.describe_log_dirs(all_dirs()).await;
     assert!(before.results[0].topics[0].partitions[0].partition_size > 100);
     assert!(before.results[0].usable_bytes > 0);
-    rounds::retain(&broker.0);
+    periodic::retain(&broker.0);
     assert_eq!(list(broker, -2).await.2, 2);
     assert_eq!(list(broker, -1).await.2, 2);
     let after = broker.describe_log_dirs(all_dirs()).await;

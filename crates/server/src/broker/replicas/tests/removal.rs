@@ -10,7 +10,7 @@ use tracing::subscriber::NoSubscriber;
 use super::clients::{batch, produce};
 use super::cluster::{Cluster, eventually};
 use super::offsets::{at, delete};
-use crate::broker::replicas::rounds;
+use crate::broker::replicas::periodic;
 
 /// Runs a scenario and returns the lines that it logs about removed records.
 fn logged_removals(scenario: impl Future<Output = ()>) -> String {
@@ -96,8 +96,8 @@ fn retention_logs_the_exceeded_limit() {
             let broker = cluster.replicas(1);
             produce(broker, 0, -1, at(100)).await;
             // The second run has nothing to delete.
-            rounds::retain(&broker.0);
-            rounds::retain(&broker.0);
+            periodic::retain(&broker.0);
+            periodic::retain(&broker.0);
         }
     });
     expect![[r#"

@@ -1,4 +1,4 @@
-//! What is there after a clean end and after one that was not.
+//! Restarts after clean and unclean shutdowns.
 
 use klamm_log::{CleanShutdown, OsDir};
 use klamm_metadata::BrokerEpoch;
@@ -6,7 +6,7 @@ use klamm_protocol::ErrorCode;
 
 use super::clients::{batch, batch_from, fetch, produce, values};
 use super::cluster::{Cluster, TOPIC};
-use crate::broker::Touched;
+use crate::broker::MetadataDelta;
 
 async fn with_records() -> Cluster {
     let cluster = Cluster::start(1, "").await;
@@ -36,7 +36,7 @@ async fn holds_all(cluster: &Cluster) {
 }
 
 #[tokio::test]
-async fn a_clean_end_leaves_its_mark() {
+async fn clean_shutdown_writes_a_marker() {
     let mut cluster = with_records().await;
     let epoch = cluster.replicas(1).0.broker_epoch();
     cluster.stop(1).await;
@@ -57,26 +57,26 @@ async fn a_clean_end_leaves_its_mark() {
     holds_all(&cluster).await;
 }
 
-/// What the metadata says while a broker stops is for its next run.
+/// Metadata that arrives during shutdown is applied after the restart.
 #[tokio::test]
-async fn nothing_comes_into_a_closed_directory() {
+async fn no_log_is_created_after_shutdown() {
     let cluster = Cluster::start(1, "").await;
     let replicas = cluster.replicas(1).clone();
     replicas.clone().close().await;
     cluster.create(&[&[1]]);
     let published = cluster.controller.inner().published();
-    replicas.publish(&published, &Touched::All).await;
+    replicas.publish(&published, &MetadataDelta::All).await;
     assert!(!cluster.dir(1).join(format!("{TOPIC}-0")).exists());
 }
 
 #[tokio::test]
-async fn a_killed_broker_has_what_it_wrote() {
+async fn killed_broker_recovers_its_records() {
     let mut cluster = with_records().await;
     cluster.kill(1).await;
     cluster.start_broker(1).await;
     assert_eq!(cluster.replicas(1).previous_epoch(), None::<BrokerEpoch>);
     holds_all(&cluster).await;
-    // Twice in a row, and with an end that is torn.
+    // Crash again, this time with a torn write.
     cluster.kill(1).await;
     let path = cluster
         .dir(1)
@@ -87,7 +87,7 @@ async fn a_killed_broker_has_what_it_wrote() {
     cluster.hosts(1, 0).await;
     let broker = cluster.replicas(1);
     assert_eq!(values(&fetch(broker, 0, 0).await).len(), 5);
-    // The batch that was cut off may come again.
+    // The producer can resend the truncated batch.
     let next = produce(broker, 0, -1, batch_from(3, 1, 5, &["y"])).await;
     assert_eq!(
         (ErrorCode(next.error_code), next.base_offset),
@@ -96,14 +96,14 @@ async fn a_killed_broker_has_what_it_wrote() {
 }
 
 #[tokio::test]
-async fn a_topic_that_is_removed_takes_its_logs_along() {
+async fn topic_deletion_removes_its_logs() {
     let mut cluster = with_records().await;
     cluster.remove_topic();
     let gone = || (!cluster.dir(1).join(format!("{TOPIC}-0")).exists()).then_some(());
     super::cluster::eventually("the log is set aside", gone).await;
     let refused = produce(cluster.replicas(1), 0, 1, batch(&["a"])).await;
     assert_eq!(ErrorCode(refused.error_code), ErrorCode::UNKNOWN_TOPIC_ID);
-    // One of the same name begins anew, also where the broker was away meanwhile.
+    // A recreated topic starts empty, even if the broker was offline meanwhile.
     cluster.create(&[&[1]]);
     cluster.hosts(1, 0).await;
     assert!(values(&fetch(cluster.replicas(1), 0, 0).await).is_empty());
@@ -117,9 +117,9 @@ async fn a_topic_that_is_removed_takes_its_logs_along() {
     assert_eq!(left.count(), 0);
 }
 
-/// How far the older topic's log was flushed says nothing of the new one.
+/// The deleted topic's recovery point must not apply to the new topic.
 #[tokio::test]
-async fn a_topic_of_an_older_ones_name_may_have_a_torn_end() {
+async fn recreated_topic_recovers_from_a_torn_write() {
     let mut cluster = with_records().await;
     cluster.stop(1).await;
     cluster.start_broker(1).await;
@@ -142,7 +142,7 @@ async fn a_topic_of_an_older_ones_name_may_have_a_torn_end() {
 }
 
 #[tokio::test]
-async fn a_log_that_nobody_knows_is_kept_aside() {
+async fn unknown_log_is_kept_as_stray() {
     let mut cluster = with_records().await;
     cluster.kill(1).await;
     cluster.remove_topic();

@@ -1,4 +1,4 @@
-//! Records that go from their files to sockets, and those that do not.
+//! Zero-copy Fetch responses and the fallback to copying.
 
 use std::sync::Arc;
 
@@ -13,14 +13,14 @@ use tokio::net::{TcpSocket, TcpStream};
 
 use super::clients::{FETCH, batch, fetch_request, produce};
 use super::cluster::{Cluster, eventually, place};
-use crate::broker::replicas::fetch::{FileRun, MIN_RUN_BYTES};
+use crate::broker::replicas::fetch::{MIN_REGION_BYTES, SegmentRegion};
 
-/// The least that a batch with one record has besides its value, roughly.
+/// The approximate overhead of a single-record batch.
 const HEADERS: usize = 100;
 /// The longest value that is put into a batch.
 const MAX_VALUE: usize = 900_000;
 
-/// A leader whose partitions have about so many bytes.
+/// A leader whose partitions have roughly these sizes.
 async fn leader(lens: &[usize]) -> Cluster {
     let cluster = Cluster::start(1, "log.segment.delete.delay.ms=0\n").await;
     fill_all(&cluster, lens).await;
@@ -49,7 +49,7 @@ async fn fill(cluster: &Cluster, index: i32, len: usize) {
     }
 }
 
-/// Everything of these partitions.
+/// A request for all records of these partitions.
 fn request(partitions: i32) -> FetchRequest {
     let mut request = fetch_request(0, 0);
     request.topics[0].partitions = (0..partitions)
@@ -62,7 +62,7 @@ fn request(partitions: i32) -> FetchRequest {
     request
 }
 
-/// A consumer that has asked, and takes little at a time.
+/// Sends the request from a consumer with a small receive buffer.
 async fn asked(cluster: &Cluster, request: &FetchRequest) -> TcpStream {
     let image = cluster.controller.image();
     let broker = image.cluster().broker(BrokerId(1)).unwrap();
@@ -76,7 +76,7 @@ async fn asked(cluster: &Cluster, request: &FetchRequest) -> TcpStream {
     stream
 }
 
-/// What comes until the answer is whole or the connection ends.
+/// Reads until the response is complete or the connection closes.
 async fn frame_of(mut stream: TcpStream) -> Vec<u8> {
     let mut got = Vec::new();
     let mut part = [0; 10_000];
@@ -102,7 +102,7 @@ fn decoded(frame: Vec<u8>) -> FetchResponse {
     response.value
 }
 
-/// Whether a response has exactly what is in the files.
+/// Asserts that the response matches the segment files exactly.
 fn assert_is_all(response: &FetchResponse, files: &[Vec<u8>]) {
     let partitions = &response.responses[0].partitions;
     assert_eq!(partitions.len(), files.len());
@@ -120,9 +120,9 @@ fn files(cluster: &Cluster, partitions: i32) -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// How many bytes of the broker's files the system has sent.
+/// The bytes that the broker has sent by zero-copy.
 fn sent(cluster: &Cluster, id: i32) -> u64 {
-    cluster.replicas(id).0.runs.sent()
+    cluster.replicas(id).0.regions.sent()
 }
 
 async fn begins(cluster: &Cluster) {
@@ -134,8 +134,8 @@ const LENS: [usize; 12] = [
     200,
     3 << 20,
     0,
-    MIN_RUN_BYTES - 500,
-    MIN_RUN_BYTES + 500,
+    MIN_REGION_BYTES - 500,
+    MIN_REGION_BYTES + 500,
     5_000,
     2 << 20,
     MAX_VALUE + 1,
@@ -152,26 +152,26 @@ async fn a_slow_reader_gets_the_bytes_of_the_files() {
     let files = files(&cluster, partitions);
     let stream = asked(&cluster, &request(partitions)).await;
     begins(&cluster).await;
-    // What comes behind the records makes no difference, nor that all of it is removed.
+    // Later appends and deletion do not affect the response.
     fill(&cluster, 10, 1 << 20).await;
     cluster.remove_topic();
     let removed = || cluster.log_dirs(1).is_empty().then_some(());
     eventually("the files are removed", removed).await;
     assert_is_all(&decoded(frame_of(stream).await), &files);
     let lens = files.iter().map(Vec::len);
-    let long = lens.filter(|len| *len >= MIN_RUN_BYTES).sum::<usize>();
+    let long = lens.filter(|len| *len >= MIN_REGION_BYTES).sum::<usize>();
     assert_eq!(sent(&cluster, 1), long as u64);
-    let released = || (cluster.replicas(1).0.runs.places_taken() == 0).then_some(());
+    let released = || (cluster.replicas(1).0.regions.permits_in_use() == 0).then_some(());
     eventually("no file is kept open", released).await;
 }
 
 #[tokio::test]
-async fn a_run_is_news_to_a_session() {
+async fn incremental_response_includes_file_regions() {
     let cluster = leader(&[0, 0]).await;
     let mut first = request(2);
     first.session_epoch = 0;
     let answer = decoded(frame_of(asked(&cluster, &first).await).await);
-    fill(&cluster, 1, 2 * MIN_RUN_BYTES).await;
+    fill(&cluster, 1, 2 * MIN_REGION_BYTES).await;
     let mut next = request(0);
     next.session_id = answer.session_id;
     for epoch in 1..3 {
@@ -186,13 +186,13 @@ async fn a_run_is_news_to_a_session() {
 }
 
 #[tokio::test]
-async fn there_are_so_many_runs_at_a_time() {
+async fn file_regions_are_limited() {
     let lens = [100_000, 200_000, 300_000];
     let cluster = leader(&lens).await;
     let files = files(&cluster, 3);
     for places in [0, 2] {
         let before = sent(&cluster, 1);
-        let _taken = cluster.replicas(1).0.runs.leave_places(places);
+        let _taken = cluster.replicas(1).0.regions.leave_permits(places);
         let stream = asked(&cluster, &request(3)).await;
         assert_is_all(&decoded(frame_of(stream).await), &files);
         let long = files[..places].iter().map(Vec::len).sum::<usize>();
@@ -200,16 +200,16 @@ async fn there_are_so_many_runs_at_a_time() {
     }
 }
 
-/// Its first run is out, and the second waits for it.
+/// The first region has been sent, and the second is blocked on the reader.
 #[tokio::test]
-async fn a_reader_that_takes_nothing_holds_few_files_and_not_for_long() {
+async fn stalled_reader_holds_few_files_until_it_times_out() {
     let cluster = Cluster::start(1, "connections.max.idle.ms=6000\n").await;
-    let most = cluster.replicas(1).0.runs.max_of_answer();
-    let mut lens = vec![2 * MIN_RUN_BYTES; most + 5];
+    let most = cluster.replicas(1).0.regions.max_per_response();
+    let mut lens = vec![2 * MIN_REGION_BYTES; most + 5];
     lens[1] = 16 << 20;
     fill_all(&cluster, &lens).await;
     let mut stream = asked(&cluster, &request(lens.len() as i32)).await;
-    let taken = |places| (cluster.replicas(1).0.runs.places_taken() == places).then_some(());
+    let taken = |places| (cluster.replicas(1).0.regions.permits_in_use() == places).then_some(());
     eventually("what is sent is let go", || taken(most - 1)).await;
     eventually("the connection ends", || taken(0)).await;
     let mut got = Vec::new();
@@ -218,9 +218,9 @@ async fn a_reader_that_takes_nothing_holds_few_files_and_not_for_long() {
 }
 
 #[tokio::test]
-async fn a_file_that_is_cut_off_ends_the_connection() {
+async fn truncated_file_closes_the_connection() {
     const LEN: usize = 16 << 20;
-    /// Far behind what the sockets hold.
+    /// Well beyond the capacity of the socket buffers.
     const CUT: usize = LEN - 100_000;
     let cluster = leader(&[LEN, 200_000]).await;
     let whole = frame_of(asked(&cluster, &request(2)).await).await;
@@ -237,10 +237,10 @@ async fn a_file_that_is_cut_off_ends_the_connection() {
     let file = std::fs::File::options().write(true).open(segment).unwrap();
     file.set_len(CUT as u64).unwrap();
     let got = frame_of(stream).await;
-    // No byte is made up, and what there is of the file is all there is.
+    // The client receives a prefix of the response, without padding.
     assert!(whole.starts_with(&got));
     assert_eq!(got.len(), start_of_records(&whole, &cluster) + CUT);
-    // It is no error of the disk.
+    // The directory stays online.
     let partition = super::clients::fetch(cluster.replicas(1), 1, 0).await;
     assert_eq!(partition.error_code, 0);
 }
@@ -252,9 +252,9 @@ fn start_of_records(frame: &[u8], cluster: &Cluster) -> usize {
     frame.windows(100).position(|at| at == begin).unwrap()
 }
 
-/// What another leader has written meanwhile goes with another answer.
+/// Records from a later leader must not appear in a response that is already in flight.
 #[tokio::test]
-async fn a_log_that_is_written_anew_ends_the_connection() {
+async fn rewritten_log_closes_the_connection() {
     let cluster = leader(&[16 << 20]).await;
     let whole = frame_of(asked(&cluster, &request(1)).await).await;
     let before = sent(&cluster, 1);
@@ -263,7 +263,7 @@ async fn a_log_that_is_written_anew_ends_the_connection() {
     eventually("the answer begins", begun).await;
     let shared = &cluster.replicas(1).0;
     let hosted = shared.hosted(place(0)).unwrap();
-    let cut = shared.with(&hosted, &shared.moment(), |state| {
+    let cut = shared.with(&hosted, &shared.context(), |state| {
         let end = state.log.end();
         state.log.truncate_to(Offset(end.0 - 1))?;
         let again = batch(&["y".repeat(MAX_VALUE).as_str()]);
@@ -279,7 +279,7 @@ async fn a_log_that_is_written_anew_ends_the_connection() {
 }
 
 #[tokio::test]
-async fn followers_get_what_the_system_sends() {
+async fn followers_replicate_by_zero_copy() {
     let cluster = Cluster::start(2, "").await;
     cluster.create(&[&[1, 2]]);
     cluster.hosts(1, 0).await;
@@ -293,7 +293,7 @@ async fn followers_get_what_the_system_sends() {
 }
 
 #[tokio::test]
-async fn what_the_system_cannot_send_is_read() {
+async fn falls_back_to_copying() {
     let cluster = leader(&[0]).await;
     let shared = &cluster.replicas(1).0;
     let hosted = shared.hosted(place(0)).unwrap();
@@ -306,10 +306,10 @@ async fn what_the_system_cannot_send_is_read() {
         Offset(0),
     );
     let (mut log, _) = opened.unwrap();
-    let long = batch(&["x".repeat(MIN_RUN_BYTES).as_str()]);
+    let long = batch(&["x".repeat(MIN_REGION_BYTES).as_str()]);
     log.append(long, 0).unwrap();
     let slice = log.read(Offset(0), log.end(), usize::MAX).unwrap();
-    assert!(slice.len() >= MIN_RUN_BYTES);
-    let refused = FileRun::new(slice, shared, &hosted).unwrap_err();
+    assert!(slice.len() >= MIN_REGION_BYTES);
+    let refused = SegmentRegion::new(slice, shared, &hosted).unwrap_err();
     assert_eq!(refused.len() as u64, log.len());
 }

@@ -1,4 +1,4 @@
-//! What brokers answer to each other.
+//! A minimal server for inter-broker requests.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex};
@@ -14,7 +14,7 @@ use crate::broker::replicas::Replicas;
 use crate::broker::replicas::fetch::Fetched;
 use crate::rpc::{Origin, RequestError, RequestResult, Service, decode, respond};
 
-/// What followers ask of leaders, and no more.
+/// Serves only the APIs that followers use.
 #[derive(Clone)]
 pub(super) struct Serving {
     pub(super) id: i32,
@@ -22,18 +22,18 @@ pub(super) struct Serving {
     pub(super) leaders: Leaders,
 }
 
-/// How leaders are, and what they were asked. Clones are the same.
+/// The leaders' behaviour and request log. Clones share state.
 #[derive(Clone)]
 pub(super) struct Leaders {
-    /// Whether they are as Apache Kafka's.
+    /// Whether the leaders mimic Apache Kafka.
     pub(super) is_apache: bool,
-    /// How many partitions each Fetch named, of each broker that was asked.
+    /// The receiving broker and partition count of each Fetch.
     pub(super) fetches: Arc<Mutex<Vec<(i32, usize)>>>,
     /// Each partition index and leader epoch that a Fetch has named.
     pub(super) fetched_epochs: Arc<Mutex<HashSet<(i32, i32)>>>,
-    /// How many connections break when it is asked for where a log begins and ends.
+    /// The number of ListOffsets requests to fail by disconnecting.
     pub(super) breaks: Arc<Mutex<usize>>,
-    /// How often sessions were asked in the name of their followers.
+    /// The number of fetches repeated internally, per session.
     asked: Arc<Mutex<HashMap<i32, i32>>>,
 }
 
@@ -74,7 +74,7 @@ impl Serving {
                 let is_known = || {
                     let hosted = shared.hosted(place(index))?;
                     let known =
-                        hosted.with(&shared.moment(), |state| Ok(state.replica.leader_epoch()));
+                        hosted.with(&shared.context(), |state| Ok(state.replica.leader_epoch()));
                     (known.ok()?.0 >= epoch).then_some(())
                 };
                 eventually("the leader knows the epoch", is_known).await;
@@ -82,8 +82,8 @@ impl Serving {
         }
     }
 
-    /// Answers a Fetch. A leader of Apache Kafka calls nobody back: where one of klamm does, the same is
-    /// asked again, and the follower does not hear of it.
+    /// Handles a Fetch. To mimic Apache Kafka, a recalled fetch is repeated internally instead of
+    /// being returned to the follower.
     async fn fetch(&self, mut request: FetchRequest, version: i16) -> Fetched {
         let named = request.topics.iter().map(|topic| topic.partitions.len());
         let leaders = &self.leaders;

@@ -1,4 +1,4 @@
-//! A look at the partitions of a Fetch: what each has for its reader.
+//! Scans the partitions of a Fetch for records, errors and offset changes.
 
 use std::sync::Arc;
 
@@ -8,100 +8,100 @@ use klamm_protocol::{ErrorCode, LeaderEpoch, Offset};
 use klamm_replica::{FetchPosition, FetchReply, Isolation, Readable, Reader};
 
 use super::super::Shared;
-use super::super::hosted::{Hosted, Moment};
+use super::super::hosted::{HostedReplica, ReplicaContext};
 use super::super::watchers::Watch;
 use super::is_error;
-use super::run::{FileRun, is_cut};
-use super::session::{Session, Slot, Told, TopicKey, Wanted};
+use super::region::{SegmentRegion, is_truncated};
+use super::session::{ReportedOffsets, Session, SessionPartition, Slot, TopicKey};
 
-/// How much an answer brings.
+/// The size limits of a response.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
     pub(super) max_bytes: usize,
     pub(super) min_bytes: usize,
 }
 
-/// What was found, in the order of the turns.
+/// The results of a scan, in the session's round-robin order.
 #[derive(Debug, Default)]
-pub(super) struct Looked {
-    pub(super) partitions: Vec<Found>,
+pub(super) struct Scanned {
+    pub(super) partitions: Vec<PartitionScan>,
     bytes: usize,
 }
 
-/// What a partition has for its reader.
+/// The scan result for one partition.
 #[derive(Debug)]
-pub(super) struct Found {
+pub(super) struct PartitionScan {
     pub(super) slot: Slot,
     pub(super) reply: Result<FetchReply, ErrorCode>,
-    /// Whether only a change can bring its reader more. A follower outside of the ISR is not
-    /// settled: with each of its fetches it may join.
-    is_settled: bool,
-    /// Whether its reader, a follower, knows more of the metadata than this broker: its partition
-    /// waits, for what is wrong is over in a moment.
+    /// Whether the partition can be skipped until it changes. Never true for a follower outside the
+    /// ISR, since any of its fetches may let it join.
+    is_up_to_date: bool,
+    /// Whether the follower has newer metadata than this broker. The error is then transient, so
+    /// the fetch keeps waiting.
     is_early: bool,
-    /// Whether its reader is in an older segment than the end: an answer has records of one segment, so
-    /// that waiting brings no more of them.
+    /// Whether the fetch offset is in an older segment. A response reads one segment, so waiting
+    /// would yield no more records.
     is_behind: bool,
-    slice: Option<(Arc<Hosted>, Slice)>,
-    /// The records, as far as they are in memory.
+    slice: Option<(Arc<HostedReplica>, Slice)>,
+    /// The records, if they were read into memory.
     pub(super) records: Bytes,
-    /// The records where they stay in their file until the answer goes out.
-    pub(super) run: Option<Box<FileRun>>,
+    /// The records, if they are sent directly from the segment file.
+    pub(super) region: Option<Box<SegmentRegion>>,
 }
 
-impl Found {
+impl PartitionScan {
     fn error(slot: Slot, error: ErrorCode, reader: Reader) -> Self {
         Self {
             slot,
             reply: Err(error),
-            is_settled: false,
-            is_early: matches!(reader, Reader::Replica { .. }) && is_of_the_future(error),
+            is_up_to_date: false,
+            is_early: matches!(reader, Reader::Replica { .. }) && is_metadata_lag(error),
             is_behind: false,
             slice: None,
             records: Bytes::new(),
-            run: None,
+            region: None,
         }
     }
 
-    /// What is told of the partition but for its records; none where that is an error.
-    pub(super) fn told(&self) -> Option<Told> {
+    /// The offsets to report, or `None` on an error.
+    pub(super) fn reported(&self) -> Option<ReportedOffsets> {
         let reply = self.reply.as_ref().ok()?;
-        Some(Told {
+        Some(ReportedOffsets {
             high_watermark: reply.high_watermark.0,
             log_start: reply.log_start.0,
         })
     }
 }
 
-impl Looked {
-    /// Whether the answer need not wait for more.
+impl Scanned {
+    /// Whether the response can be sent without waiting.
     pub(super) fn is_enough(&self, limits: Limits) -> bool {
-        let is_news = |found: &Found| match found.reply {
+        let has_changed = |found: &PartitionScan| match found.reply {
             Err(error) => is_error(error) && !found.is_early,
             Ok(reply) => found.is_behind || matches!(reply.found, Readable::Diverging(_)),
         };
-        self.bytes >= limits.min_bytes || self.partitions.iter().any(is_news)
+        self.bytes >= limits.min_bytes || self.partitions.iter().any(has_changed)
     }
 
-    /// Says nothing of partitions that this broker will know of, which only the answers of a session
-    /// may leave out: a follower that is told of an error leaves the partition alone for a while.
+    /// Omits partitions whose metadata has not reached this broker yet, because an error would make
+    /// the follower back off. Only incremental responses may omit partitions.
     pub(super) fn keep_waiting(&mut self) {
         self.partitions.retain(|found| !found.is_early);
     }
 }
 
 impl Shared {
-    /// Looks at the partitions that may have something to tell. The first look of a request notes
-    /// where a follower is.
-    pub(super) fn look(
+    /// Scans the partitions that may have changed. A request's first scan also records the
+    /// follower's position.
+    pub(super) fn scan(
         &self,
         session: &mut Session,
         reader: Reader,
         limits: Limits,
         is_first: bool,
-    ) -> Looked {
-        let moment = self.moment();
-        let mut looked = Looked::default();
+    ) -> Scanned {
+        let context = self.context();
+        let mut scanned = Scanned::default();
         for slot in session.due() {
             let watch = Arc::clone(session.watch());
             let Some(wanted) = session.at(slot) else {
@@ -109,59 +109,59 @@ impl Shared {
             };
             let index = wanted.asked.partition;
             let hosted = match &wanted.topic {
-                TopicKey::Name(name) => self.find_by_name(&moment.image, name, index),
-                TopicKey::Id(id) => self.find(&moment.image, *id, index),
+                TopicKey::Name(name) => self.find_by_name(&context.image, name, index),
+                TopicKey::Id(id) => self.find(&context.image, *id, index),
             };
             let found = match hosted {
                 Ok(hosted) => {
-                    let act = Look {
+                    let act = Scan {
                         slot,
                         reader,
-                        left: limits.max_bytes.saturating_sub(looked.bytes),
-                        is_only: looked.bytes == 0,
+                        left: limits.max_bytes.saturating_sub(scanned.bytes),
+                        is_only: scanned.bytes == 0,
                         is_first,
                         watch: &watch,
                     };
-                    self.look_at(&hosted, wanted, &act, &moment)
+                    self.scan_partition(&hosted, wanted, &act, &context)
                 }
-                Err(error) => Found::error(slot, error, reader),
+                Err(error) => PartitionScan::error(slot, error, reader),
             };
-            if found.is_settled && wanted.told == found.told() {
-                session.settle(slot);
+            if found.is_up_to_date && wanted.reported == found.reported() {
+                session.mark_up_to_date(slot);
             }
-            looked.bytes += found.slice.as_ref().map_or(0, |(_, slice)| slice.len());
-            looked.partitions.push(found);
+            scanned.bytes += found.slice.as_ref().map_or(0, |(_, slice)| slice.len());
+            scanned.partitions.push(found);
         }
-        looked
+        scanned
     }
 
-    fn look_at(
+    fn scan_partition(
         &self,
-        hosted: &Arc<Hosted>,
-        wanted: &mut Wanted,
-        look: &Look<'_>,
-        moment: &Moment,
-    ) -> Found {
-        let found = self.with(hosted, moment, |state| {
+        hosted: &Arc<HostedReplica>,
+        wanted: &mut SessionPartition,
+        scan: &Scan<'_>,
+        context: &ReplicaContext,
+    ) -> PartitionScan {
+        let found = self.with(hosted, context, |state| {
             let position = position(wanted);
-            let brokers = moment.image.cluster();
-            let reply = match look.is_first {
+            let brokers = context.image.cluster();
+            let reply = match scan.is_first {
                 true => state
                     .replica
-                    .fetch(&position, look.reader, moment.now, brokers),
-                false => state.replica.read(&position, look.reader),
+                    .fetch(&position, scan.reader, context.now, brokers),
+                false => state.replica.read(&position, scan.reader),
             };
             let reply = match reply {
                 Ok(reply) => reply,
                 Err(error) => return Ok(Err(ErrorCode::from(error))),
             };
-            // What this has committed is told to others, not to this reader.
-            state.carry_out(moment, hosted)?;
+            // Process outputs before watching, so this fetch's own commit does not wake it.
+            state.drain_outputs(context, hosted)?;
             if !wanted.is_watched {
-                state.watch(look.watch, Session::watch_name(look.slot));
+                state.watch(scan.watch, Session::watch_name(scan.slot));
                 wanted.is_watched = true;
             }
-            let has_joined = match look.reader {
+            let has_joined = match scan.reader {
                 Reader::Replica { id, .. } => state.replica.isr().contains(&id),
                 Reader::Consumer { .. } => true,
             };
@@ -171,22 +171,22 @@ impl Shared {
                     let last = state.log.segments().rfind(|base| *base <= to);
                     is_behind = last.is_some_and(|base| from < base);
                     let most = usize::try_from(wanted.asked.partition_max_bytes);
-                    let most = most.unwrap_or(0).min(look.left);
+                    let most = most.unwrap_or(0).min(scan.left);
                     let slice = match state.log.read(from, to, most) {
                         Ok(slice) => slice,
                         Err(error) => return unreadable(error),
                     };
-                    // One batch comes whatever its size, so that nobody is stuck.
-                    (look.is_only || slice.len() <= look.left).then_some(slice)
+                    // Return the first batch even if it is too large, so the reader can progress.
+                    (scan.is_only || slice.len() <= scan.left).then_some(slice)
                 }
                 _ => None,
             };
             Ok(Ok((reply, slice, has_joined, is_behind)))
         });
         match found {
-            Ok(Ok((reply, slice, has_joined, is_behind))) => Found {
-                slot: look.slot,
-                is_settled: has_joined && is_at_the_end(&reply),
+            Ok(Ok((reply, slice, has_joined, is_behind))) => PartitionScan {
+                slot: scan.slot,
+                is_up_to_date: has_joined && is_at_the_end(&reply),
                 is_early: false,
                 is_behind,
                 reply: Ok(reply),
@@ -194,17 +194,16 @@ impl Shared {
                     .filter(|slice| !slice.is_empty())
                     .map(|slice| (Arc::clone(hosted), slice)),
                 records: Bytes::new(),
-                run: None,
+                region: None,
             },
-            Ok(Err(error)) | Err(error) => Found::error(look.slot, error, look.reader),
+            Ok(Err(error)) | Err(error) => PartitionScan::error(scan.slot, error, scan.reader),
         }
     }
 
-    /// Reads the records that were found, which nobody has to hold a replica for. Long runs stay where
-    /// they are until the answer goes out.
-    pub(super) fn read_records(self: &Arc<Self>, looked: &mut Looked, reader: Reader) {
-        let mut runs = 0;
-        for found in &mut looked.partitions {
+    /// Reads the records without holding replica locks. Large ranges become file regions instead.
+    pub(super) fn read_records(self: &Arc<Self>, scanned: &mut Scanned, reader: Reader) {
+        let mut regions = 0;
+        for found in &mut scanned.partitions {
             let Some((hosted, slice)) = found.slice.take() else {
                 continue;
             };
@@ -225,14 +224,14 @@ impl Shared {
                     }
                 }
             }
-            let run = match runs < self.runs.max_of_answer() {
-                true => FileRun::new(slice, self, &hosted),
+            let region = match regions < self.regions.max_per_response() {
+                true => SegmentRegion::new(slice, self, &hosted),
                 false => Err(slice),
             };
-            let slice = match run {
-                Ok(run) => {
-                    found.run = Some(Box::new(run));
-                    runs += 1;
+            let slice = match region {
+                Ok(region) => {
+                    found.region = Some(Box::new(region));
+                    regions += 1;
                     continue;
                 }
                 Err(slice) => slice,
@@ -244,9 +243,9 @@ impl Shared {
         }
     }
 
-    fn read_failed(&self, found: &mut Found, hosted: &Hosted, error: LogError) {
+    fn read_failed(&self, found: &mut PartitionScan, hosted: &HostedReplica, error: LogError) {
         // After a concurrent truncation the response has no records, and the reader fetches again.
-        if !is_cut(&error) {
+        if !is_truncated(&error) {
             found.reply = unreadable(error).unwrap_or_else(|error| {
                 self.fail_dir(&hosted.dir, &error);
                 Err(ErrorCode::KAFKA_STORAGE_ERROR)
@@ -257,7 +256,7 @@ impl Shared {
 
 /// The broker keeps no index of aborted transactions, so a `read_committed` consumer would take
 /// aborted records for committed ones.
-fn refuse_read_committed(hosted: &Hosted) -> ErrorCode {
+fn refuse_read_committed(hosted: &HostedReplica) -> ErrorCode {
     hosted.read_committed_warning.call_once(|| {
         tracing::warn!(
             partition = %hosted.name.name(),
@@ -268,8 +267,8 @@ fn refuse_read_committed(hosted: &Hosted) -> ErrorCode {
     ErrorCode::UNSUPPORTED_VERSION
 }
 
-/// Whether a follower is told this by a broker that has yet to hear what the follower knows already.
-fn is_of_the_future(error: ErrorCode) -> bool {
+/// Whether the error can mean that this broker's metadata is older than the follower's.
+fn is_metadata_lag(error: ErrorCode) -> bool {
     matches!(
         error,
         ErrorCode::UNKNOWN_LEADER_EPOCH
@@ -278,24 +277,24 @@ fn is_of_the_future(error: ErrorCode) -> bool {
     )
 }
 
-/// Whether its reader has all that it may read.
+/// Whether the reader has reached the last offset visible to it.
 fn is_at_the_end(reply: &FetchReply) -> bool {
     matches!(reply.found, Readable::Records { from, to } if from >= to)
 }
 
-/// What a look at a partition is for.
-struct Look<'a> {
+/// The parameters for scanning one partition.
+struct Scan<'a> {
     slot: Slot,
     reader: Reader,
-    /// How many bytes the answer has room for.
+    /// Bytes remaining in the response.
     left: usize,
-    /// Whether no partition before has any.
+    /// Whether no earlier partition returned records.
     is_only: bool,
     is_first: bool,
     watch: &'a Arc<Watch>,
 }
 
-fn position(wanted: &Wanted) -> FetchPosition {
+fn position(wanted: &SessionPartition) -> FetchPosition {
     let epoch = |epoch: i32| (epoch >= 0).then_some(LeaderEpoch(epoch));
     let asked = &wanted.asked;
     FetchPosition {
@@ -306,11 +305,11 @@ fn position(wanted: &Wanted) -> FetchPosition {
     }
 }
 
-/// A log that cannot be read: the disk, or bytes that have changed on it.
+/// Separates disk errors from corrupt data, which is logged and returned as an error code.
 fn unreadable<T>(error: LogError) -> Result<Result<T, ErrorCode>, LogError> {
     match error {
         LogError::Corrupt { .. } => {
-            tracing::error!(%error, "a log cannot be read");
+            tracing::error!(%error, "failed to read log");
             Ok(Err(ErrorCode::CORRUPT_MESSAGE))
         }
         LogError::OffsetOutOfRange { .. } => Ok(Err(ErrorCode::OFFSET_OUT_OF_RANGE)),

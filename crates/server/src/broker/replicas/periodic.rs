@@ -1,4 +1,4 @@
-//! What is done from time to time: one task for all replicas.
+//! Periodic work for all replicas: ISR shrinking, retention, checkpoints and producer expiry.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, Weak};
@@ -10,13 +10,13 @@ use klamm_replica::RoleKind;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use super::flush::flush_due;
-use super::hosted::{Hosted, Moment, State};
+use super::hosted::{HostedReplica, ReplicaContext, State};
 use super::{Shared, removal};
 
-/// How often producers are looked for that have said nothing for long.
+/// Interval between checks for expired producers.
 const PRODUCERS_EVERY: Duration = Duration::from_secs(600);
 
-/// Goes its rounds until the replicas are closed.
+/// Runs the periodic tasks until the replica manager closes.
 pub(super) async fn run(shared: Weak<Shared>) {
     let Some(first) = shared.upgrade() else {
         return;
@@ -40,7 +40,7 @@ pub(super) async fn run(shared: Weak<Shared>) {
     loop {
         let round: fn(&Shared) = tokio::select! {
             _ = closing.wait_for(|closing| *closing) => return,
-            _ = lag.tick() => look_for_laggards,
+            _ = lag.tick() => shrink_isrs,
             _ = high_watermarks.tick() => |it| checkpoint(it, OffsetCheckpoint::HighWatermark),
             _ = recovery_points.tick() => |it| checkpoint(it, OffsetCheckpoint::RecoveryPoint),
             _ = log_starts.tick() => |it| checkpoint(it, OffsetCheckpoint::LogStart),
@@ -51,11 +51,11 @@ pub(super) async fn run(shared: Weak<Shared>) {
         let Some(shared) = shared.upgrade() else {
             return;
         };
-        // A panic in there has been told already, and there is a next round.
+        // The panic hook reports a panic, and later tasks should still run.
         let _ = tokio::task::spawn_blocking(move || {
-            let are_over = shared.rounds_are_over.lock();
+            let are_over = shared.periodic_stopped.lock();
             let are_over = are_over.unwrap_or_else(PoisonError::into_inner);
-            // A look at logs that are being closed would miss some.
+            // A scan during shutdown would miss the closed logs.
             if !*are_over {
                 round(&shared);
             }
@@ -66,7 +66,7 @@ pub(super) async fn run(shared: Weak<Shared>) {
 
 /// Writes a checkpoint of every directory.
 pub(super) fn checkpoint(shared: &Shared, checkpoint: OffsetCheckpoint) {
-    let moment = shared.moment();
+    let context = shared.context();
     for dir in shared.dirs.iter().filter(|dir| !dir.is_failed()) {
         let collect = || {
             let hosted = shared.all_hosted().into_iter();
@@ -74,11 +74,11 @@ pub(super) fn checkpoint(shared: &Shared, checkpoint: OffsetCheckpoint) {
             let mut entries: Vec<PartitionOffset> = inside
                 .filter_map(|hosted| {
                     let offset =
-                        shared.with(&hosted, &moment, |state| Ok(offset_of(state, checkpoint)));
+                        shared.with(&hosted, &context, |state| Ok(offset_of(state, checkpoint)));
                     Some(entry(&hosted.name, offset.ok()??))
                 })
                 .collect();
-            // Those that the metadata has not asked for keep what they have.
+            // Unassigned logs keep their checkpointed offsets.
             entries.extend(shared.found().values().filter_map(|found| {
                 let inside = Arc::ptr_eq(&found.dir, dir);
                 let offset = match checkpoint {
@@ -96,7 +96,7 @@ pub(super) fn checkpoint(shared: &Shared, checkpoint: OffsetCheckpoint) {
     }
 }
 
-/// What the checkpoints are made of: where nothing of it has changed, they are as before.
+/// The offsets whose change makes the checkpoints stale.
 pub(super) fn in_checkpoints(state: &State) -> [Offset; 3] {
     let high_watermark = state.replica.log().high_watermark();
     [high_watermark, state.log.flushed(), state.log.start()]
@@ -108,9 +108,9 @@ fn offset_of(state: &State, checkpoint: OffsetCheckpoint) -> Option<Offset> {
         OffsetCheckpoint::HighWatermark => Some(state.replica.log().high_watermark()),
         OffsetCheckpoint::LogStart => {
             let start = state.log.start();
-            // Where a segment begins there, the file names tell it.
-            let is_told = state.log.segments().next() == Some(start);
-            (!is_told).then_some(start)
+            // No entry is needed if the first segment's file name gives the offset.
+            let is_implied = state.log.segments().next() == Some(start);
+            (!is_implied).then_some(start)
         }
     }
 }
@@ -124,28 +124,28 @@ pub(super) fn entry(name: &PartitionDir, offset: Offset) -> PartitionOffset {
     }
 }
 
-fn each(shared: &Shared, act: impl Fn(&mut State, &Moment) -> Result<(), LogError>) {
-    let moment = shared.moment();
+fn each(shared: &Shared, act: impl Fn(&mut State, &ReplicaContext) -> Result<(), LogError>) {
+    let context = shared.context();
     for hosted in shared.all_hosted() {
-        let hosted: &Hosted = &hosted;
-        // What cannot be used has been told already.
-        let _ = shared.with(hosted, &moment, |state| act(state, &moment));
+        let hosted: &HostedReplica = &hosted;
+        // `with` logs disk errors.
+        let _ = shared.with(hosted, &context, |state| act(state, &context));
     }
 }
 
-fn look_for_laggards(shared: &Shared) {
-    each(shared, |state, moment| {
-        state.replica.tick(moment.now, moment.image.cluster());
+fn shrink_isrs(shared: &Shared) {
+    each(shared, |state, context| {
+        state.replica.tick(context.now, context.image.cluster());
         Ok(())
     });
 }
 
-/// Removes what is too old or too much. Followers do so by themselves, as in Apache Kafka.
+/// Applies time and size retention. Followers do so independently, as in Apache Kafka.
 pub(super) fn retain(shared: &Shared) {
     let mut suspended: BTreeMap<&str, usize> = BTreeMap::new();
-    let moment = shared.moment();
+    let context = shared.context();
     for hosted in shared.all_hosted() {
-        let has_moved = shared.with(&hosted, &moment, |state| {
+        let has_moved = shared.with(&hosted, &context, |state| {
             if let Some(key) = state.topic.retention_suspended_by {
                 *suspended.entry(key).or_default() += 1;
                 return Ok(false);
@@ -158,7 +158,7 @@ pub(super) fn retain(shared: &Shared) {
                     &mut state.log,
                     &hosted.name,
                     retention,
-                    moment.now_ms,
+                    context.now_ms,
                     up_to,
                 )?;
                 state.replica.log_start_moved(state.log.start());
@@ -169,7 +169,7 @@ pub(super) fn retain(shared: &Shared) {
             }
             Ok(has_moved)
         });
-        // The leader is told; what cannot be used has been told already.
+        // Report the new log start offset in the next Fetch.
         if has_moved == Ok(true) {
             shared.fetchers.touch(hosted.place);
         }
@@ -187,8 +187,8 @@ pub(super) fn retain(shared: &Shared) {
 fn expire_producers(shared: &Shared) {
     let expiration = shared.settings.producer_expiration;
     let expiration = i64::try_from(expiration.as_millis()).unwrap_or(i64::MAX);
-    each(shared, |state, moment| {
-        state.replica.expire_producers(moment.now_ms, expiration);
+    each(shared, |state, context| {
+        state.replica.expire_producers(context.now_ms, expiration);
         Ok(())
     });
 }

@@ -1,4 +1,4 @@
-//! The answer to a Fetch.
+//! Builds and encodes Fetch responses.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -14,84 +14,89 @@ use klamm_replica::Readable;
 use super::super::Shared;
 use super::super::records::leader_hint;
 use super::is_error;
-use super::look::{Found, Looked};
-use super::run::FileRun;
+use super::region::SegmentRegion;
+use super::scan::{PartitionScan, Scanned};
 use super::session::{Session, TopicKey};
 use crate::rpc::{FileRegion, RequestError, Response, encode, encode_around};
 
-/// The first version that tells where logs part, and who leads where another is asked.
+/// The first version with the diverging epoch and current leader.
 const WITH_DIVERGING: i16 = 12;
-/// The first version that tells where the leader listens (KIP-951).
+/// The first version with leader endpoints (KIP-951).
 const WITH_ENDPOINTS: i16 = 16;
 
-/// The partitions of an answer.
-pub(super) struct Partitions(Vec<Answered>);
+/// The partitions of a response.
+pub(super) struct Partitions(Vec<PartitionResponse>);
 
-/// What is said of a partition.
-struct Answered {
+/// One partition's response.
+struct PartitionResponse {
     topic: TopicKey,
     data: PartitionData,
-    /// Its records, where they are not in `data`.
-    run: Option<Box<FileRun>>,
+    /// The records, if they are sent from a file instead of `data`.
+    region: Option<Box<SegmentRegion>>,
 }
 
-/// The answer to a Fetch, with records that are in files still.
+/// A Fetch response whose records may still be in segment files.
 #[derive(Debug)]
 pub(crate) struct Fetched {
     response: FetchResponse,
-    /// One for each partition of the response, in its order: the records that `response` does not have.
-    runs: Vec<Option<Box<FileRun>>>,
+    /// The file region of each partition, in response order.
+    regions: Vec<Option<Box<SegmentRegion>>>,
 }
 
 impl Fetched {
-    /// The answer where it has no partitions, but an error.
+    /// A response with a top-level error and no partitions.
     pub(super) fn refused(error: ErrorCode) -> Self {
         Self {
             response: FetchResponse {
                 error_code: error.0,
                 ..FetchResponse::default()
             },
-            runs: Vec::new(),
+            regions: Vec::new(),
         }
     }
 
-    /// Encodes it as the answer to the request with this header.
+    /// Encodes the response to the request with this header.
     pub(crate) fn encode(self, header: &RequestHeader) -> Result<Response, RequestError> {
-        if self.runs.iter().all(Option::is_none) {
+        if self.regions.iter().all(Option::is_none) {
             return Ok(encode::<FetchRequest>(header, &self.response)?.into());
         }
-        let lens = self.runs.iter().map(|run| Some(run.as_ref()?.len()));
+        let lens = self
+            .regions
+            .iter()
+            .map(|region| Some(region.as_ref()?.len()));
         let lens: Vec<Option<usize>> = lens.collect();
         let gapped = encode_around::<FetchRequest>(header, &self.response, &lens)?;
-        let runs = self.runs.into_iter().flatten();
-        let runs = runs.map(|run| run as Box<dyn FileRegion>).collect();
-        Ok(Response::with_regions(gapped, runs))
+        let regions = self.regions.into_iter().flatten();
+        let regions = regions
+            .map(|region| region as Box<dyn FileRegion>)
+            .collect();
+        Ok(Response::with_regions(gapped, regions))
     }
 
-    /// The response without what is in files.
+    /// The response without its file regions.
     #[cfg(test)]
     pub(crate) fn response(&self) -> &FetchResponse {
         &self.response
     }
 
-    /// The response with all records in it.
+    /// The response with its file regions read into memory.
     #[cfg(test)]
     pub(crate) fn read(mut self) -> FetchResponse {
         let topics = self.response.responses.iter_mut();
         let partitions = topics.flat_map(|topic| &mut topic.partitions);
-        for (partition, run) in partitions.zip(&self.runs) {
-            if let Some(run) = run {
-                let records = run.read(0, run.len());
-                partition.records = Some(records.expect("the disk of a test gives it"));
+        for (partition, region) in partitions.zip(&self.regions) {
+            if let Some(region) = region {
+                let records = region.read(0, region.len());
+                partition.records = Some(records.expect("a readable segment"));
             }
         }
         self.response
     }
 }
 
-impl Looked {
-    /// What is said of the partitions. A session leaves out what has not changed.
-    pub(super) fn answer(
+impl Scanned {
+    /// Builds the partition responses. An incremental fetch omits unchanged partitions.
+    pub(super) fn into_partitions(
         self,
         session: &mut Session,
         version: i16,
@@ -99,22 +104,24 @@ impl Looked {
     ) -> Partitions {
         let mut answered = Vec::new();
         for found in self.partitions {
-            let (slot, told) = (found.slot, found.told());
-            let has_records = !found.records.is_empty() || found.run.is_some();
+            let (slot, reported) = (found.slot, found.reported());
+            let has_records = !found.records.is_empty() || found.region.is_some();
             let Some(wanted) = session.at(slot) else {
                 continue;
             };
-            let (data, run) = data(wanted.asked.partition, found, version);
+            let (data, region) = data(wanted.asked.partition, found, version);
             let is_bad = is_error(ErrorCode(data.error_code));
-            let is_news =
-                has_records || is_bad || data.diverging_epoch.epoch >= 0 || wanted.told != told;
-            // What follows an error is told in any case.
-            wanted.told = told.filter(|_| !is_bad);
-            if is_news || !is_incremental {
-                answered.push(Answered {
+            let has_changed = has_records
+                || is_bad
+                || data.diverging_epoch.epoch >= 0
+                || wanted.reported != reported;
+            // After an error, always include the partition in the next response.
+            wanted.reported = reported.filter(|_| !is_bad);
+            if has_changed || !is_incremental {
+                answered.push(PartitionResponse {
                     topic: wanted.topic.clone(),
                     data,
-                    run,
+                    region,
                 });
             }
             if has_records {
@@ -125,7 +132,11 @@ impl Looked {
     }
 }
 
-fn data(index: i32, found: Found, version: i16) -> (PartitionData, Option<Box<FileRun>>) {
+fn data(
+    index: i32,
+    found: PartitionScan,
+    version: i16,
+) -> (PartitionData, Option<Box<SegmentRegion>>) {
     let mut data = PartitionData {
         partition_index: index,
         high_watermark: -1,
@@ -152,11 +163,11 @@ fn data(index: i32, found: Found, version: i16) -> (PartitionData, Option<Box<Fi
             }
         }
     }
-    (data, found.run)
+    (data, found.region)
 }
 
 impl Shared {
-    /// The whole answer. Where another leads it says who, as far as the version can.
+    /// Builds the full response, with leader hints if the version supports them.
     pub(super) fn fetch_response(
         &self,
         Partitions(partitions): Partitions,
@@ -167,13 +178,13 @@ impl Shared {
         let image = self.image();
         let mut leaders: BTreeSet<BrokerId> = BTreeSet::new();
         let mut topics: Vec<FetchableTopicResponse> = Vec::new();
-        let mut runs: Vec<Vec<Option<Box<FileRun>>>> = Vec::new();
+        let mut regions: Vec<Vec<Option<Box<SegmentRegion>>>> = Vec::new();
         let mut places: HashMap<TopicKey, usize> = HashMap::new();
         for answered in partitions {
-            let Answered {
+            let PartitionResponse {
                 topic: key,
                 mut data,
-                run,
+                region,
             } = answered;
             let id = match &key {
                 TopicKey::Id(id) => Some(*id),
@@ -207,11 +218,11 @@ impl Shared {
                     topic_id,
                     ..FetchableTopicResponse::default()
                 });
-                runs.push(Vec::new());
+                regions.push(Vec::new());
                 topics.len() - 1
             });
             topics[at].partitions.push(data);
-            runs[at].push(run);
+            regions[at].push(region);
         }
         let endpoint = |id: &BrokerId| {
             let broker = image.cluster().broker(*id)?;
@@ -234,7 +245,7 @@ impl Shared {
             node_endpoints,
             ..FetchResponse::default()
         };
-        let runs = runs.into_iter().flatten().collect();
-        Fetched { response, runs }
+        let regions = regions.into_iter().flatten().collect();
+        Fetched { response, regions }
     }
 }

@@ -1,3 +1,5 @@
+//! The replica manager's interface to the controller.
+
 use klamm_protocol::messages::allocate_producer_ids::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse,
 };
@@ -7,21 +9,20 @@ use klamm_protocol::messages::assign_replicas_to_dirs::{
 };
 use tokio::sync::oneshot;
 
-/// What replicas ask of the active controller, with a place for its answer. Where none comes the
-/// place is dropped.
+/// A request to the active controller with its response channel, which is dropped on failure.
 #[derive(Debug)]
-pub(crate) enum Question {
-    /// To change ISRs.
+pub(crate) enum ControllerRequest {
+    /// Changes ISRs.
     AlterPartition(
         AlterPartitionRequest,
         oneshot::Sender<AlterPartitionResponse>,
     ),
-    /// For ids of producers.
+    /// Allocates a block of producer ids.
     AllocateProducerIds(
         AllocateProducerIdsRequest,
         oneshot::Sender<AllocateProducerIdsResponse>,
     ),
-    /// To take note of the directories that replicas are in.
+    /// Reports the log directories of replicas.
     AssignReplicasToDirs(
         AssignReplicasToDirsRequest,
         oneshot::Sender<AssignReplicasToDirsResponse>,

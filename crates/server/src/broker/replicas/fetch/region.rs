@@ -1,0 +1,138 @@
+//! Zero-copy transfer of records from segment files to sockets.
+//!
+//! Records are copied instead if the range is small, no permit is free, or the platform or file
+//! system lacks `sendfile`. Neither path verifies checksums.
+//!
+//! Truncation is checked before and after each `sendfile`. If it overlaps the region, the
+//! connection is closed mid-response, so that new bytes never follow old ones. Pages already queued
+//! in the kernel can still change; the reader then detects the torn batch by its checksum.
+
+use std::io;
+use std::os::fd::BorrowedFd;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use klamm_log::{LogError, Slice};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::super::Shared;
+use super::super::hosted::HostedReplica;
+use crate::os::Descriptors;
+use crate::rpc::FileRegion;
+
+/// The minimum size for zero-copy. Smaller ranges cost less to copy into the response than the
+/// extra system calls would.
+pub(in crate::broker::replicas) const MIN_REGION_BYTES: usize = 32 * 1024;
+
+/// A response may hold 1/N of the file region permits, so that a stalled reader cannot take them
+/// all. A connection has one response with records in flight at a time.
+const RESPONSE_SHARE: usize = 8;
+
+/// The broker's budget of file regions.
+#[derive(Debug)]
+pub(in crate::broker::replicas) struct RegionBudget {
+    /// One permit per region: each keeps its file open until sent, even after segment deletion.
+    permits: Arc<Semaphore>,
+    max: usize,
+    /// Bytes sent by zero-copy.
+    sent: AtomicU64,
+}
+
+impl RegionBudget {
+    pub(in crate::broker::replicas) fn new(descriptors: &Descriptors) -> Self {
+        Self {
+            permits: Arc::clone(&descriptors.file_regions),
+            max: descriptors.max_file_regions,
+            sent: AtomicU64::new(0),
+        }
+    }
+
+    /// The maximum number of regions per response.
+    pub(in crate::broker::replicas) fn max_per_response(&self) -> usize {
+        self.max.div_ceil(RESPONSE_SHARE)
+    }
+
+    /// Bytes sent by zero-copy.
+    #[cfg(all(test, target_os = "linux"))]
+    pub(in crate::broker::replicas) fn sent(&self) -> u64 {
+        self.sent.load(Ordering::Relaxed)
+    }
+
+    /// The number of regions in flight.
+    #[cfg(all(test, target_os = "linux"))]
+    pub(in crate::broker::replicas) fn permits_in_use(&self) -> usize {
+        self.max - self.permits.available_permits()
+    }
+
+    /// Acquires all but the given number of permits.
+    #[cfg(all(test, target_os = "linux"))]
+    pub(in crate::broker::replicas) fn leave_permits(
+        &self,
+        permits: usize,
+    ) -> OwnedSemaphorePermit {
+        let taken = (self.max - permits) as u32;
+        let taken = Arc::clone(&self.permits).try_acquire_many_owned(taken);
+        taken.expect("no response is in flight")
+    }
+}
+
+/// A range of a segment file to send as part of a response.
+#[derive(Debug)]
+pub(in crate::broker::replicas) struct SegmentRegion {
+    slice: Slice,
+    shared: Arc<Shared>,
+    hosted: Arc<HostedReplica>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl SegmentRegion {
+    /// Creates a region, or returns the slice if it is too small or no permit is available.
+    pub(in crate::broker::replicas) fn new(
+        slice: Slice,
+        shared: &Arc<Shared>,
+        hosted: &Arc<HostedReplica>,
+    ) -> Result<Self, Slice> {
+        if slice.len() < MIN_REGION_BYTES || !slice.can_send() {
+            return Err(slice);
+        }
+        match Arc::clone(&shared.regions.permits).try_acquire_owned() {
+            Ok(permit) => Ok(Self {
+                slice,
+                shared: Arc::clone(shared),
+                hosted: Arc::clone(hosted),
+                _permit: permit,
+            }),
+            Err(_) => Err(slice),
+        }
+    }
+}
+
+impl FileRegion for SegmentRegion {
+    fn len(&self) -> usize {
+        self.slice.len()
+    }
+
+    fn send(&self, socket: BorrowedFd<'_>, from: usize) -> io::Result<usize> {
+        let sent = self.slice.send(socket, from)?;
+        self.shared
+            .regions
+            .sent
+            .fetch_add(sent as u64, Ordering::Relaxed);
+        Ok(sent)
+    }
+
+    fn read(&self, from: usize, max: usize) -> io::Result<Bytes> {
+        self.slice.read(from, max).map_err(|error| {
+            if !is_truncated(&error) {
+                self.shared.fail_dir(&self.hosted.dir, &error);
+            }
+            io::Error::other(error)
+        })
+    }
+}
+
+/// Whether a read failed because the log was truncated.
+pub(super) fn is_truncated(error: &LogError) -> bool {
+    matches!(error, LogError::Io { source, .. } if source.kind() == io::ErrorKind::UnexpectedEof)
+}
