@@ -1,19 +1,23 @@
-//! `klamm drill`: a failover, rehearsed under a load of records.
+//! `klamm drill`: rehearses a failover under produce load and verifies the records.
+//!
+//! `embedded` runs a scripted failover on an in-process cluster; `external` observes a cluster that
+//! the operator disrupts. Both produce numbered records (`load`), poll metadata (`watch`), consume
+//! the topic (`read_back`) and compare it with the acknowledgements (`audit`).
 
 mod args;
 mod audit;
-mod elsewhere;
+mod embedded;
+mod external;
 mod history;
 mod live;
 mod load;
-mod news;
+mod messages;
 mod page;
+mod progress;
 mod read_back;
 mod report;
-mod seen;
+mod snapshot;
 mod spread;
-mod story;
-mod talk;
 mod topic;
 mod watch;
 
@@ -27,15 +31,15 @@ use crate::node;
 use crate::output::{Output, WriteError};
 use history::History;
 use load::Sent;
-use page::{PageFile, Story};
+use page::{PageData, PageFile};
 use report::Report;
 
-/// What a drill has shown.
+/// The results of a completed drill.
 #[derive(Debug)]
-struct Drilled {
+struct DrillResult {
     report: Report,
     history: History,
-    /// By partition.
+    /// The produced records, indexed by partition.
     sent: Vec<Vec<Sent>>,
 }
 
@@ -47,36 +51,35 @@ pub(crate) fn run(args: &DrillArgs, out: &Output) -> Result<Exit, Problem> {
         args.log_level
     };
     crate::logging::init(level.into())?;
-    let target = match args.is_elsewhere() {
+    let target = match args.is_external() {
         true => Some(target(args, out)?),
         false => None,
     };
     let page = args.html.as_deref().map(PageFile::open).transpose()?;
-    let drilled = match &target {
-        Some(target) => node::run(elsewhere::told(args, target, out))?,
-        None => node::run(story::told(args, out))?,
+    let result = match &target {
+        Some(target) => node::run(external::run(args, target, out))?,
+        None => node::run(embedded::run(args, out))?,
     };
-    let drilled = match drilled {
-        Ok(drilled) => drilled,
+    let result = match result {
+        Ok(result) => result,
         Err(Interrupted(signal)) => return Ok(Exit::Interrupted(signal)),
     };
-    let Drilled {
+    let DrillResult {
         report,
         history,
         sent,
-    } = &drilled;
+    } = &result;
     match out.results(&report.render(args.output)) {
         Ok(()) | Err(WriteError::Closed) => {}
         Err(WriteError::Problem(problem)) => return Err(problem),
     }
     if let Some(file) = page {
-        file.write(&page::page(Story {
+        file.write(&page::page(PageData {
             report,
             history,
             sent,
         }))?;
     }
-    // A drill that loses records has found something.
     Ok(match report.is_sound() {
         true => Exit::Done,
         false => Exit::Failed,
@@ -88,8 +91,8 @@ fn target(args: &DrillArgs, out: &Output) -> Result<Target, Problem> {
     let target = Target::without_default_cluster(&args.connection, out)?;
     if target.is_controllers() {
         return Err(
-            Problem::misuse("klamm drill does not work with controllers")
-                .because("controllers take no records, and do not say who leads")
+            Problem::misuse("klamm drill does not support --bootstrap-controller")
+                .because("controllers do not serve Produce or Metadata requests")
                 .next("use --bootstrap-server with a broker"),
         );
     }

@@ -1,4 +1,4 @@
-//! `klamm drill` as a process.
+//! End-to-end tests of `klamm drill`.
 
 use std::time::Duration;
 
@@ -14,11 +14,11 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::support::{finish, interrupt, klamm, start};
 
-/// How long the next line may take.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// Timeout for the next line of output.
+const LINE_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[tokio::test]
-async fn nothing_is_lost() {
+async fn embedded_drill_loses_no_records() {
     let line = "drill --output json --partitions 7 --rate 200 --calm 300ms";
     let finished = klamm(line).await;
     assert_eq!(finished.code, Some(0), "{finished}");
@@ -28,7 +28,7 @@ async fn nothing_is_lost() {
     }
     assert!(report["acked"].as_u64() > Some(100), "{finished}");
     assert_eq!(report["sent"], report["acked"], "{finished}");
-    // Seven partitions on three brokers: whoever leads three is the one.
+    // With seven partitions on three brokers, the busiest broker leads three.
     assert_eq!(report["partitions_hit"], 3, "{finished}");
     let leaders = &report["leaders"];
     let killed = report["killed"].to_string();
@@ -38,15 +38,20 @@ async fn nothing_is_lost() {
         let of = |name: &str| report[times][name].as_u64().expect("a time");
         assert!(of("min") <= of("median") && of("median") <= of("max"));
     }
-    for said in ["3 brokers serve", "is killed", " a leader again", "is back"] {
-        assert!(finished.stderr.contains(said), "{finished}");
+    for printed in [
+        "started 3 brokers",
+        "was killed",
+        " a leader again",
+        "is back",
+    ] {
+        assert!(finished.stderr.contains(printed), "{finished}");
     }
 }
 
 #[tokio::test]
-async fn ctrl_c_ends_it() {
-    let (child, mut story) = told("drill --calm 600s");
-    story.expect("records a second").await;
+async fn ctrl_c_interrupts_the_drill() {
+    let (child, mut progress) = start_drill("drill --calm 600s");
+    progress.expect("records/s").await;
     interrupt(&child);
     let finished = finish(child).await;
     assert_eq!(finished.code, Some(130), "{finished}");
@@ -63,16 +68,16 @@ async fn a_timeline_is_written_into_a_file() {
     assert_eq!(finished.code, Some(0), "{finished}");
     let page = std::fs::read_to_string(&path).expect("a page");
     assert!(page.ends_with("</html>\n"), "{page}");
-    for said in [
-        "Every acknowledged record is there, once and in order.",
-        "broker 1 is killed; it led 1 partition",
+    for printed in [
+        "Every acknowledged record was read back once and in order.",
+        "broker 1 was killed; it led 1 partition",
     ] {
-        assert!(page.contains(said), "{page}");
+        assert!(page.contains(printed), "{page}");
     }
-    // Without a page there is no file.
+    // An interrupted drill leaves no file.
     std::fs::remove_file(&path).expect("the page");
-    let (child, mut story) = told(&format!("drill --calm 600s {html}"));
-    story.expect("records a second").await;
+    let (child, mut progress) = start_drill(&format!("drill --calm 600s {html}"));
+    progress.expect("records/s").await;
     interrupt(&child);
     let finished = finish(child).await;
     assert_eq!(finished.code, Some(130), "{finished}");
@@ -80,48 +85,48 @@ async fn a_timeline_is_written_into_a_file() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_is_misuse() {
+async fn out_of_range_flags_are_usage_errors() {
     for flags in ["--brokers 2", "--partitions 0", "--rate 0", "--calm 0s"] {
         let finished = klamm(&format!("drill {flags}")).await;
         assert_eq!(finished.code, Some(2), "{flags}: {finished}");
     }
 }
 
-/// What a drill says, line by line.
-struct Story {
+/// The progress output of a running drill.
+struct Progress {
     lines: Lines<BufReader<ChildStderr>>,
-    said: Vec<String>,
+    printed: Vec<String>,
 }
 
-fn told(words: &str) -> (Child, Story) {
+fn start_drill(words: &str) -> (Child, Progress) {
     let mut child = start(words);
     let stderr = child.stderr.take().expect("a pipe");
-    let story = Story {
+    let progress = Progress {
         lines: BufReader::new(stderr).lines(),
-        said: Vec::new(),
+        printed: Vec::new(),
     };
-    (child, story)
+    (child, progress)
 }
 
-impl Story {
-    /// Waits for a line with this in it.
+impl Progress {
+    /// Waits for a line that contains `text`.
     async fn expect(&mut self, text: &str) -> String {
-        while let Ok(line) = timeout(PATIENCE, self.lines.next_line()).await {
+        while let Ok(line) = timeout(LINE_TIMEOUT, self.lines.next_line()).await {
             let Some(line) = line.expect("text") else {
                 break;
             };
-            self.said.push(line.clone());
+            self.printed.push(line.clone());
             if line.contains(text) {
                 return line;
             }
         }
-        panic!("{text:?} is not in {:#?}", self.said);
+        panic!("{text:?} is not in {:#?}", self.printed);
     }
 
-    /// Waits until so many partitions are led by a broker: they may be told of in several lines.
+    /// Waits until `count` partitions have moved to `leader`, possibly over several lines.
     async fn expect_moves_to(&mut self, leader: &str, mut count: usize) {
         while count > 0 {
-            let line = self.expect(" another leader: ").await;
+            let line = self.expect(" a new leader: ").await;
             let (_, moves) = line.split_once(": ").expect("moves");
             for moved in moves.split(", ") {
                 let (moved, to) = moved.rsplit_once(" to ").expect("a leader");
@@ -142,7 +147,7 @@ async fn cluster(brokers: u16) -> (EmbeddedCluster, Admin) {
     (cluster, admin.expect("it serves"))
 }
 
-/// Waits until these are the topics: a broker may hear of a change after the one that was asked.
+/// Waits until exactly these topics exist; metadata reaches brokers asynchronously.
 async fn wait_for_topics(admin: &Admin, wanted: &[&str]) {
     let mut seen = Vec::new();
     let deadline = Instant::now() + Duration::from_secs(30);
@@ -150,7 +155,7 @@ async fn wait_for_topics(admin: &Admin, wanted: &[&str]) {
         let topics = admin
             .describe_topics(&TopicSelection::All, Default::default())
             .await;
-        seen = topics.expect("an answer").into_keys().collect();
+        seen = topics.expect("a response").into_keys().collect();
         if seen == wanted {
             return;
         }
@@ -160,28 +165,28 @@ async fn wait_for_topics(admin: &Admin, wanted: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn on_a_cluster_that_somebody_disturbs() {
+async fn reports_a_failover_on_an_existing_cluster() {
     let (mut cluster, admin) = cluster(3).await;
     let servers = cluster.bootstrap_servers();
     let flags = "--partitions 6 --rate 200 --output json";
-    let (child, mut story) = told(&format!("drill --bootstrap-server {servers} {flags}"));
-    story
-        .expect("6 partitions, 3 replicas each, of which 2")
+    let (child, mut progress) = start_drill(&format!("drill --bootstrap-server {servers} {flags}"));
+    progress
+        .expect("6 partitions, replication factor 3, min ISR 2")
         .await;
-    story.expect("disturb it now").await;
+    progress.expect("disrupt the cluster now").await;
     let one = BrokerId(1);
-    cluster.kill_broker(one).await.expect("it runs");
-    story.expect("broker 1 has left").await;
-    story.expect("from broker 1 to").await;
+    cluster.kill_broker(one).await.expect("a running broker");
+    progress.expect("broker 1 is offline").await;
+    progress.expect("from broker 1 to").await;
     cluster.start_broker(one).await.expect("it starts");
-    story.expect("broker 1 is back, ").await;
-    story.expect("all replicas are in sync").await;
+    progress.expect("broker 1 is back after ").await;
+    progress.expect("all replicas are in sync").await;
     let options = ElectLeadersOptions::default();
     let elected = admin.elect_leaders(ElectionType::Preferred, ElectionScope::All, options);
     elected.all().await.expect("preferred leaders");
-    story.expect_moves_to("1", 2).await;
+    progress.expect_moves_to("1", 2).await;
     interrupt(&child);
-    story.expect("every record is read back").await;
+    progress.expect("reading the records back").await;
     let finished = finish(child).await;
     assert_eq!(finished.code, Some(0), "{finished}");
     let report: Value = serde_json::from_str(&finished.stdout).expect("an object");
@@ -190,38 +195,42 @@ async fn on_a_cluster_that_somebody_disturbs() {
     }
     assert!(report["acked"].as_u64() > Some(0), "{finished}");
     assert_eq!(report["sent"], report["acked"], "{finished}");
-    // What broker 1 led, and perhaps what stood still meanwhile.
+    // Broker 1's partitions, plus any that stalled.
     assert!(report["partitions_hit"].as_u64() >= Some(2), "{finished}");
     let of = |name: &str| report["unavailability_ms"][name].as_u64().expect("a time");
     assert!(of("min") <= of("median") && of("median") <= of("max"));
     assert_eq!(report["leaders"]["before"], report["leaders"]["after"]);
-    let told = report["events"].as_array().expect("a list");
+    let events = report["events"].as_array().expect("a list");
     assert!(
-        told.iter()
-            .any(|event| event["what"] == "broker 1 has left")
+        events
+            .iter()
+            .any(|event| event["what"] == "broker 1 is offline")
     );
     wait_for_topics(&admin, &[]).await;
-    cluster.stop().await.expect("a clean end");
+    cluster.stop().await.expect("a clean shutdown");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn its_time_may_be_over_and_its_topic_may_stay() {
+async fn stops_after_the_duration_and_keeps_the_topic() {
     let (cluster, admin) = cluster(2).await;
     let servers = cluster.bootstrap_servers();
     let flags = "--partitions 2 --rate 100 --duration 300ms --topic rehearsal --keep-topic";
     let finished = klamm(&format!("drill --bootstrap-server {servers} {flags}")).await;
     assert_eq!(finished.code, Some(0), "{finished}");
-    assert!(finished.stdout.contains(" 0 lost, 0 doubled"), "{finished}");
     assert!(
-        finished.stdout.contains("no partition, as brokers say"),
+        finished.stdout.contains(" 0 lost, 0 duplicated"),
         "{finished}"
     );
     assert!(
-        finished.stderr.contains("the topic rehearsal is kept"),
+        finished.stdout.contains("none observed in metadata"),
+        "{finished}"
+    );
+    assert!(
+        finished.stderr.contains("keeping topic rehearsal"),
         "{finished}"
     );
     wait_for_topics(&admin, &["rehearsal"]).await;
-    // Whose topic it is nobody knows the second time.
+    // A second run must not touch the existing topic.
     let finished = klamm(&format!("drill --bootstrap-server {servers} {flags}")).await;
     assert_eq!(finished.code, Some(1), "{finished}");
     assert!(
@@ -233,49 +242,53 @@ async fn its_time_may_be_over_and_its_topic_may_stay() {
         "{finished}"
     );
     wait_for_topics(&admin, &["rehearsal"]).await;
-    cluster.stop().await.expect("a clean end");
+    cluster.stop().await.expect("a clean shutdown");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_second_ctrl_c_waits_for_nothing() {
+async fn second_ctrl_c_aborts() {
     let (mut cluster, _admin) = cluster(3).await;
     let servers = cluster.bootstrap_servers();
     let flags = "--partitions 3 --rate 100 --topic left";
-    let (child, mut story) = told(&format!("drill --bootstrap-server {servers} {flags}"));
-    story.expect("disturb it now").await;
+    let (child, mut progress) = start_drill(&format!("drill --bootstrap-server {servers} {flags}"));
+    progress.expect("disrupt the cluster now").await;
     for id in [1, 2] {
-        cluster.kill_broker(BrokerId(id)).await.expect("it runs");
-        story.expect(&format!("broker {id} has left")).await;
+        cluster
+            .kill_broker(BrokerId(id))
+            .await
+            .expect("a running broker");
+        progress.expect(&format!("broker {id} is offline")).await;
     }
     interrupt(&child);
     // One replica of three is not enough.
-    story.expect("not acknowledged yet").await;
+    progress.expect("not acknowledged yet").await;
     interrupt(&child);
-    story.expect("the topic left is left").await;
+    progress.expect("topic left may still exist").await;
     let finished = finish(child).await;
     assert_eq!(finished.code, Some(130), "{finished}");
     assert_eq!(finished.stdout, "");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clusters_that_cannot_be_drilled() {
+async fn fails_on_a_small_or_unreachable_cluster() {
     let (cluster, admin) = cluster(1).await;
     let servers = cluster.bootstrap_servers();
     let finished = klamm(&format!("drill --bootstrap-server {servers}")).await;
     assert_eq!(finished.code, Some(1), "{finished}");
-    for said in [
+    for printed in [
         "error: the cluster has too few brokers",
-        "cause: 1 broker in service",
-        "next step: start another one",
+        "cause: 1 broker online",
+        "next step: start another broker",
     ] {
-        assert!(finished.stderr.contains(said), "{finished}");
+        assert!(finished.stderr.contains(printed), "{finished}");
     }
     let topic = NewTopic::new("a", 1, 1);
     let made = admin.create_topics(&[topic], Default::default()).await;
     made.expect("it serves still");
-    cluster.stop().await.expect("a clean end");
+    cluster.stop().await.expect("a clean shutdown");
     let finished = klamm("drill --bootstrap-server 127.0.0.1:1").await;
     assert_eq!(finished.code, Some(1), "{finished}");
-    let said = "error: failed to connect to the cluster\n  cause: 127.0.0.1:1: connection refused";
-    assert!(finished.stderr.contains(said), "{finished}");
+    let printed =
+        "error: failed to connect to the cluster\n  cause: 127.0.0.1:1: connection refused";
+    assert!(finished.stderr.contains(printed), "{finished}");
 }

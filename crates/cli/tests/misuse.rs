@@ -162,27 +162,27 @@ async fn nothing_is_sent_and_the_status_is_2() {
           next step: use --bootstrap-server host:port, or set bootstrap.servers in --command-config
 
         $ klamm drill --bootstrap-controller 127.0.0.1:1
-        error: klamm drill does not work with controllers
-          cause: controllers take no records, and do not say who leads
+        error: klamm drill does not support --bootstrap-controller
+          cause: controllers do not serve Produce or Metadata requests
           next step: use --bootstrap-server with a broker
 
         $ klamm drill --bootstrap-server localhost
         error: --bootstrap-server: "localhost" is not a server address: the port is missing; write host:port, such as localhost:9092 or [::1]:9092
 
         $ klamm drill --bootstrap-server 127.0.0.1:1 --duration 10h
-        error: --duration and --rate are too much together
-          cause: they make 36000000 records; a drill keeps account of 5000000
-          next step: lower one of them; with --rate 100 a drill may take 13 hours
+        error: --duration and --rate exceed the record limit
+          cause: they would produce 36000000 records; the limit is 5000000
+          next step: lower either; --rate 100 allows a duration of 13 hours
 
         $ klamm drill --html /nonexistent/drill.html
-        error: /nonexistent/drill.html cannot be written
+        error: failed to open /nonexistent/drill.html for writing
           cause: No such file or directory (os error 2)
-          next step: give --html a file in a directory that exists and that you may write to
+          next step: give --html a file in an existing, writable directory
 
         $ klamm drill --bootstrap-server 127.0.0.1:1 --html /
-        error: / cannot be written
+        error: failed to open / for writing
           cause: Is a directory (os error 21)
-          next step: give --html a file in a directory that exists and that you may write to
+          next step: give --html a file in an existing, writable directory
 
         $ klamm server
         error: the following required arguments were not provided:
@@ -281,19 +281,19 @@ async fn wrong_role_names_the_right_command() {
     expect![[r#"
         $ klamm controller --config DIR/broker.properties
         error: DIR/broker.properties is not a valid configuration for a controller
-          cause: DIR/broker.properties:2: process.roles=broker: must be controller, which is all that klamm controller runs; this is for klamm broker
+          cause: DIR/broker.properties:2: process.roles=broker: must be controller for klamm controller; use klamm broker with this file
 
         $ klamm controller --config DIR/combined.properties
         error: DIR/combined.properties is not a valid configuration for a controller
-          cause: DIR/combined.properties:2: process.roles=broker,controller: must be controller, which is all that klamm controller runs; klamm server runs both in one process
+          cause: DIR/combined.properties:2: process.roles=broker,controller: must be controller for klamm controller; klamm server runs both in one process
 
         $ klamm broker --config DIR/controller.properties
         error: DIR/controller.properties is not a valid configuration for a broker
-          cause: DIR/controller.properties:2: process.roles=controller: must be broker, which is all that klamm broker runs; this is for klamm controller
+          cause: DIR/controller.properties:2: process.roles=controller: must be broker for klamm broker; use klamm controller with this file
 
         $ klamm broker --config DIR/combined.properties
         error: DIR/combined.properties is not a valid configuration for a broker
-          cause: DIR/combined.properties:2: process.roles=broker,controller: must be broker, which is all that klamm broker runs; klamm server runs both in one process
+          cause: DIR/combined.properties:2: process.roles=broker,controller: must be broker for klamm broker; klamm server runs both in one process
 
         $ klamm server --config DIR/neither.properties
         error: DIR/neither.properties is not a valid configuration for a node
@@ -301,7 +301,7 @@ async fn wrong_role_names_the_right_command() {
 
         $ klamm server --config DIR/lacking.properties
         error: DIR/lacking.properties is not a valid configuration for a node
-          cause: DIR/lacking.properties:4: controller.listener.names=CONTROLLER: none of them is in listeners, and a controller needs one that is
+          cause: DIR/lacking.properties:4: controller.listener.names=CONTROLLER: a controller must have at least one of these in listeners
 
     "#]].assert_eq(&shown);
 }

@@ -196,10 +196,10 @@ async fn a_drill_is_drawn_in_place_and_cleared() {
     let mut terminal = Terminal::start(line, SIZE);
     terminal.expect("6 partitions, each with a leader").await;
     terminal.expect("records/s acknowledged").await;
-    terminal.expect("is killed; it led 2 partitions").await;
-    terminal.expect("is away").await;
-    terminal.expect("the load runs without broker").await;
-    terminal.expect("had none").await;
+    terminal.expect("was killed; it led 2 partitions").await;
+    terminal.expect("is offline").await;
+    terminal.expect("producing while broker").await;
+    terminal.expect("was leaderless").await;
     let (status, text) = terminal.end().await;
     assert_eq!(shell_status(status), 0, "{text}");
     let (before, report) = text.rsplit_once("records         ").expect("a report");

@@ -1,28 +1,30 @@
+//! Command-line arguments of `klamm drill`.
+
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, ValueEnum};
 
-use super::load::MOST_RECORDS;
+use super::load::MAX_RECORDS;
 use crate::args::ConnectionArgs;
 use crate::duration;
 use crate::errors::Problem;
 use crate::node::LogLevel;
 
-/// Rehearse a failover: on a cluster in this process, or on one that you disturb.
+/// Rehearse a failover on an embedded or an existing cluster.
 ///
-/// Without --bootstrap-server it starts a cluster, makes a topic and runs a steady load of records
-/// that every replica in sync has to have. It kills the broker that leads most, waits until others
-/// lead, starts it again, and elects the preferred leaders.
+/// Without --bootstrap-server, starts an embedded cluster, creates a topic and produces at a steady
+/// rate with acks=all. It kills the broker that leads the most partitions, waits for the failover,
+/// restarts the broker and runs a preferred leader election.
 ///
-/// With --bootstrap-server the same load runs on a cluster that you disturb by hand: kill brokers,
-/// restart them, elect leaders. Ctrl-C or --duration ends the load.
+/// With --bootstrap-server, produces to an existing cluster while you kill or restart brokers or
+/// elect leaders. Ctrl-C or --duration stops the producer.
 ///
-/// Then everything is read back: no record that was acknowledged may be missing, or there twice. What
-/// happens is said on standard error, the report goes to standard output.
+/// Finally, reads the topic back and checks for lost, duplicated or reordered records. Progress
+/// goes to standard error and the report to standard output.
 #[derive(Clone, Debug, Args)]
 #[command(
-    group = ArgGroup::new("elsewhere").args(["bootstrap_server", "command_config"]).multiple(true),
+    group = ArgGroup::new("external").args(["bootstrap_server", "command_config"]).multiple(true),
     after_help = "\
 Examples:
   klamm drill
@@ -30,64 +32,60 @@ Examples:
   klamm drill --brokers 5 --partitions 60 --rate 5000
   klamm drill --bootstrap-server kafka-1:9092 --duration 5m --output json
 
-Exit status: 1 records were lost or doubled, or it could not go on; 2 misuse; 130 interrupted."
+Exit status: 1 the drill or its verification failed; 2 usage error; 130 interrupted."
 )]
 pub(crate) struct DrillArgs {
-    /// How many partitions the topic has.
+    /// Number of partitions in the topic.
     #[arg(long, value_name = "N", default_value_t = 12,
         value_parser = clap::value_parser!(u16).range(1..=10_000))]
     pub(super) partitions: u16,
 
-    /// How many records are sent a second.
+    /// Records to produce per second.
     #[arg(long, value_name = "N", default_value_t = 1_000,
         value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(super) rate: u32,
 
-    /// The form of the report.
+    /// Report format.
     #[arg(long, value_name = "FORMAT", default_value = "text")]
-    pub(super) output: Form,
+    pub(super) output: ReportFormat,
 
-    /// Draw a timeline as a page for a browser, too, into this file.
+    /// Also write an HTML timeline to this file.
     #[arg(long, value_name = "FILE")]
     pub(super) html: Option<PathBuf>,
 
-    /// The least that log lines are about.
+    /// Minimum log level.
     #[arg(long, value_name = "LEVEL", default_value = "error")]
     pub(super) log_level: LogLevel,
 
-    /// How many brokers there are. A failover needs three.
-    #[arg(long, value_name = "N", default_value_t = 3, help_heading = "A cluster in this process",
+    /// Number of brokers, at least three.
+    #[arg(long, value_name = "N", default_value_t = 3, help_heading = "Embedded cluster",
         conflicts_with_all = ["bootstrap_server", "command_config"],
         value_parser = clap::value_parser!(u16).range(3..=99))]
     pub(super) brokers: u16,
 
-    /// How long the load runs between one event and the next: 500ms, 2s.
+    /// Pause between the steps of the drill: 500ms, 2s.
     #[arg(long, value_name = "DURATION", default_value = "2s",
-        help_heading = "A cluster in this process",
+        help_heading = "Embedded cluster",
         conflicts_with_all = ["bootstrap_server", "command_config"],
         value_parser = duration::parse_positive)]
     pub(super) calm: Duration,
 
-    /// The topic to make; without it one with a new name.
+    /// Topic to create; a unique name by default.
     #[arg(
         long,
         value_name = "NAME",
-        requires = "elsewhere",
-        help_heading = "A cluster that you disturb"
+        requires = "external",
+        help_heading = "Existing cluster"
     )]
     pub(super) topic: Option<String>,
 
-    /// How long the load runs; without it until Ctrl-C.
-    #[arg(long, value_name = "DURATION", requires = "elsewhere",
-        help_heading = "A cluster that you disturb", value_parser = duration::parse_positive)]
+    /// How long to produce; until Ctrl-C by default.
+    #[arg(long, value_name = "DURATION", requires = "external",
+        help_heading = "Existing cluster", value_parser = duration::parse_positive)]
     pub(super) duration: Option<Duration>,
 
-    /// Leave the topic there at the end.
-    #[arg(
-        long,
-        requires = "elsewhere",
-        help_heading = "A cluster that you disturb"
-    )]
+    /// Do not delete the topic afterwards.
+    #[arg(long, requires = "external", help_heading = "Existing cluster")]
     pub(super) keep_topic: bool,
 
     #[command(flatten)]
@@ -95,8 +93,8 @@ pub(crate) struct DrillArgs {
 }
 
 impl DrillArgs {
-    /// Whether it is about a cluster that runs already.
-    pub(super) fn is_elsewhere(&self) -> bool {
+    /// Whether the drill targets an existing cluster.
+    pub(super) fn is_external(&self) -> bool {
         let ConnectionArgs {
             bootstrap_server,
             bootstrap_controller,
@@ -112,27 +110,27 @@ impl DrillArgs {
             || timeout.is_some()
     }
 
-    /// Refuses a load that is more than a drill keeps account of.
+    /// Rejects a duration and rate that would exceed the record limit.
     pub(super) fn check(&self) -> Result<(), Problem> {
         let seconds = self.duration.map_or(0.0, |duration| duration.as_secs_f64());
         let records = seconds * f64::from(self.rate);
-        if records > MOST_RECORDS as f64 {
+        if records > MAX_RECORDS as f64 {
             return Err(
-                Problem::misuse("--duration and --rate are too much together")
+                Problem::misuse("--duration and --rate exceed the record limit")
                     .because(format!(
-                        "they make {records:.0} records; a drill keeps account of {MOST_RECORDS}"
+                        "they would produce {records:.0} records; the limit is {MAX_RECORDS}"
                     ))
-                    .next("lower one of them; with --rate 100 a drill may take 13 hours"),
+                    .next("lower either; --rate 100 allows a duration of 13 hours"),
             );
         }
         Ok(())
     }
 }
 
-/// The form of the report.
+/// The report format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(super) enum Form {
-    /// For people.
+pub(super) enum ReportFormat {
+    /// Human-readable text.
     Text,
     /// One JSON object.
     Json,

@@ -1,53 +1,53 @@
-//! What is in the partitions, compared with what was sent.
+//! Compares the records read back with the records produced.
 
 use super::load::Sent;
 
-/// What became of the records of all partitions.
+/// Verification counts, summed over all partitions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Audit {
     pub(super) sent: u64,
     pub(super) acked: u64,
-    /// Acknowledged, and not there.
+    /// Records that were acknowledged but are missing from the log.
     pub(super) lost: u64,
-    /// There more than once.
-    pub(super) doubled: u64,
-    /// Before a record that was sent earlier.
+    /// Extra copies of records, and records that the drill did not produce.
+    pub(super) duplicated: u64,
+    /// Records stored after a record that was produced later.
     pub(super) out_of_order: u64,
-    /// Not acknowledged, and there all the same.
-    pub(super) unacked_and_there: u64,
+    /// Records that are in the log although they were not acknowledged.
+    pub(super) unacked_written: u64,
     /// Acknowledged, in partitions that could not be read back.
     pub(super) unread: u64,
 }
 
 impl Audit {
-    /// Whether no record was lost, doubled or moved where records could be read.
+    /// Whether the readable partitions have no lost, duplicated or reordered records.
     pub(super) fn is_sound(&self) -> bool {
-        self.lost == 0 && self.doubled == 0 && self.out_of_order == 0
+        self.lost == 0 && self.duplicated == 0 && self.out_of_order == 0
     }
 }
 
-/// Compares what was sent with what is there, by partition; nothing is said of those that could not
-/// be read.
-pub(super) fn audit(sent: &[Vec<Sent>], there: &[Option<Vec<u64>>]) -> Audit {
+/// Compares produced and consumed records per partition. The acknowledged records of an unreadable
+/// partition count as unread, not as lost.
+pub(super) fn audit(sent: &[Vec<Sent>], consumed: &[Option<Vec<u64>>]) -> Audit {
     let mut audit = Audit::default();
-    for (sent, there) in sent.iter().zip(there) {
+    for (sent, consumed) in sent.iter().zip(consumed) {
         let acked = sent.iter().filter(|sent| sent.failure.is_none()).count() as u64;
         audit.sent += sent.len() as u64;
         audit.acked += acked;
-        let Some(there) = there else {
+        let Some(consumed) = consumed else {
             audit.unread += acked;
             continue;
         };
         let mut times = vec![0u32; sent.len()];
         let mut last = None;
-        for number in there {
+        for number in consumed {
             let known = usize::try_from(*number).ok();
             match known.and_then(|at| times.get_mut(at)) {
                 Some(times) => {
                     *times += 1;
-                    audit.doubled += u64::from(*times > 1);
+                    audit.duplicated += u64::from(*times > 1);
                 }
-                None => audit.doubled += 1,
+                None => audit.duplicated += 1,
             }
             audit.out_of_order += u64::from(last.is_some_and(|last| *number < last));
             last = last.max(Some(*number));
@@ -55,7 +55,7 @@ pub(super) fn audit(sent: &[Vec<Sent>], there: &[Option<Vec<u64>>]) -> Audit {
         for (sent, times) in sent.iter().zip(times) {
             let is_acked = sent.failure.is_none();
             audit.lost += u64::from(is_acked && times == 0);
-            audit.unacked_and_there += u64::from(!is_acked && times > 0);
+            audit.unacked_written += u64::from(!is_acked && times > 0);
         }
     }
     audit
@@ -85,25 +85,28 @@ mod tests {
             ..Audit::default()
         };
         assert_eq!(audit(&all, &[Some(vec![0, 1, 3]), Some(vec![0])]), sound);
-        let there = Audit {
-            unacked_and_there: 1,
+        let consumed = Audit {
+            unacked_written: 1,
             ..sound
         };
-        assert_eq!(audit(&all, &[Some(vec![0, 1, 2, 3]), Some(vec![0])]), there);
+        assert_eq!(
+            audit(&all, &[Some(vec![0, 1, 2, 3]), Some(vec![0])]),
+            consumed
+        );
         let lost = Audit { lost: 2, ..sound };
         assert_eq!(audit(&all, &[Some(vec![0, 3]), Some(vec![])]), lost);
-        let doubled = Audit {
-            doubled: 1,
+        let duplicated = Audit {
+            duplicated: 1,
             ..sound
         };
         assert_eq!(
             audit(&all, &[Some(vec![0, 1, 3, 3]), Some(vec![0])]),
-            doubled
+            duplicated
         );
-        // A number that nobody sent is one too many.
+        // A sequence number that was never produced counts as a duplicate.
         assert_eq!(
             audit(&all, &[Some(vec![0, 1, 3, 9]), Some(vec![0])]),
-            doubled
+            duplicated
         );
         let out_of_order = Audit {
             out_of_order: 1,

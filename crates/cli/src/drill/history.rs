@@ -1,33 +1,33 @@
-//! Who led what, and who was there, from the drill's beginning to its end.
+//! The history of partition leaders and broker liveness during a drill.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use klamm_client::BrokerId;
 
-use super::seen::Seen;
+use super::snapshot::Snapshot;
 
-/// The most changes that are kept; a drill that sees more keeps the first.
-const MOST_CHANGES: usize = 20_000;
+/// Maximum number of recorded changes; later ones are dropped.
+const MAX_CHANGES: usize = 20_000;
 
-/// Something that is not as it was at the look before.
+/// A difference between two consecutive metadata snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change {
-    /// A broker came into service, or left it.
-    Broker { id: BrokerId, is_there: bool },
-    /// A partition has another leader, or none.
+    /// A broker came online or went offline.
+    Broker { id: BrokerId, is_online: bool },
+    /// A partition's leader changed, possibly to none.
     Leader {
         partition: usize,
         before: Option<BrokerId>,
         leader: Option<BrokerId>,
     },
-    /// Of so many partitions replicas are out of sync.
+    /// The number of under-replicated partitions changed.
     OutOfSync { before: usize, now: usize },
 }
 
-/// What is not as it was, brokers first.
-pub(super) fn changes(before: &Seen, now: &Seen) -> Vec<Change> {
-    let broker = |id: &BrokerId, is_there| Change::Broker { id: *id, is_there };
+/// Returns the differences between two snapshots, broker changes first.
+pub(super) fn changes(before: &Snapshot, now: &Snapshot) -> Vec<Change> {
+    let broker = |id: &BrokerId, is_online| Change::Broker { id: *id, is_online };
     let gone = before.brokers.difference(&now.brokers);
     let come = now.brokers.difference(&before.brokers);
     let mut changes: Vec<Change> = gone.map(|id| broker(id, false)).collect();
@@ -42,7 +42,8 @@ pub(super) fn changes(before: &Seen, now: &Seen) -> Vec<Change> {
             });
         }
     }
-    let out_of_sync = |seen: &Seen| seen.led.iter().filter(|led| !led.is_in_sync()).count();
+    let out_of_sync =
+        |snapshot: &Snapshot| snapshot.led.iter().filter(|led| !led.is_in_sync()).count();
     let (before, now) = (out_of_sync(before), out_of_sync(now));
     if before != now {
         changes.push(Change::OutOfSync { before, now });
@@ -50,24 +51,24 @@ pub(super) fn changes(before: &Seen, now: &Seen) -> Vec<Change> {
     changes
 }
 
-/// All changes of brokers and leaders, by whom they are about, in order.
+/// The changes of each broker and partition, in chronological order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct History {
-    /// When a broker came, and when it left.
+    /// When each broker came online (`true`) or went offline.
     pub(super) brokers: BTreeMap<BrokerId, Vec<(Duration, bool)>>,
-    /// Who led a partition from when on. A new topic's partitions begin with their first leaders.
+    /// Each partition's leader changes, starting with its first leader.
     pub(super) partitions: Vec<Vec<(Duration, Option<BrokerId>)>>,
     count: usize,
 }
 
 impl History {
     pub(super) fn note(&mut self, at: Duration, change: &Change) {
-        if self.count == MOST_CHANGES {
+        if self.count == MAX_CHANGES {
             return;
         }
         match *change {
-            Change::Broker { id, is_there } => {
-                self.brokers.entry(id).or_default().push((at, is_there));
+            Change::Broker { id, is_online } => {
+                self.brokers.entry(id).or_default().push((at, is_online));
             }
             Change::Leader {
                 partition, leader, ..
@@ -86,18 +87,18 @@ impl History {
         self.count += 1;
     }
 
-    /// Whether more happened than is kept.
-    pub(super) fn is_cut(&self) -> bool {
-        self.count == MOST_CHANGES
+    /// Whether the history is full and drops further changes.
+    pub(super) fn is_truncated(&self) -> bool {
+        self.count == MAX_CHANGES
     }
 
-    /// Whether a partition had another leader, or none, after a time.
+    /// Whether the partition's leader changed later than `after`.
     pub(super) fn is_disturbed(&self, partition: usize, after: Duration) -> bool {
         let leaders = self.partitions.get(partition);
         leaders.is_some_and(|leaders| leaders.iter().any(|(at, _)| *at > after))
     }
 
-    /// When a partition had no leader, as spans of time; the last may go on until the end.
+    /// The intervals in which a partition was leaderless. An open interval is closed at `end`.
     pub(super) fn gaps(
         &self,
         partition: usize,
@@ -111,7 +112,7 @@ impl History {
             .filter_map(|(from, until, leader)| leader.is_none().then_some((from, until)))
     }
 
-    /// The partitions that had no leader, and for how long, each time.
+    /// The partition and duration of every leaderless interval.
     pub(super) fn leaderless(&self, end: Duration) -> impl Iterator<Item = (usize, Duration)> {
         let lasted = |(from, until): (Duration, Duration)| until.saturating_sub(from);
         (0..self.partitions.len()).flat_map(move |partition| {
@@ -121,7 +122,7 @@ impl History {
     }
 }
 
-/// What was so from when until when.
+/// Converts timestamped changes into `(from, until, value)` intervals.
 pub(super) fn spans<T: Copy>(
     changes: &[(Duration, T)],
     end: Duration,
@@ -135,7 +136,7 @@ pub(super) fn spans<T: Copy>(
 
 #[cfg(test)]
 mod tests {
-    use super::super::seen::testing::seen;
+    use super::super::snapshot::testing::snapshot;
     use super::*;
 
     fn ms(ms: u64) -> Duration {
@@ -143,16 +144,16 @@ mod tests {
     }
 
     #[test]
-    fn brokers_and_leaders_that_change() {
+    fn records_broker_and_leader_changes() {
         let looks = [
-            seen(0, &[1, 2, 3], &[(-1, 0, 3), (2, 0, 3)]),
-            seen(10, &[1, 2, 3], &[(1, 1, 3), (2, 0, 3)]),
-            seen(20, &[2, 3], &[(-1, 2, 2), (2, 0, 2)]),
-            seen(50, &[2, 3], &[(3, 3, 2), (2, 0, 2)]),
-            seen(90, &[1, 2, 3], &[(1, 4, 3), (2, 0, 3)]),
+            snapshot(0, &[1, 2, 3], &[(-1, 0, 3), (2, 0, 3)]),
+            snapshot(10, &[1, 2, 3], &[(1, 1, 3), (2, 0, 3)]),
+            snapshot(20, &[2, 3], &[(-1, 2, 2), (2, 0, 2)]),
+            snapshot(50, &[2, 3], &[(3, 3, 2), (2, 0, 2)]),
+            snapshot(90, &[1, 2, 3], &[(1, 4, 3), (2, 0, 3)]),
         ];
         let mut history = History::default();
-        let mut before = Seen::default();
+        let mut before = Snapshot::default();
         let mut all = Vec::new();
         for look in looks {
             let changed = changes(&before, &look);
@@ -166,7 +167,7 @@ mod tests {
         let left = [
             Change::Broker {
                 id: one,
-                is_there: false,
+                is_online: false,
             },
             Change::Leader {
                 partition: 0,
@@ -186,7 +187,7 @@ mod tests {
         );
         assert_eq!(history.gaps(1, ms(99)).count(), 0);
         assert!(history.is_disturbed(0, ms(15)) && !history.is_disturbed(1, ms(15)));
-        // A gap that nothing ends is one until the end.
+        // An open leaderless interval lasts until the end of the drill.
         history.note(
             ms(95),
             &Change::Leader {
@@ -202,19 +203,19 @@ mod tests {
     }
 
     #[test]
-    fn a_history_ends_somewhere() {
+    fn history_is_bounded() {
         let mut history = History::default();
-        for n in 0..MOST_CHANGES as u64 + 5 {
-            let is_there = n % 2 == 0;
+        for n in 0..MAX_CHANGES as u64 + 5 {
+            let is_online = n % 2 == 0;
             history.note(
                 ms(n),
                 &Change::Broker {
                     id: BrokerId(1),
-                    is_there,
+                    is_online,
                 },
             );
         }
-        assert!(history.is_cut());
-        assert_eq!(history.brokers[&BrokerId(1)].len(), MOST_CHANGES);
+        assert!(history.is_truncated());
+        assert_eq!(history.brokers[&BrokerId(1)].len(), MAX_CHANGES);
     }
 }

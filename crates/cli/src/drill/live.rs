@@ -1,4 +1,4 @@
-//! The lines that are drawn anew in place while a drill runs.
+//! The status lines that are redrawn in place while a drill runs.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -7,19 +7,19 @@ use std::time::Duration;
 use klamm_client::BrokerId;
 
 use super::load::{Counts, Totals};
-use super::news::{named, shown, timed};
-use super::watch::Shown;
+use super::messages::{format_duration, named, timed};
+use super::watch::WatchState;
 use crate::table::{Look, Style, plural};
 
-/// What rates and latencies are of.
+/// The sliding window for throughput and latency.
 const SPAN: Duration = Duration::from_secs(1);
 
-/// What is looked at for each drawing.
+/// The data sources of the status display.
 #[derive(Debug, Default)]
 pub(super) struct Live {
     load: Option<Arc<Counts>>,
-    cluster: Option<Arc<Shown>>,
-    /// What the load was, and the longest wait since the one before, over the last second.
+    cluster: Option<Arc<WatchState>>,
+    /// Samples of the producer's counters over the last second.
     last: VecDeque<Sample>,
     /// Every broker that was seen.
     known: BTreeSet<BrokerId>,
@@ -32,7 +32,7 @@ struct Sample {
     longest: Duration,
 }
 
-/// How the load went in the last second.
+/// Throughput and latency over the last second.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Second {
     acked: u64,
@@ -45,11 +45,11 @@ impl Live {
         self.load = Some(load);
     }
 
-    pub(super) fn follow_cluster(&mut self, shown: Arc<Shown>) {
-        self.cluster = Some(shown);
+    pub(super) fn follow_cluster(&mut self, state: Arc<WatchState>) {
+        self.cluster = Some(state);
     }
 
-    /// The lines as they are now, each no wider than the terminal.
+    /// Renders the status lines, truncated to the terminal width.
     pub(super) fn lines(&mut self, at: Duration, step: &str, look: Look) -> Vec<String> {
         let mut lines =
             vec![Style::Bold.paint(&format!("{:6.1} s  {step}", at.as_secs_f64()), look)];
@@ -72,13 +72,13 @@ impl Live {
             .collect()
     }
 
-    fn cluster(&mut self, cluster: &Shown, at: Duration, look: Look) -> Vec<String> {
+    fn cluster(&mut self, cluster: &WatchState, at: Duration, look: Look) -> Vec<String> {
         let now = cluster.now();
-        if now.trouble.is_some() {
-            let silent = Style::Bad.paint("no broker answers", look);
+        if now.last_error.is_some() {
+            let silent = Style::Bad.paint("the cluster is unreachable", look);
             return vec![format!("{:>8}  {silent}", "leaders")];
         }
-        let led = &now.seen.led;
+        let led = &now.snapshot.led;
         let partitions = plural(led.len(), "partition");
         let (mut leaderless, mut since, mut before) = (Vec::new(), Vec::new(), Vec::new());
         let history = cluster.history();
@@ -98,7 +98,7 @@ impl Live {
         if leaderless.is_empty() {
             lines.push(format!("{partitions}, each with a leader"));
         } else {
-            // One that has yet to get its first leader is without one for no time that counts.
+            // A partition that never had a leader has no leaderless interval.
             let times = timed("for", &since).filter(|_| since.len() == leaderless.len());
             let which = times.unwrap_or_else(|| format!(": {}", named(&leaderless)));
             let count = leaderless.len();
@@ -106,15 +106,15 @@ impl Live {
             lines.push(Style::Bad.paint(&without, look));
         }
         if let Some(times) = timed("for", &before) {
-            lines.push(format!("had none{times}"));
+            lines.push(format!("was leaderless{times}"));
         }
-        self.known.extend(&now.seen.brokers);
-        let leads = now.seen.leads(self.known.iter().copied());
+        self.known.extend(&now.snapshot.brokers);
+        let leads = now.snapshot.leads(self.known.iter().copied());
         let brokers = leads.iter().map(|(id, leads)| {
-            if now.seen.brokers.contains(id) {
+            if now.snapshot.brokers.contains(id) {
                 format!("broker {id} leads {leads}")
             } else {
-                Style::Warn.paint(&format!("broker {id} is away"), look)
+                Style::Warn.paint(&format!("broker {id} is offline"), look)
             }
         });
         let brokers: Vec<String> = brokers.collect();
@@ -129,7 +129,7 @@ impl Live {
     fn sample(&mut self, sample: Sample) {
         self.last.push_back(sample);
         let begin = sample.at.saturating_sub(SPAN);
-        // The last one before the second is what it begins with.
+        // Keep the last sample before the window as its baseline.
         while self.last.get(1).is_some_and(|next| next.at <= begin) {
             self.last.pop_front();
         }
@@ -138,15 +138,15 @@ impl Live {
     fn second(&self, totals: Totals) -> String {
         let waiting = totals.sent.saturating_sub(totals.ended);
         let Some(second) = self.rate() else {
-            return format!("{waiting} records wait");
+            return format!("{waiting} records pending");
         };
-        let rate = format!("{} records/s acknowledged, {waiting} wait", second.acked);
+        let rate = format!("{} records/s acknowledged, {waiting} pending", second.acked);
         if second.acked == 0 {
             return rate;
         }
         let mean = second.mean.as_secs_f64() * 1e3;
-        let longest = shown(second.longest);
-        format!("{rate}; latency {mean:.1} ms, at most {longest}")
+        let longest = format_duration(second.longest);
+        format!("{rate}; latency {mean:.1} ms, max {longest}")
     }
 
     fn rate(&self) -> Option<Second> {
@@ -170,10 +170,10 @@ impl Live {
 mod tests {
     use expect_test::expect;
 
-    use super::super::seen::testing::seen;
+    use super::super::snapshot::testing::snapshot;
     use super::*;
 
-    fn live(cluster: Shown) -> Live {
+    fn live(cluster: WatchState) -> Live {
         let load = Arc::new(Counts::default());
         load.sent_one();
         let mut live = Live::default();
@@ -182,7 +182,7 @@ mod tests {
         live
     }
 
-    fn shows(cluster: Shown, look: Look) -> String {
+    fn render(cluster: WatchState, look: Look) -> String {
         let mut live = live(cluster);
         live.known.insert(BrokerId(2));
         let load = live.load.clone().expect("a load");
@@ -192,66 +192,66 @@ mod tests {
             load.ended(Duration::from_millis(wait), true);
         }
         load.ended(Duration::from_secs(9), false);
-        let lines = live.lines(Duration::from_secs(4), "others are to lead", look);
+        let lines = live.lines(Duration::from_secs(4), "waiting for failover", look);
         let lines = lines
             .iter()
             .map(|line| format!("|{}\n", line.replace('\x1b', "^")));
         lines.collect()
     }
 
-    /// Two partitions that broker 2 led have lost their leader, two others have got another one.
-    fn disturbed() -> Shown {
-        let shown = Shown::default();
+    /// A cluster in mid-failover: two partitions are leaderless and one has a new leader.
+    fn disturbed() -> WatchState {
+        let state = WatchState::default();
         let looks = [
-            seen(
+            snapshot(
                 500,
                 &[1, 2, 3],
                 &[(1, 1, 3), (2, 1, 3), (2, 1, 3), (2, 1, 3)],
             ),
-            seen(
+            snapshot(
                 3_790,
                 &[1, 3],
                 &[(1, 1, 3), (-1, 2, 2), (-1, 2, 2), (-1, 2, 2)],
             ),
-            seen(
+            snapshot(
                 3_950,
                 &[1, 3],
                 &[(1, 1, 3), (-1, 2, 2), (3, 3, 2), (-1, 2, 2)],
             ),
         ];
-        looks.into_iter().for_each(|look| shown.seen(look));
-        shown
+        looks.into_iter().for_each(|look| state.update(look));
+        state
     }
 
     #[test]
-    fn what_is_seen_now() {
+    fn shows_leaders_and_throughput() {
         expect![[r#"
-            |   4.0 s  others are to lead
+            |   4.0 s  waiting for failover
             | leaders  2 of 4 partitions without a leader for 210 ms: 1, 3
-            |          had none for 160 ms: 2
-            |          broker 1 leads 1, broker 2 is away, broker 3 leads 1
-            |    load  3 records/s acknowledged, 0 wait; latency 202.0 ms, at most 600 ms
+            |          was leaderless for 160 ms: 2
+            |          broker 1 leads 1, broker 2 is offline, broker 3 leads 1
+            |    load  3 records/s acknowledged, 0 pending; latency 202.0 ms, max 600 ms
         "#]]
-        .assert_eq(&shows(disturbed(), Look::default()));
+        .assert_eq(&render(disturbed(), Look::default()));
         let narrow = Look {
             colour: true,
             width: Some(40),
         };
         expect![[r#"
-            |^[1m   4.0 s  others are to lead^[0m
+            |^[1m   4.0 s  waiting for failover^[0m
             | leaders  ^[31m2 of 4 partitions without a l…^[0m
-            |          had none for 160 ms: 2
+            |          was leaderless for 160 ms: 2
             |          broker 1 leads 1, ^[33mbroker 2 is…^[0m
-            |    load  3 records/s acknowledged, 0 w…
+            |    load  3 records/s acknowledged, 0 p…
         "#]]
-        .assert_eq(&shows(disturbed(), narrow));
+        .assert_eq(&render(disturbed(), narrow));
     }
 
     #[test]
-    fn partitions_that_were_never_led() {
-        let shown = Shown::default();
-        shown.seen(seen(0, &[1], &[(1, 1, 3), (-1, 0, 3)]));
-        let text = shows(shown, Look::default());
+    fn partition_that_never_had_a_leader_has_no_duration() {
+        let state = WatchState::default();
+        state.update(snapshot(0, &[1], &[(1, 1, 3), (-1, 0, 3)]));
+        let text = render(state, Look::default());
         assert!(
             text.contains("1 of 2 partitions without a leader: 1\n"),
             "{text}"
@@ -259,15 +259,15 @@ mod tests {
     }
 
     #[test]
-    fn nobody_answers() {
-        let shown = Shown::default();
-        shown.silence(Duration::ZERO, "connection refused".into());
-        let text = shows(shown, Look::default());
-        assert!(text.contains("no broker answers"), "{text}");
+    fn shows_an_unreachable_cluster() {
+        let state = WatchState::default();
+        state.unreachable(Duration::ZERO, "connection refused".into());
+        let text = render(state, Look::default());
+        assert!(text.contains("the cluster is unreachable"), "{text}");
     }
 
     #[test]
-    fn the_last_second_counts() {
+    fn rate_covers_the_last_second() {
         let load = Arc::new(Counts::default());
         let mut live = Live::default();
         live.follow_load(Arc::clone(&load));

@@ -1,4 +1,4 @@
-//! A steady load, and what becomes of each record.
+//! Produces at a steady rate and tracks the outcome of each record.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,24 +14,23 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::errors::Problem;
 
-/// How often records are sent. What a second's rate does not divide into is made up for later.
+/// Interval between sends. Fractions of a record carry over to the next tick.
 const TICK: Duration = Duration::from_millis(5);
-/// The most records of a load: what became of each is kept until the report.
-pub(super) const MOST_RECORDS: u64 = 5_000_000;
-/// How long a record is tried, and how long one waits for room in the buffer: longer than anything
-/// else may take.
+/// Maximum records per drill, since every outcome stays in memory until the report.
+pub(super) const MAX_RECORDS: u64 = 5_000_000;
+/// The producer's `delivery.timeout.ms` and `max.block.ms`; exceeds the drill's other timeouts.
 const DELIVERY: Duration = Duration::from_secs(120);
 
-/// What a load is to be.
+/// The target and rate of the load.
 #[derive(Clone, Debug)]
-pub(super) struct Steady {
+pub(super) struct LoadSpec {
     pub(super) topic: SmallString,
     pub(super) partitions: u16,
-    /// Records a second.
+    /// Records per second.
     pub(super) rate: u32,
 }
 
-/// Records on their way to all partitions in turn.
+/// A running producer that writes to all partitions round-robin.
 #[derive(Debug)]
 pub(super) struct Load {
     counts: Arc<Counts>,
@@ -40,26 +39,26 @@ pub(super) struct Load {
     partitions: Vec<JoinHandle<Vec<Sent>>>,
 }
 
-/// What the load is, in numbers.
+/// Producer counters, shared with the status display.
 #[derive(Debug, Default)]
 pub(super) struct Counts {
     sent: AtomicU64,
     ended: AtomicU64,
     acked: AtomicU64,
-    /// How long all that are acknowledged waited for it together, in microseconds.
+    /// Total latency of the acknowledged records, in microseconds.
     waited_us: AtomicU64,
-    /// The longest since it was last asked for.
+    /// Maximum latency since the last `take_longest`.
     longest_us: AtomicU64,
 }
 
-/// How many records there are so far.
+/// A snapshot of the producer counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Totals {
     pub(super) sent: u64,
-    /// Acknowledged or given up.
+    /// Records that were acknowledged or failed.
     pub(super) ended: u64,
     pub(super) acked: u64,
-    /// How long all that are acknowledged waited for it together, in microseconds.
+    /// Total latency of the acknowledged records, in microseconds.
     pub(super) waited_us: u64,
 }
 
@@ -67,7 +66,7 @@ impl Counts {
     pub(super) fn totals(&self) -> Totals {
         let read = |count: &AtomicU64| count.load(Ordering::Relaxed);
         Totals {
-            // In this order no more have ended than were sent.
+            // Read `sent` last so that the other counts do not exceed it.
             acked: read(&self.acked),
             ended: read(&self.ended),
             waited_us: read(&self.waited_us),
@@ -75,7 +74,7 @@ impl Counts {
         }
     }
 
-    /// The longest that a record waited to be acknowledged since this was last asked.
+    /// Returns and resets the maximum acknowledgement latency.
     pub(super) fn take_longest(&self) -> Duration {
         Duration::from_micros(self.longest_us.swap(0, Ordering::Relaxed))
     }
@@ -98,25 +97,25 @@ impl Counts {
 /// A record that was sent. Records of a partition are numbered from 0.
 #[derive(Clone, Debug)]
 pub(super) struct Sent {
-    /// When, from the drill's beginning.
+    /// Send time, relative to the start of the drill.
     pub(super) at: Duration,
-    /// When it was acknowledged, or given up.
+    /// When the record was acknowledged or failed.
     pub(super) ended: Duration,
-    /// Why it was given up.
+    /// The delivery error, if any.
     pub(super) failure: Option<Box<str>>,
 }
 
-/// A record and what becomes of it.
+/// A record whose acknowledgement is pending.
 struct Waiting {
     at: Duration,
     delivery: Delivery,
 }
 
 impl Load {
-    /// Begins to send. `began` is when the drill did.
+    /// Starts producing. Timestamps are relative to `began`.
     pub(super) async fn begin(
         client: ClientBuilder,
-        steady: Steady,
+        spec: LoadSpec,
         began: Instant,
     ) -> Result<Self, ProduceError> {
         let options = ProducerOptions {
@@ -129,14 +128,18 @@ impl Load {
         let (stop, stopped) = watch::channel(false);
         let mut queues = Vec::new();
         let mut tasks = Vec::new();
-        for _ in 0..steady.partitions {
+        for _ in 0..spec.partitions {
             let (queue, waiting) = mpsc::unbounded_channel();
             queues.push(queue);
-            tasks.push(tokio::spawn(ends(waiting, Arc::clone(&counts), began)));
+            tasks.push(tokio::spawn(collect_outcomes(
+                waiting,
+                Arc::clone(&counts),
+                began,
+            )));
         }
         let sender = Sender {
             producer,
-            steady,
+            spec,
             queues,
             counts: Arc::clone(&counts),
             began,
@@ -149,18 +152,18 @@ impl Load {
         })
     }
 
-    /// Whether nothing more is sent: it cannot go on, or all has been sent that may be.
+    /// Whether the producer has stopped after an error or at the record limit.
     pub(super) fn is_over(&self) -> bool {
         self.sending.is_finished()
     }
 
-    /// What it is in numbers, also while it goes on.
+    /// Returns the live counters.
     pub(super) fn counts(&self) -> Arc<Counts> {
         Arc::clone(&self.counts)
     }
 
-    /// Sends no more, and waits until it is known what became of each record: by partition, in the
-    /// order in which they were sent.
+    /// Stops producing and waits for pending records. Returns each partition's records in send
+    /// order.
     pub(super) async fn end(self) -> Result<Vec<Vec<Sent>>, ProduceError> {
         self.stop.send_replace(true);
         joined(self.sending.await)?;
@@ -172,19 +175,19 @@ impl Load {
     }
 }
 
-/// Why a load cannot begin, or go on.
+/// Converts a producer error for display.
 pub(super) fn produce_problem(error: &ProduceError) -> Problem {
-    Problem::failure("the load cannot go on").because(error.to_string())
+    Problem::failure("failed to produce records").because(error.to_string())
 }
 
-/// What a task that nobody aborts has ended with.
+/// Returns the result of a task that is never aborted, propagating its panic.
 fn joined<T>(ended: Result<T, tokio::task::JoinError>) -> T {
     ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
 }
 
 struct Sender {
     producer: Producer,
-    steady: Steady,
+    spec: LoadSpec,
     queues: Vec<mpsc::UnboundedSender<Waiting>>,
     counts: Arc<Counts>,
     began: Instant,
@@ -203,10 +206,10 @@ impl Sender {
                 _ = stopped.wait_for(|stop| *stop) => break,
                 _ = ticks.tick() => {}
             }
-            let due = start.elapsed().as_secs_f64() * f64::from(self.steady.rate);
+            let due = start.elapsed().as_secs_f64() * f64::from(self.spec.rate);
             while (sent as f64) < due && !*stopped.borrow() {
                 let partition = (sent % self.queues.len() as u64) as usize;
-                // What waits for room is not sent when the load ends.
+                // On stop, drop a record that is still waiting for buffer space.
                 tokio::select! {
                     biased;
                     _ = stopped.wait_for(|stop| *stop) => break,
@@ -215,7 +218,7 @@ impl Sender {
                 numbers[partition] += 1;
                 sent += 1;
             }
-            if sent >= MOST_RECORDS {
+            if sent >= MAX_RECORDS {
                 break;
             }
         }
@@ -226,20 +229,20 @@ impl Sender {
     async fn send(&self, partition: usize, number: u64) -> Result<(), ProduceError> {
         let value = Bytes::copy_from_slice(&number.to_be_bytes());
         let index = PartitionIndex(partition as i32);
-        let record = ProducerRecord::new(self.steady.topic.clone())
+        let record = ProducerRecord::new(self.spec.topic.clone())
             .partition(index)
             .value(value);
         let at = self.began.elapsed();
         let delivery = self.producer.send(record).await?;
         self.counts.sent_one();
-        // Its task ends after this one.
+        // The receiving task outlives this one.
         let _ = self.queues[partition].send(Waiting { at, delivery });
         Ok(())
     }
 }
 
-/// Waits for the records of a partition, which end in the order in which they were sent.
-async fn ends(
+/// Collects the outcomes of one partition's records, which complete in send order.
+async fn collect_outcomes(
     mut waiting: mpsc::UnboundedReceiver<Waiting>,
     counts: Arc<Counts>,
     began: Instant,

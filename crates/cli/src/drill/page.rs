@@ -1,5 +1,5 @@
-//! A drill as a page for a browser: a picture of its time, and the same in tables. It is whole in one
-//! file, has no script, and asks for nothing from elsewhere.
+//! The HTML report: a timeline and equivalent tables in one file, without scripts or external
+//! resources. The HTML builder of `klamm-explain` escapes all text.
 
 mod file;
 mod picture;
@@ -14,64 +14,63 @@ use klamm_explain::html::{BASE_STYLE, Html, table};
 
 use super::history::{History, spans};
 use super::load::Sent;
-use super::news::shown;
-use super::report::{ClusterForm, Report};
+use super::messages::format_duration;
+use super::report::{ClusterKind, Report};
 use super::spread::longest_wait;
 use picture::picture;
 
 const STYLE: &str = include_str!("page/drill.css");
-/// The most partitions that are drawn and told of.
-const MOST_PARTITIONS: usize = 48;
-/// The most leaders of a partition that its row names.
-const MOST_LEADERS: usize = 8;
+/// Maximum number of partitions shown.
+const MAX_PARTITIONS: usize = 48;
+/// Maximum number of leaders listed in a partition's row.
+const MAX_LEADERS: usize = 8;
 
-/// What a page tells.
+/// The input of the HTML report.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Story<'a> {
+pub(super) struct PageData<'a> {
     pub(super) report: &'a Report,
     pub(super) history: &'a History,
-    /// By partition.
+    /// The produced records, indexed by partition.
     pub(super) sent: &'a [Vec<Sent>],
 }
 
-/// What of a story is drawn.
+/// The brokers, partitions and time range selected for display.
 struct Scene<'a> {
-    story: Story<'a>,
-    /// In the order of their colours.
+    data: PageData<'a>,
+    /// A broker's position determines its colour.
     brokers: Vec<BrokerId>,
-    /// Partitions by number, all or those whose records waited longest, and how long.
+    /// Index and maximum latency of each partition shown; the slowest ones if there are too many.
     partitions: Vec<(usize, Option<Duration>)>,
     end: Duration,
 }
 
 impl<'a> Scene<'a> {
-    fn new(story: Story<'a>) -> Self {
+    fn new(data: PageData<'a>) -> Self {
         let always = (Duration::ZERO, Duration::MAX);
-        let waits = story.sent.iter().map(|sent| longest_wait(sent, always));
+        let waits = data.sent.iter().map(|sent| longest_wait(sent, always));
         let mut partitions: Vec<_> = waits.enumerate().collect();
         partitions.sort_by_key(|(partition, wait)| (std::cmp::Reverse(*wait), *partition));
-        partitions.truncate(MOST_PARTITIONS);
+        partitions.truncate(MAX_PARTITIONS);
         partitions.sort_unstable();
         Self {
-            brokers: story.report.brokers(),
+            brokers: data.report.brokers(),
             partitions,
-            end: story.report.took,
-            story,
+            end: data.report.took,
+            data,
         }
     }
 
-    /// Which of the partitions are there, where it is not all of them.
+    /// A caption that explains the selection, if partitions are omitted.
     fn chosen(&self) -> Option<String> {
-        let all = self.story.sent.len();
+        let all = self.data.sent.len();
         let some = self.partitions.len();
-        (some < all)
-            .then(|| format!("{some} of {all} partitions, those whose records waited longest."))
+        (some < all).then(|| format!("{some} of {all} partitions, those with the highest latency."))
     }
 }
 
-/// The page.
-pub(super) fn page(story: Story<'_>) -> String {
-    let scene = Scene::new(story);
+/// Renders the HTML document.
+pub(super) fn page(data: PageData<'_>) -> String {
+    let scene = Scene::new(data);
     let mut html = Html::new();
     html.void("!DOCTYPE", &[("html", "")]);
     html.element("html", &[("lang", "en")], |html| {
@@ -100,17 +99,20 @@ fn head(html: &mut Html) {
 }
 
 fn content(scene: &Scene<'_>, html: &mut Html) {
-    let report = scene.story.report;
+    let report = scene.data.report;
     html.leaf("h1", &[], "Failover drill");
     html.leaf("p", &[("class", "lead")], &subject(report));
     let (class, verdict) = match (report.is_sound(), report.audit.acked) {
         (true, 0) => ("bad", "No record was acknowledged."),
         (true, _) => (
             "good",
-            "Every acknowledged record is there, once and in order.",
+            "Every acknowledged record was read back once and in order.",
         ),
         (false, _) if report.audit.is_sound() => ("bad", "Not all records could be read back."),
-        (false, _) => ("bad", "Records are lost, doubled or out of order."),
+        (false, _) => (
+            "Records were lost, duplicated or reordered.",
+            "Records are lost, doubled or out of order.",
+        ),
     };
     html.leaf("p", &[("class", class)], verdict);
     let lines = report.lines().into_iter();
@@ -119,7 +121,7 @@ fn content(scene: &Scene<'_>, html: &mut Html) {
     html.facts(&facts);
     html.leaf("h2", &[], "Timeline");
     picture(scene, html);
-    html.leaf("h2", &[], "What happened");
+    html.leaf("h2", &[], "Events");
     events(report, html);
     html.leaf("h2", &[], "Leaders by broker");
     leaders(report, html);
@@ -129,22 +131,22 @@ fn content(scene: &Scene<'_>, html: &mut Html) {
 
 fn subject(report: &Report) -> String {
     let load = format!(
-        "{} records a second to {} partitions, acknowledged by all replicas in sync",
+        "{} records/s to {} partitions with acks=all",
         report.rate, report.partitions
     );
     match &report.form {
-        ClusterForm::Own { .. } => {
+        ClusterKind::Embedded { .. } => {
             let brokers = report.brokers().len();
             format!("{load}, on a cluster of {brokers} brokers that the drill started.")
         }
-        ClusterForm::Other { topic } => format!("{load}, in the topic {topic}."),
+        ClusterKind::External { topic } => format!("{load}, in the topic {topic}."),
     }
 }
 
-/// The events, by the numbers that they have in the picture.
+/// Renders the event table, numbered like the timeline's markers.
 fn events(report: &Report, html: &mut Html) {
     let headings = ["", "Time", "Event"];
-    table("list", "What happened", &headings, html, |html| {
+    table("list", "Events", &headings, html, |html| {
         for (index, event) in report.events.iter().enumerate() {
             html.element("tr", &[], |html| {
                 html.leaf("td", &[("class", "number")], &(index + 1).to_string());
@@ -156,8 +158,8 @@ fn events(report: &Report, html: &mut Html) {
 }
 
 fn leaders(report: &Report, html: &mut Html) {
-    let moments = report.leaders.iter().map(|(moment, _)| *moment);
-    let headings: Vec<&str> = ["Broker"].into_iter().chain(moments).collect();
+    let phases = report.leaders.iter().map(|(phase, _)| *phase);
+    let headings: Vec<&str> = ["Broker"].into_iter().chain(phases).collect();
     table(
         "list",
         "Partitions led by each broker",
@@ -181,7 +183,7 @@ fn partitions(scene: &Scene<'_>, html: &mut Html) {
     if let Some(chosen) = scene.chosen() {
         html.leaf("p", &[("class", "quiet")], &chosen);
     }
-    let headings = ["Partition", "Led by", "Without a leader", "Longest wait"];
+    let headings = ["Partition", "Led by", "Without a leader", "Max latency"];
     table(
         "list",
         "Leaders of each partition",
@@ -189,29 +191,29 @@ fn partitions(scene: &Scene<'_>, html: &mut Html) {
         html,
         |html| {
             for &(partition, wait) in &scene.partitions {
-                let gaps = scene.story.history.gaps(partition, scene.end);
+                let gaps = scene.data.history.gaps(partition, scene.end);
                 let gap: Duration = gaps.map(|(from, until)| until.saturating_sub(from)).sum();
                 html.element("tr", &[], |html| {
                     html.leaf("th", &[("scope", "row")], &partition.to_string());
                     html.leaf("td", &[("class", "leaders")], &led_by(scene, partition));
-                    html.leaf("td", &[("class", "number")], &shown(gap));
-                    let wait = wait.map_or("-".to_owned(), shown);
+                    html.leaf("td", &[("class", "number")], &format_duration(gap));
+                    let wait = wait.map_or("-".to_owned(), format_duration);
                     html.leaf("td", &[("class", "number")], &wait);
                 });
             }
         },
     );
-    if scene.story.history.is_cut() {
-        let cut = "More changed than is kept: later leaders are missing here.";
+    if scene.data.history.is_truncated() {
+        let cut = "History limit reached: later leader changes are omitted.";
         html.leaf("p", &[("class", "quiet")], cut);
     }
 }
 
-/// The leaders of a partition one after the other.
+/// Lists a partition's leaders in chronological order.
 fn led_by(scene: &Scene<'_>, partition: usize) -> String {
-    let leaders = scene.story.history.partitions.get(partition);
+    let leaders = scene.data.history.partitions.get(partition);
     let leaders = leaders.map_or(&[][..], Vec::as_slice);
-    let named = spans(leaders, scene.end).take(MOST_LEADERS);
+    let named = spans(leaders, scene.end).take(MAX_LEADERS);
     let named = named.enumerate().map(|(index, (from, _, leader))| {
         let leader = leader.map_or("none".to_owned(), |id| id.to_string());
         match index {
@@ -220,7 +222,7 @@ fn led_by(scene: &Scene<'_>, partition: usize) -> String {
         }
     });
     let named: Vec<String> = named.collect();
-    let more = match leaders.len().saturating_sub(MOST_LEADERS) {
+    let more = match leaders.len().saturating_sub(MAX_LEADERS) {
         0 => String::new(),
         more => format!("; and {more} more"),
     };
@@ -230,7 +232,7 @@ fn led_by(scene: &Scene<'_>, partition: usize) -> String {
 fn footer(html: &mut Html) {
     html.element("p", &[], |html| {
         html.text(concat!(
-            "Made by klamm drill ",
+            "Generated by klamm drill ",
             env!("CARGO_PKG_VERSION"),
             "."
         ));

@@ -1,3 +1,5 @@
+//! The final report, as text or JSON.
+
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
@@ -5,16 +7,16 @@ use std::time::Duration;
 use klamm_client::{BrokerId, SmallString};
 use serde_json::{Map, Value, json};
 
-use super::args::Form;
+use super::args::ReportFormat;
 use super::audit::Audit;
 use super::history::History;
 use super::load::Sent;
+use super::progress::Event;
 use super::spread::{Spread, millis};
-use super::talk::Event;
 use crate::escape::escape_json;
 use crate::table::plural;
 
-/// How a drill went.
+/// The measurements and verification result of a drill.
 #[derive(Clone, Debug)]
 pub(super) struct Report {
     pub(super) partitions: u16,
@@ -23,41 +25,41 @@ pub(super) struct Report {
     pub(super) audit: Audit,
     /// Why partitions could not be read back.
     pub(super) unread: Option<String>,
-    /// How long no record of a partition was acknowledged, of those that were hit.
+    /// Summary of the maximum produce latency of each affected partition.
     pub(super) unavailability: Option<Spread>,
-    /// How long partitions had no leader, each time.
+    /// Summary of the leaderless intervals.
     pub(super) leaderless: Option<Spread>,
-    /// How many partitions were hit.
-    pub(super) hit: usize,
-    /// Why records were given up, each once.
+    /// Number of affected partitions.
+    pub(super) affected: usize,
+    /// Distinct delivery errors.
     pub(super) failures: Vec<String>,
-    /// Who led how many partitions, and when.
+    /// Leader counts per broker after each phase.
     pub(super) leaders: Vec<(&'static str, BTreeMap<BrokerId, usize>)>,
     pub(super) events: Vec<Event>,
-    pub(super) form: ClusterForm,
+    pub(super) form: ClusterKind,
 }
 
-/// What is told of one kind of cluster only.
+/// Report fields specific to the kind of cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum ClusterForm {
-    /// The drill's own.
-    Own {
-        /// Until its brokers served.
+pub(super) enum ClusterKind {
+    /// A cluster that the drill started.
+    Embedded {
+        /// Startup time of the cluster.
         ready: Duration,
         killed: BrokerId,
-        /// From the kill until brokers said that others lead.
+        /// Time from the kill until metadata showed a new leader for every affected partition.
         led_again: Duration,
-        /// From the start until all replicas were in sync.
+        /// Time from the restart until all replicas were in sync.
         in_sync_again: Duration,
     },
-    /// One that somebody else disturbs.
-    Other { topic: SmallString },
+    /// An existing cluster that the operator disrupts.
+    External { topic: SmallString },
 }
 
-/// The most reasons that are told.
+/// Maximum number of delivery errors reported.
 const MAX_FAILURES: usize = 5;
 
-/// Why records were given up, the first reasons.
+/// Returns the first distinct delivery errors.
 pub(super) fn failures(sent: &[Vec<Sent>]) -> Vec<String> {
     let mut failures: Vec<String> = Vec::new();
     for failure in sent
@@ -72,25 +74,25 @@ pub(super) fn failures(sent: &[Vec<Sent>]) -> Vec<String> {
     failures
 }
 
-/// How long partitions had no leader, each time; the last time may go on until the end.
+/// Summarizes the leaderless intervals. Open intervals are closed at `end`.
 pub(super) fn leaderless(history: &History, end: Duration) -> Option<Spread> {
     Spread::of(history.leaderless(end).map(|(_, gap)| gap).collect())
 }
 
 impl Report {
-    /// Whether every acknowledged record is there, once and in order.
+    /// Whether every acknowledged record was read back exactly once and in order.
     pub(super) fn is_sound(&self) -> bool {
         self.audit.is_sound() && self.audit.unread == 0
     }
 
-    pub(super) fn render(&self, form: Form) -> String {
+    pub(super) fn render(&self, form: ReportFormat) -> String {
         match form {
-            Form::Text => self.text(),
-            Form::Json => escape_json(&format!("{:#}\n", self.json())).into_owned(),
+            ReportFormat::Text => self.text(),
+            ReportFormat::Json => escape_json(&format!("{:#}\n", self.json())).into_owned(),
         }
     }
 
-    /// Every broker that is counted anywhere.
+    /// The brokers that appear in any phase, sorted by id.
     pub(super) fn brokers(&self) -> Vec<BrokerId> {
         let ids = self.leaders.iter().flat_map(|(_, counts)| counts.keys());
         let mut ids: Vec<BrokerId> = ids.copied().collect();
@@ -104,10 +106,7 @@ impl Report {
         for (name, line) in self.lines() {
             let _ = writeln!(text, "{name:<16}{line}");
         }
-        let titles = self
-            .leaders
-            .iter()
-            .map(|(moment, _)| format!("{moment:>9}"));
+        let titles = self.leaders.iter().map(|(phase, _)| format!("{phase:>9}"));
         let titles: Vec<String> = titles.collect();
         let _ = writeln!(text, "leaders         {}", titles.join(" "));
         for id in self.brokers() {
@@ -121,27 +120,27 @@ impl Report {
         text
     }
 
-    /// What was found, but for the leaders: its name where there is one, and a line.
+    /// The `(label, text)` rows above the leader table. Continuation rows have an empty label.
     pub(super) fn lines(&self) -> Vec<(&'static str, String)> {
         let Audit {
             sent,
             acked,
             lost,
-            doubled,
+            duplicated,
             out_of_order,
-            unacked_and_there,
+            unacked_written,
             unread,
         } = self.audit;
         let records = format!(
-            "{sent} sent, {acked} acknowledged, {lost} lost, {doubled} doubled, \
+            "{sent} sent, {acked} acknowledged, {lost} lost, {duplicated} duplicated, \
              {out_of_order} out of order"
         );
         let mut lines = vec![("records", records)];
         let unacked = sent - acked;
         if unacked > 0 {
-            let there =
-                format!("{unacked} not acknowledged, of which {unacked_and_there} are there");
-            lines.push(("", there));
+            let consumed =
+                format!("{unacked} not acknowledged, of which {unacked_written} were written");
+            lines.push(("", consumed));
         }
         if unread > 0 {
             let line = format!("{unread} acknowledged in partitions that cannot be read back");
@@ -151,22 +150,25 @@ impl Report {
         lines.extend(self.failures.iter().map(|failure| ("", failure.clone())));
         if let Some(spread) = self.unavailability {
             let which = match &self.form {
-                ClusterForm::Own { killed, .. } => {
-                    format!("{} that broker {killed} led", plural(self.hit, "partition"))
+                ClusterKind::Embedded { killed, .. } => {
+                    format!(
+                        "{} that broker {killed} led",
+                        plural(self.affected, "partition")
+                    )
                 }
-                ClusterForm::Other { .. } => {
-                    format!("{} that were hit", plural(self.hit, "partition"))
+                ClusterKind::External { .. } => {
+                    format!("{} affected", plural(self.affected, "partition"))
                 }
             };
             lines.push((
                 "unavailability",
-                format!("{}, of the {which}", spread.text()),
+                format!("{}, over the {which}", spread.text()),
             ));
         }
-        let none = || "no partition, as brokers say".to_owned();
+        let none = || "none observed in metadata".to_owned();
         let leaderless = self.leaderless.map_or_else(none, |spread| spread.text());
-        lines.push(("without leader", leaderless));
-        if let ClusterForm::Own {
+        lines.push(("leaderless", leaderless));
+        if let ClusterKind::Embedded {
             led_again,
             in_sync_again,
             ..
@@ -177,7 +179,7 @@ impl Report {
                 led_again.as_millis(),
                 in_sync_again.as_millis()
             );
-            lines.push(("leaders known", known));
+            lines.push(("new leaders", known));
         }
         lines
     }
@@ -185,12 +187,12 @@ impl Report {
     pub(super) fn took_text(&self) -> String {
         let took = self.took.as_secs_f64();
         match &self.form {
-            ClusterForm::Own { ready, .. } => format!(
-                "{took:.1} s, {:.2} s of it until {} served",
+            ClusterKind::Embedded { ready, .. } => format!(
+                "{took:.1} s, including {:.2} s to start {}",
                 ready.as_secs_f64(),
                 plural(self.brokers().len(), "broker")
             ),
-            ClusterForm::Other { .. } => format!("{took:.1} s"),
+            ClusterKind::External { .. } => format!("{took:.1} s"),
         }
     }
 
@@ -199,14 +201,14 @@ impl Report {
             sent,
             acked,
             lost,
-            doubled,
+            duplicated,
             out_of_order,
-            unacked_and_there,
+            unacked_written,
             unread,
         } = self.audit;
         let leaders = self.leaders.iter();
         let leaders: BTreeMap<&str, Value> = leaders
-            .map(|(moment, counts)| (*moment, by_broker(counts)))
+            .map(|(phase, counts)| (*phase, by_broker(counts)))
             .collect();
         let events = self.events.iter();
         let events = events.map(|Event { at, what }| json!({ "at_ms": millis(*at), "what": what }));
@@ -214,14 +216,14 @@ impl Report {
             "sent": sent,
             "acked": acked,
             "lost": lost,
-            "doubled": doubled,
+            "doubled": duplicated,
             "out_of_order": out_of_order,
-            "unacked_and_there": unacked_and_there,
+            "unacked_and_there": unacked_written,
             "unread": unread,
             "failures": self.failures,
             "unavailability_ms": self.unavailability.map(|spread| spread.json()),
             "leaderless_ms": self.leaderless.map(|spread| spread.json()),
-            "partitions_hit": self.hit,
+            "partitions_hit": self.affected,
             "leaders": leaders,
             "brokers": self.brokers().len(),
             "partitions": self.partitions,
@@ -236,10 +238,10 @@ impl Report {
     }
 }
 
-impl ClusterForm {
+impl ClusterKind {
     fn json(&self) -> Map<String, Value> {
-        let told = match self {
-            Self::Own {
+        let fields = match self {
+            Self::Embedded {
                 ready,
                 killed,
                 led_again,
@@ -251,9 +253,10 @@ impl ClusterForm {
                 ("ready_ms", json!(millis(*ready))),
             ]
             .to_vec(),
-            Self::Other { topic } => [("topic", json!(&**topic))].to_vec(),
+            Self::External { topic } => [("topic", json!(&**topic))].to_vec(),
         };
-        told.into_iter()
+        fields
+            .into_iter()
             .map(|(name, value)| (name.to_owned(), value))
             .collect()
     }

@@ -1,10 +1,12 @@
+//! Summary statistics of durations.
+
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use super::load::Sent;
 
-/// The least, the middle and the most of some times.
+/// The minimum, median and maximum of a set of durations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Spread {
     pub(super) min: Duration,
@@ -40,7 +42,8 @@ impl Spread {
     }
 }
 
-/// The longest that a record of a partition waited to be acknowledged, of the waits in a span of time.
+/// The maximum latency of the records in flight during an interval, not counting time before
+/// `from`.
 pub(super) fn longest_wait(sent: &[Sent], (from, until): (Duration, Duration)) -> Option<Duration> {
     let waits = sent
         .iter()
@@ -63,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn waits_count_from_the_kill_on() {
+    fn latency_before_the_kill_is_excluded() {
         let sent = |at, ended| Sent {
             at: ms(at),
             ended: ms(ended),
@@ -82,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn spreads() {
+    fn computes_min_median_and_max() {
         assert_eq!(Spread::of(Vec::new()), None);
         let spread = Spread::of(vec![ms(9), ms(1), ms(4)]).unwrap();
         assert_eq!(

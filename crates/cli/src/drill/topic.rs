@@ -1,4 +1,4 @@
-//! The topic of a drill on a cluster that is there for more.
+//! The topic that a drill creates on an existing cluster.
 
 use std::time::Duration;
 
@@ -10,14 +10,14 @@ use crate::connect::client_problem;
 use crate::errors::Problem;
 use crate::table::plural;
 
-/// As many replicas as Kafka's own topics have, where there are brokers for them.
-const MOST_REPLICAS: usize = 3;
-/// Without a second one nobody takes over.
-const LEAST_REPLICAS: usize = 2;
-/// How long its deletion may take.
+/// The replication factor if there are enough brokers, as for Kafka's internal topics.
+const MAX_REPLICAS: usize = 3;
+/// A failover needs a second replica.
+const MIN_REPLICAS: usize = 2;
+/// Timeout for deleting the topic.
 const DELETION: Duration = Duration::from_secs(15);
 
-/// A topic whose records may be read back while one replica is away.
+/// A topic that stays available with one replica offline.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DrillTopic {
     pub(super) name: SmallString,
@@ -26,25 +26,23 @@ pub(super) struct DrillTopic {
 }
 
 impl DrillTopic {
-    /// The topic for so many brokers; without a name it has one that nobody else uses.
+    /// Chooses the replication factor, and a unique name if none is given.
     pub(super) fn plan(
         name: Option<&str>,
         partitions: u16,
         brokers: usize,
     ) -> Result<Self, Problem> {
-        if brokers < LEAST_REPLICAS {
-            let there = plural(brokers, "broker");
+        if brokers < MIN_REPLICAS {
+            let consumed = plural(brokers, "broker");
             return Err(Problem::failure("the cluster has too few brokers")
-                .because(format!(
-                    "{there} in service; for a failover there have to be two"
-                ))
-                .next("start another one, or rehearse on a cluster in this process: klamm drill"));
+                .because(format!("{consumed} online; a failover needs at least two"))
+                .next("start another broker, or use an embedded cluster: klamm drill"));
         }
         let name = match name {
             Some(name) => name.into(),
             None => {
                 let id = klamm_server::random_uuid().map_err(|error| {
-                    Problem::failure("the system gives no random numbers")
+                    Problem::failure("failed to generate a random topic name")
                         .because(error.to_string())
                 })?;
                 format!("klamm-drill-{id}").into()
@@ -53,68 +51,63 @@ impl DrillTopic {
         Ok(Self {
             name,
             partitions,
-            replicas: brokers.min(MOST_REPLICAS) as i16,
+            replicas: brokers.min(MAX_REPLICAS) as i16,
         })
     }
 
-    /// How many replicas have to be in sync: one may be away.
+    /// The `min.insync.replicas` that tolerates one offline replica.
     fn min_in_sync(&self) -> i16 {
         self.replicas - 1
     }
 
-    /// What it is, in words.
-    pub(super) fn shown(&self) -> String {
+    /// Describes the topic's layout for the progress output.
+    pub(super) fn describe(&self) -> String {
         format!(
-            "{}, {} replicas each, of which {} {} to be in sync",
+            "{}, replication factor {}, min ISR {}",
             plural(self.partitions.into(), "partition"),
             self.replicas,
             self.min_in_sync(),
-            if self.min_in_sync() == 1 {
-                "has"
-            } else {
-                "have"
-            }
         )
     }
 
-    pub(super) async fn make(&self, admin: &Admin) -> Result<(), Problem> {
+    pub(super) async fn create(&self, admin: &Admin) -> Result<(), Problem> {
         let mut topic = NewTopic::new(self.name.clone(), self.partitions.into(), self.replicas);
         let in_sync = self.min_in_sync().to_string();
         topic
             .configs
             .extend([("min.insync.replicas".into(), in_sync.into())]);
         let created = admin.create_topics(&[topic], Default::default()).await;
-        let created = created.map_err(|error| client_problem(&self.not_made(), &error))?;
+        let created = created.map_err(|error| client_problem(&self.creation_failure(), &error))?;
         for (_, result) in created {
             result.map_err(|error| self.refused(&error))?;
         }
         Ok(())
     }
 
-    fn not_made(&self) -> String {
-        format!("the topic {} was not made", self.name)
+    fn creation_failure(&self) -> String {
+        format!("failed to create topic {}", self.name)
     }
 
     fn refused(&self, error: &ItemError) -> Problem {
-        let problem = Problem::failure(self.not_made()).because(error.to_string());
+        let problem = Problem::failure(self.creation_failure()).because(error.to_string());
         match error.code {
             ErrorCode::TOPIC_ALREADY_EXISTS => {
-                problem.next("give --topic a name that is free, or leave it out for a new one")
+                problem.next("give --topic a name that is not in use, or omit it")
             }
             ErrorCode::INVALID_TOPIC_EXCEPTION => {
-                problem.next("give --topic another name, or leave it out for a new one")
+                problem.next("give --topic a valid name, or omit it")
             }
             ErrorCode::INVALID_REPLICATION_FACTOR => {
-                problem.next("see with 'klamm leaders' which brokers are in service")
+                problem.next("run 'klamm leaders' to see which brokers are online")
             }
             ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
-                problem.next("the client has to be allowed to create, write, read and delete it")
+                problem.next("grant the client Create, Write, Read and Delete on the topic")
             }
             _ => problem,
         }
     }
 
-    /// Deletes it, or says why it is still there.
+    /// Deletes the topic, returning the error message on failure.
     pub(super) async fn delete(&self, admin: &Admin) -> Result<(), String> {
         let options = DeleteTopicsOptions {
             timeout: Some(DELETION),
@@ -129,10 +122,10 @@ impl DrillTopic {
         refused.map(Err).next().unwrap_or(Ok(()))
     }
 
-    /// That it is still there, and what to do about it.
-    pub(super) fn left(&self, why: &str) -> String {
+    /// The warning for a topic that was not cleaned up.
+    pub(super) fn leftover_warning(&self, why: &str) -> String {
         let name = &self.name;
-        format!("the topic {name} is left: {why}; delete it with kafka-topics.sh --delete")
+        format!("topic {name} may still exist: {why}; delete it with kafka-topics.sh --delete")
     }
 }
 
@@ -141,25 +134,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_replica_may_be_away() {
+    fn min_isr_tolerates_one_offline_replica() {
         let plan = |brokers| DrillTopic::plan(Some("rehearsal"), 12, brokers);
-        let shown = |brokers| plan(brokers).expect("enough brokers").shown();
+        let describe = |brokers| plan(brokers).expect("enough brokers").describe();
         assert_eq!(
-            shown(5),
-            "12 partitions, 3 replicas each, of which 2 have to be in sync"
+            describe(5),
+            "12 partitions, replication factor 3, min ISR 2"
         );
         assert_eq!(
-            shown(2),
-            "12 partitions, 2 replicas each, of which 1 has to be in sync"
+            describe(2),
+            "12 partitions, replication factor 2, min ISR 1"
         );
         for brokers in [0, 1] {
             let problem = plan(brokers).expect_err("too few").to_string();
-            assert!(problem.contains("in service"), "{problem}");
+            assert!(problem.contains("online"), "{problem}");
         }
     }
 
     #[test]
-    fn names_are_new() {
+    fn generated_names_are_unique() {
         let name = || DrillTopic::plan(None, 1, 3).expect("a topic").name;
         assert!(name().starts_with("klamm-drill-"));
         assert_ne!(name(), name());

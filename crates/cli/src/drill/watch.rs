@@ -1,4 +1,4 @@
-//! A task that looks at the cluster again and again.
+//! Polls cluster metadata in a background task, records the changes and broadcasts them.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -9,116 +9,116 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::history::{Change, History, changes};
-use super::seen::Seen;
+use super::snapshot::Snapshot;
 
-/// How long there is between two looks.
+/// Pause between Metadata requests.
 const PAUSE: Duration = Duration::from_millis(10);
-/// How long one broker is waited for before another one is asked.
-const ANSWER: Duration = Duration::from_secs(1);
-/// How long it takes until it is said that nobody answers.
-const LOOK: Duration = Duration::from_secs(3);
-/// How many changes may wait to be told.
-const UNTOLD: usize = 1_024;
+/// Request timeout, after which another broker is tried.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time without a response after which the cluster is reported unreachable.
+const UNREACHABLE_AFTER: Duration = Duration::from_secs(3);
+/// Capacity of the event channel.
+const EVENT_CAPACITY: usize = 1_024;
 
-/// Looks at brokers and a topic until it is dropped.
+/// Polls broker and topic metadata until dropped.
 #[derive(Debug)]
 pub(super) struct Watch {
     began: Instant,
-    shown: Arc<Shown>,
+    state: Arc<WatchState>,
     task: JoinHandle<()>,
 }
 
-/// What is known now.
+/// The latest known cluster state.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Now {
-    pub(super) seen: Arc<Seen>,
-    /// A broker that does not run, which others may have yet to notice.
+pub(super) struct Latest {
+    pub(super) snapshot: Arc<Snapshot>,
+    /// A killed broker that metadata may still list as live.
     killed: Option<BrokerId>,
-    /// Why no broker answers.
-    pub(super) trouble: Option<Arc<str>>,
+    /// The last error, while the cluster is unreachable.
+    pub(super) last_error: Option<Arc<str>>,
 }
 
-/// What a look shows that was otherwise before.
+/// A change detected by polling.
 #[derive(Clone, Debug)]
-pub(super) enum News {
+pub(super) enum ClusterEvent {
     Changed {
         at: Duration,
         changes: Vec<Change>,
     },
-    /// No broker answers.
-    Silence {
+    /// No broker responds.
+    Unreachable {
         at: Duration,
         why: Arc<str>,
     },
-    /// One answers again.
-    Answer {
+    /// A broker responds again.
+    Reachable {
         at: Duration,
     },
 }
 
 impl Watch {
-    /// Begins to look at a topic.
+    /// Starts polling a topic's metadata.
     pub(super) async fn begin(
         mut client: ClientBuilder,
         topic: SmallString,
         began: Instant,
     ) -> Result<Self, ClientError> {
-        // A broker that hangs must not be waited for while others know who leads.
-        client.config.request_timeout = client.config.request_timeout.min(ANSWER);
+        // Give up on a hung broker quickly, since the others can serve metadata.
+        client.config.request_timeout = client.config.request_timeout.min(REQUEST_TIMEOUT);
         let admin = client.admin().await?;
-        let shown = Arc::new(Shown::default());
-        let looks = Looks {
+        let state = Arc::new(WatchState::default());
+        let poller = Poller {
             admin,
             topic,
             began,
-            shown: Arc::clone(&shown),
+            state: Arc::clone(&state),
         };
         Ok(Self {
             began,
-            shown,
-            task: tokio::spawn(looks.run()),
+            state,
+            task: tokio::spawn(poller.run()),
         })
     }
 
-    /// What is known at any time.
-    pub(super) fn shown(&self) -> &Arc<Shown> {
-        &self.shown
+    /// The state shared with the polling task.
+    pub(super) fn state(&self) -> &Arc<WatchState> {
+        &self.state
     }
 
-    /// What is known now, and what changes from then on.
-    pub(super) fn known_and_news(&self) -> (Arc<Seen>, broadcast::Receiver<News>) {
-        self.shown.known_and_news()
+    /// Returns the current snapshot and a receiver of all later events.
+    pub(super) fn subscribe(&self) -> (Arc<Snapshot>, broadcast::Receiver<ClusterEvent>) {
+        self.state.subscribe()
     }
 
-    /// All that was seen.
+    /// Returns a copy of the recorded changes.
     pub(super) fn history(&self) -> History {
-        self.shown.history().clone()
+        self.state.history().clone()
     }
 
-    /// A broker was killed: until it is started it leads nothing, whatever others say still.
+    /// Treats a broker as offline until its restart, even while metadata still lists it.
     pub(super) fn killed(&self, id: BrokerId, at: Duration) {
-        self.shown.killed(id, at);
+        self.state.killed(id, at);
     }
 
     /// The broker that was killed is about to start.
     pub(super) fn starts(&self) {
-        self.shown.now.send_modify(|now| now.killed = None);
+        self.state.now.send_modify(|now| now.killed = None);
     }
 
-    /// Waits until a look that begins after this shows what is waited for.
+    /// Waits until a snapshot requested after this call satisfies the predicate.
     pub(super) async fn until(
         &self,
         limit: Duration,
-        mut is_so: impl FnMut(&Seen) -> bool,
-    ) -> Result<Arc<Seen>, Option<Arc<str>>> {
+        mut predicate: impl FnMut(&Snapshot) -> bool,
+    ) -> Result<Arc<Snapshot>, Option<Arc<str>>> {
         let from = self.began.elapsed();
-        let mut now = self.shown.now.subscribe();
-        let shown = now.wait_for(|now| now.seen.asked >= from && is_so(&now.seen));
-        let shown = timeout(limit, shown).await;
-        match shown {
-            Ok(Ok(now)) => Ok(Arc::clone(&now.seen)),
-            // Too late, or the task has ended, which it does not.
-            _ => Err(self.shown.now().trouble),
+        let mut now = self.state.now.subscribe();
+        let state = now.wait_for(|now| now.snapshot.asked >= from && predicate(&now.snapshot));
+        let state = timeout(limit, state).await;
+        match state {
+            Ok(Ok(now)) => Ok(Arc::clone(&now.snapshot)),
+            // Timed out; the channel cannot close while `self` holds its sender.
+            _ => Err(self.state.now().last_error),
         }
     }
 }
@@ -129,109 +129,111 @@ impl Drop for Watch {
     }
 }
 
-struct Looks {
+struct Poller {
     admin: Admin,
     topic: SmallString,
     began: Instant,
-    shown: Arc<Shown>,
+    state: Arc<WatchState>,
 }
 
-impl Looks {
+impl Poller {
     async fn run(self) {
         loop {
-            let look = Seen::look(&self.admin, &self.topic, self.began);
-            match timeout(LOOK, look).await {
-                Ok(Ok(seen)) => self.shown.seen(seen),
-                Ok(Err(error)) => self.silence(error.to_string()),
-                Err(_) => self.silence(format!("none has for {} s", LOOK.as_secs())),
+            let look = Snapshot::fetch(&self.admin, &self.topic, self.began);
+            match timeout(UNREACHABLE_AFTER, look).await {
+                Ok(Ok(snapshot)) => self.state.update(snapshot),
+                Ok(Err(error)) => self.unreachable(error.to_string()),
+                Err(_) => {
+                    self.unreachable(format!("no response for {} s", UNREACHABLE_AFTER.as_secs()))
+                }
             }
             sleep(PAUSE).await;
         }
     }
 
-    fn silence(&self, why: String) {
-        self.shown.silence(self.began.elapsed(), why.into());
+    fn unreachable(&self, why: String) {
+        self.state.unreachable(self.began.elapsed(), why.into());
     }
 }
 
-/// What looks have shown.
+/// The poller's results: current state, event channel and history.
 #[derive(Debug)]
-pub(super) struct Shown {
-    now: watch::Sender<Now>,
-    news: broadcast::Sender<News>,
+pub(super) struct WatchState {
+    now: watch::Sender<Latest>,
+    events: broadcast::Sender<ClusterEvent>,
     history: Mutex<History>,
 }
 
-impl Default for Shown {
+impl Default for WatchState {
     fn default() -> Self {
-        let (news, _) = broadcast::channel(UNTOLD);
+        let (events, _) = broadcast::channel(EVENT_CAPACITY);
         Self {
             now: watch::Sender::default(),
-            news,
+            events,
             history: Mutex::default(),
         }
     }
 }
 
-impl Shown {
-    /// What is known now.
-    pub(super) fn now(&self) -> Now {
+impl WatchState {
+    /// Returns the latest state.
+    pub(super) fn now(&self) -> Latest {
         self.now.borrow().clone()
     }
 
-    /// All that was seen. Nothing more is, while it is held.
+    /// Locks the history. Updates block while the guard is held.
     pub(super) fn history(&self) -> MutexGuard<'_, History> {
         self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn known_and_news(&self) -> (Arc<Seen>, broadcast::Receiver<News>) {
-        // Nothing changes, and no news is told, while it is borrowed.
+    fn subscribe(&self) -> (Arc<Snapshot>, broadcast::Receiver<ClusterEvent>) {
+        // The borrow blocks updates, so no event falls between snapshot and subscription.
         let now = self.now.borrow();
-        (Arc::clone(&now.seen), self.news.subscribe())
+        (Arc::clone(&now.snapshot), self.events.subscribe())
     }
 
-    /// What a look shows.
-    pub(super) fn seen(&self, seen: Seen) {
-        let at = seen.at;
-        self.learn(at, |now| {
-            // Whether anybody wants to know is theirs to say.
-            if now.trouble.take().is_some() {
-                let _ = self.news.send(News::Answer { at });
+    /// Applies a new metadata snapshot.
+    pub(super) fn update(&self, snapshot: Snapshot) {
+        let at = snapshot.at;
+        self.apply(at, |now| {
+            // Sending fails only if there is no subscriber.
+            if now.last_error.take().is_some() {
+                let _ = self.events.send(ClusterEvent::Reachable { at });
             }
-            seen.after(&now.seen)
+            snapshot.after(&now.snapshot)
         });
     }
 
     pub(super) fn killed(&self, id: BrokerId, at: Duration) {
-        self.learn(at, |now| {
+        self.apply(at, |now| {
             now.killed = Some(id);
-            Seen::clone(&now.seen)
+            Snapshot::clone(&now.snapshot)
         });
     }
 
-    fn learn(&self, at: Duration, learnt: impl FnOnce(&mut Now) -> Seen) {
+    fn apply(&self, at: Duration, update: impl FnOnce(&mut Latest) -> Snapshot) {
         self.now.send_modify(|now| {
-            let mut seen = learnt(now);
+            let mut snapshot = update(now);
             if let Some(killed) = now.killed {
-                seen = seen.without(killed);
+                snapshot = snapshot.without(killed);
             }
-            let changes = changes(&now.seen, &seen);
+            let changes = changes(&now.snapshot, &snapshot);
             let mut history = self.history();
             for change in &changes {
                 history.note(at, change);
             }
             drop(history);
-            now.seen = Arc::new(seen);
+            now.snapshot = Arc::new(snapshot);
             if !changes.is_empty() {
-                let _ = self.news.send(News::Changed { at, changes });
+                let _ = self.events.send(ClusterEvent::Changed { at, changes });
             }
         });
     }
 
-    pub(super) fn silence(&self, at: Duration, why: Arc<str>) {
+    pub(super) fn unreachable(&self, at: Duration, why: Arc<str>) {
         self.now.send_modify(|now| {
-            if now.trouble.replace(Arc::clone(&why)).is_none() {
-                let _ = self.news.send(News::Silence { at, why });
+            if now.last_error.replace(Arc::clone(&why)).is_none() {
+                let _ = self.events.send(ClusterEvent::Unreachable { at, why });
             }
         });
     }
@@ -239,55 +241,55 @@ impl Shown {
 
 #[cfg(test)]
 mod tests {
-    use super::super::seen::testing::seen;
+    use super::super::snapshot::testing::snapshot;
     use super::*;
 
-    /// How often somebody begins to listen while things change.
+    /// Number of subscriptions that race with updates.
     const TIMES: usize = 2_000;
 
     #[test]
-    fn what_is_known_is_no_news_and_what_comes_then_is() {
-        let shown = Arc::new(Shown::default());
+    fn subscription_starts_right_after_its_snapshot() {
+        let state = Arc::new(WatchState::default());
         let listening = Arc::new(());
-        let looks = std::thread::spawn({
-            let shown = Arc::clone(&shown);
+        let poller = std::thread::spawn({
+            let state = Arc::clone(&state);
             let listening = Arc::downgrade(&listening);
             move || {
                 for number in 1.. {
                     if listening.upgrade().is_none() {
                         break;
                     }
-                    shown.seen(seen(number, &[(number % 2) as i32], &[]));
+                    state.update(snapshot(number, &[(number % 2) as i32], &[]));
                 }
             }
         });
         let mut times = 0;
         while times < TIMES {
-            let (known, mut news) = shown.known_and_news();
-            // Where more came than fits, nothing is shown.
-            if let Ok(News::Changed { at, .. }) = news.blocking_recv() {
+            let (known, mut events) = state.subscribe();
+            // Skip rounds in which the receiver lagged.
+            if let Ok(ClusterEvent::Changed { at, .. }) = events.blocking_recv() {
                 assert_eq!(at, known.at + Duration::from_millis(1));
                 times += 1;
             }
         }
         drop(listening);
-        looks.join().unwrap();
+        poller.join().unwrap();
     }
 
     #[test]
-    fn what_a_killed_broker_led_has_no_leader_from_then_on() {
+    fn partitions_are_leaderless_from_the_kill() {
         let ms = Duration::from_millis;
-        let shown = Shown::default();
-        shown.seen(seen(10, &[1, 2], &[(1, 1, 3), (2, 1, 3), (1, 1, 3)]));
-        shown.killed(BrokerId(1), ms(100));
-        // Brokers have yet to notice.
-        shown.seen(seen(110, &[1, 2], &[(1, 1, 3), (2, 1, 3), (1, 1, 3)]));
-        shown.seen(seen(400, &[2], &[(2, 2, 3), (2, 1, 3), (1, 1, 3)]));
-        shown.seen(seen(410, &[2], &[(2, 2, 3), (2, 1, 3), (2, 2, 3)]));
-        let leaderless: Vec<_> = shown.history().leaderless(ms(900)).collect();
+        let state = WatchState::default();
+        state.update(snapshot(10, &[1, 2], &[(1, 1, 3), (2, 1, 3), (1, 1, 3)]));
+        state.killed(BrokerId(1), ms(100));
+        // Metadata still lists the killed broker.
+        state.update(snapshot(110, &[1, 2], &[(1, 1, 3), (2, 1, 3), (1, 1, 3)]));
+        state.update(snapshot(400, &[2], &[(2, 2, 3), (2, 1, 3), (1, 1, 3)]));
+        state.update(snapshot(410, &[2], &[(2, 2, 3), (2, 1, 3), (2, 2, 3)]));
+        let leaderless: Vec<_> = state.history().leaderless(ms(900)).collect();
         assert_eq!(leaderless, [(0, ms(300)), (2, ms(310))]);
         assert_eq!(
-            shown.history().brokers[&BrokerId(1)],
+            state.history().brokers[&BrokerId(1)],
             [(ms(10), true), (ms(100), false)]
         );
     }

@@ -21,9 +21,9 @@ pub(crate) fn sees_a_failover(cluster: &Cluster, broker: i32) {
         }
         panic!("{text:?} is not in {before:#?}");
     };
-    expect("disturb it now");
+    expect("disrupt the cluster now");
     cluster.kill(id);
-    expect(&format!("broker {id} has left"));
+    expect(&format!("broker {id} is offline"));
     expect(&format!("from broker {id} to"));
     cluster.restart(id);
     expect(&format!("broker {id} is back"));
@@ -36,7 +36,7 @@ pub(crate) fn sees_a_failover(cluster: &Cluster, broker: i32) {
             .unwrap()
             .success()
     );
-    expect("every record is read back");
+    expect("reading the records back");
     let rest: Vec<String> = said.map(Result::unwrap).collect();
     let output = child.wait_with_output().unwrap();
     assert!(output.status.success(), "{}: {rest:#?}", output.status);
@@ -52,7 +52,7 @@ pub(crate) fn sees_a_failover(cluster: &Cluster, broker: i32) {
     );
     // It deletes what it has made.
     assert!(
-        !rest.iter().any(|line| line.contains("is left")),
+        !rest.iter().any(|line| line.contains("may still exist")),
         "{rest:#?}"
     );
     cluster.wait_for_brokers(&[1, 2, 3]);

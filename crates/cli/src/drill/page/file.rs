@@ -1,23 +1,25 @@
+//! The output file of `--html`.
+
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use crate::errors::Problem;
 
-/// The file that a page goes to, opened before there is one: a drill is long, and may be the only one.
-/// What the file held stays until the page is there; a new file goes again without one.
+/// The output file, opened early so that a bad path does not waste a drill. Existing content is
+/// kept until the page is written; a newly created file is removed if no page is written.
 #[derive(Debug)]
 pub(in crate::drill) struct PageFile {
     path: PathBuf,
     file: File,
-    is_spare: bool,
+    remove_on_drop: bool,
 }
 
 impl PageFile {
     pub(in crate::drill) fn open(path: &Path) -> Result<Self, Problem> {
         let mut options = OpenOptions::new();
         options.write(true);
-        // Whether it is new tells who may remove it.
+        // Only a file created here may be removed on drop.
         let opened = match options.clone().create_new(true).open(path) {
             Ok(file) => Ok((file, true)),
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
@@ -25,38 +27,38 @@ impl PageFile {
             }
             Err(error) => Err(error),
         };
-        let (file, is_spare) = opened.map_err(|error| {
-            Problem::misuse(format!("{} cannot be written", path.display()))
+        let (file, remove_on_drop) = opened.map_err(|error| {
+            Problem::misuse(format!("failed to open {} for writing", path.display()))
                 .because(error.to_string())
-                .next("give --html a file in a directory that exists and that you may write to")
+                .next("give --html a file in an existing, writable directory")
         })?;
         Ok(Self {
             path: path.to_owned(),
             file,
-            is_spare,
+            remove_on_drop,
         })
     }
 
     pub(in crate::drill) fn write(mut self, page: &str) -> Result<(), Problem> {
-        self.is_spare = false;
+        self.remove_on_drop = false;
         let written = self.file.write_all(page.as_bytes()).and_then(|()| {
-            // A device has no length to set.
+            // Devices cannot be truncated.
             if self.file.metadata()?.is_file() {
                 self.file.set_len(page.len() as u64)?;
             }
             Ok(())
         });
         written.map_err(|error| {
-            Problem::failure(format!("{} could not be written", self.path.display()))
+            Problem::failure(format!("failed to write {}", self.path.display()))
                 .because(error.to_string())
-                .next("see whether its disk is full; the report is on standard output")
+                .next("check for a full disk; the report is on standard output")
         })
     }
 }
 
 impl Drop for PageFile {
     fn drop(&mut self) {
-        if self.is_spare {
+        if self.remove_on_drop {
             let _ = std::fs::remove_file(&self.path);
         }
     }
@@ -67,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_there_stays_until_there_is_a_page() {
+    fn existing_content_is_kept_until_the_page_is_written() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("drill.html");
         drop(PageFile::open(&path).unwrap());

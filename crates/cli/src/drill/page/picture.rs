@@ -1,4 +1,4 @@
-//! The drill's time from left to right: brokers, leaders, the load, and what happened.
+//! The timeline figure: broker liveness, leaders, throughput, latency and event markers.
 
 use std::time::Duration;
 
@@ -6,22 +6,22 @@ use klamm_client::BrokerId;
 use klamm_explain::html::Html;
 
 use super::super::history::spans;
-use super::plot::{HEIGHT, Pieces, WIDTH, place, short, ticks};
+use super::plot::{Buckets, HEIGHT, WIDTH, place, short, ticks};
 use super::{Scene, seconds};
 
-/// How many brokers have a colour of their own.
+/// Number of distinct broker colours.
 const COLOURS: usize = 8;
-/// The narrowest that is drawn of what must not be overlooked.
-const LEAST: f64 = 2.0;
-/// What happens within so much is marked once.
+/// Minimum width of an outage, so that short ones stay visible.
+const MIN_WIDTH: f64 = 2.0;
+/// Events closer than this, in SVG units, share a marker.
 const MARK: f64 = 60.0;
-/// How high a lane is, in its own units.
+/// Lane height in SVG units.
 const LANE: f64 = 10.0;
 
 pub(super) fn picture(scene: &Scene<'_>, html: &mut Html) {
     let about = format!(
-        "A timeline of {}: brokers, leaders of partitions, records a second and latency. \
-         The tables below say the same.",
+        "A timeline of {}: brokers, leaders of partitions, throughput and latency. \
+         The tables below contain the same data.",
         seconds(scene.end)
     );
     html.element("figure", &[], |html| {
@@ -37,7 +37,7 @@ pub(super) fn picture(scene: &Scene<'_>, html: &mut Html) {
     });
 }
 
-/// A row: what it is about on the left, its picture on the right.
+/// Renders a row with a label on the left and a graphic on the right.
 fn row(class: &'static str, name: &str, html: &mut Html, content: impl FnOnce(&mut Html)) {
     html.element("div", &[("class", "row")], |html| {
         html.leaf("span", &[("class", "name")], name);
@@ -55,8 +55,8 @@ fn svg(height: f64, html: &mut Html, content: impl FnOnce(&mut Html)) {
     html.element("svg", &attributes, content);
 }
 
-/// A piece of a lane, with what it says to whoever points at it.
-fn piece(class: &str, (from, to): (f64, f64), about: &str, html: &mut Html) {
+/// Renders a lane segment with a tooltip.
+fn segment(class: &str, (from, to): (f64, f64), about: &str, html: &mut Html) {
     let (x, width, height) = (short(from), short(to - from), short(LANE));
     let attributes = [
         ("class", class),
@@ -67,28 +67,28 @@ fn piece(class: &str, (from, to): (f64, f64), about: &str, html: &mut Html) {
     html.element("rect", &attributes, |html| html.leaf("title", &[], about));
 }
 
-/// What must be seen is at least so wide.
-fn seen(from: f64, to: f64) -> (f64, f64) {
-    let from = from.min(WIDTH - LEAST);
-    (from, to.max(from + LEAST))
+/// Widens a segment to the minimum visible width.
+fn widen(from: f64, to: f64) -> (f64, f64) {
+    let from = from.min(WIDTH - MIN_WIDTH);
+    (from, to.max(from + MIN_WIDTH))
 }
 
 fn brokers(scene: &Scene<'_>, html: &mut Html) {
-    heading("Brokers in service", html);
+    heading("Brokers online", html);
     for id in &scene.brokers {
         row("lane", &format!("broker {id}"), html, |html| {
             svg(LANE, html, |html| {
-                let changes = scene.story.history.brokers.get(id);
+                let changes = scene.data.history.brokers.get(id);
                 let changes = changes.map_or(&[][..], Vec::as_slice);
-                for (from, until, is_there) in spans(changes, scene.end) {
+                for (from, until, is_online) in spans(changes, scene.end) {
                     let (x, to) = places(from, until, scene.end);
                     let when = format!("{} to {}", seconds(from), seconds(until));
-                    if is_there {
-                        let about = format!("broker {id} in service, {when}");
-                        piece(colour(scene, *id), (x, to), &about, html);
+                    if is_online {
+                        let about = format!("broker {id} online, {when}");
+                        segment(colour(scene, *id), (x, to), &about, html);
                     } else {
-                        let about = format!("broker {id} away, {when}");
-                        piece("away", seen(x, to), &about, html);
+                        let about = format!("broker {id} offline, {when}");
+                        segment("away", widen(x, to), &about, html);
                     }
                 }
             });
@@ -109,7 +109,7 @@ fn partitions(scene: &Scene<'_>, html: &mut Html) {
 }
 
 fn leaders(scene: &Scene<'_>, partition: usize, html: &mut Html) {
-    let leaders = scene.story.history.partitions.get(partition);
+    let leaders = scene.data.history.partitions.get(partition);
     let leaders = leaders.map_or(&[][..], Vec::as_slice);
     let all = || spans(leaders, scene.end);
     let mut draw = |(from, until, leader): (Duration, Duration, Option<BrokerId>)| {
@@ -118,26 +118,26 @@ fn leaders(scene: &Scene<'_>, partition: usize, html: &mut Html) {
         match leader {
             Some(id) => {
                 let about = format!("partition {partition} led by broker {id}, {when}");
-                piece(colour(scene, id), (x, to), &about, html);
+                segment(colour(scene, id), (x, to), &about, html);
             }
             None => {
                 let about = format!("partition {partition} without a leader, {when}");
-                piece("gap", seen(x, to), &about, html);
+                segment("gap", widen(x, to), &about, html);
             }
         }
     };
-    // Gaps are on top of what is beside them.
+    // Draw leaderless intervals last so that they cover their neighbours.
     all().filter(|span| span.2.is_some()).for_each(&mut draw);
     all().filter(|span| span.2.is_none()).for_each(&mut draw);
 }
 
 fn load(scene: &Scene<'_>, html: &mut Html) {
-    let pieces = Pieces::of(scene.story.sent, scene.end);
-    heading("Records acknowledged a second", html);
+    let buckets = Buckets::of(scene.data.sent, scene.end);
+    heading("Records acknowledged per second", html);
     row("curve", "", html, |html| {
         scale(
             &[
-                (HEIGHT, format!("{:.0}", pieces.most())),
+                (HEIGHT, format!("{:.0}", buckets.most())),
                 (0.0, "0".to_owned()),
             ],
             html,
@@ -145,17 +145,14 @@ fn load(scene: &Scene<'_>, html: &mut Html) {
         svg(HEIGHT, html, |html| {
             html.leaf(
                 "path",
-                &[("class", "area"), ("d", &pieces.throughput())],
+                &[("class", "area"), ("d", &buckets.throughput())],
                 "",
             );
         });
     });
-    heading(
-        "Wait until acknowledged, of records sent then: median and longest",
-        html,
-    );
+    heading("Produce latency by send time: median and maximum", html);
     row("curve", "", html, |html| {
-        let Some((low, high)) = pieces.decades() else {
+        let Some((low, high)) = buckets.decades() else {
             return;
         };
         let part = |decade: i32| f64::from(decade - low) / f64::from(high - low) * HEIGHT;
@@ -169,14 +166,14 @@ fn load(scene: &Scene<'_>, html: &mut Html) {
                 let line = format!("M0 {y}H{WIDTH}");
                 html.leaf("path", &[("class", "grid"), ("d", &line)], "");
             }
-            let (middle, longest) = pieces.latency((low, high));
+            let (middle, longest) = buckets.latency((low, high));
             html.leaf("path", &[("class", "longest"), ("d", &longest)], "");
             html.leaf("path", &[("class", "middle"), ("d", &middle)], "");
         });
     });
 }
 
-/// Ten to this power, of milliseconds.
+/// Formats 10^`decade` milliseconds.
 fn power(decade: i32) -> String {
     match decade {
         ..0 => "0.1 ms".to_owned(),
@@ -185,7 +182,7 @@ fn power(decade: i32) -> String {
     }
 }
 
-/// What heights mean.
+/// Renders the y-axis labels.
 fn scale(lines: &[(f64, String)], html: &mut Html) {
     for (height, text) in lines {
         let style = format!("bottom:{}%", short(*height));
@@ -193,7 +190,7 @@ fn scale(lines: &[(f64, String)], html: &mut Html) {
     }
 }
 
-/// Numbers of events at the top, and lines from them to the bottom.
+/// Renders the event numbers and their vertical lines.
 fn marks(scene: &Scene<'_>, html: &mut Html) {
     let groups = groups(scene);
     row("marks", "", html, |html| {
@@ -216,10 +213,10 @@ fn marks(scene: &Scene<'_>, html: &mut Html) {
     });
 }
 
-/// Where there are events, and the first and last number of those.
+/// Groups nearby events into `(x, first number, last number)`.
 fn groups(scene: &Scene<'_>) -> Vec<(f64, usize, usize)> {
     let mut groups: Vec<(f64, usize, usize)> = Vec::new();
-    for (index, event) in scene.story.report.events.iter().enumerate() {
+    for (index, event) in scene.data.report.events.iter().enumerate() {
         let at = place(event.at, scene.end);
         match groups.last_mut() {
             Some((first, _, last)) if at - *first < MARK => *last = index + 1,
@@ -240,7 +237,7 @@ fn axis(end: Duration, html: &mut Html) {
     });
 }
 
-/// The class of a text at a place: at the end it stands before it.
+/// The CSS class of a label; labels near the right edge are right-aligned.
 fn side(at: f64) -> &'static str {
     match at > WIDTH - MARK {
         true => "late",
@@ -258,13 +255,13 @@ fn legend(scene: &Scene<'_>, html: &mut Html) {
     for id in &scene.brokers {
         item(colour(scene, *id), &format!("broker {id}"));
     }
-    item("away", "away");
+    item("away", "offline");
     item("gap", "no leader");
-    item("middle", "median wait");
-    item("longest", "longest wait");
+    item("middle", "median latency");
+    item("longest", "max latency");
 }
 
-/// The class of a broker's colour; colours come again where there are many brokers.
+/// The CSS class of a broker's colour. Colours repeat in large clusters.
 fn colour(scene: &Scene<'_>, id: BrokerId) -> &'static str {
     const CLASSES: [&str; COLOURS] = ["b0", "b1", "b2", "b3", "b4", "b5", "b6", "b7"];
     let index = scene.brokers.iter().position(|broker| *broker == id);

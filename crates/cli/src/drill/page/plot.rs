@@ -1,36 +1,37 @@
-//! How the load went over time, as shapes.
+//! SVG paths of throughput and latency over time.
 
 use std::fmt::Write;
 use std::time::Duration;
 
 use super::super::load::Sent;
 
-/// How wide a picture is, in its own units.
+/// Plot width in SVG units.
 pub(super) const WIDTH: f64 = 1_000.0;
-/// How high a curve is.
+/// Plot height in SVG units.
 pub(super) const HEIGHT: f64 = 100.0;
-/// How many pieces the time is cut into.
-const PIECES: usize = 120;
+/// Number of time buckets.
+const BUCKETS: usize = 120;
 
-/// The load in pieces of time.
-pub(super) struct Pieces {
-    piece: Duration,
-    /// Records acknowledged in each.
+/// Throughput and latency per time bucket.
+pub(super) struct Buckets {
+    bucket: Duration,
+    /// Records acknowledged in each bucket.
     acked: Vec<u64>,
-    /// Of the records that were sent in each and acknowledged, how long the middle one and the one
-    /// that waited longest waited, in milliseconds.
+    /// Median and maximum latency of the acknowledged records sent in each bucket.
     waits_ms: Vec<Option<(f64, f64)>>,
 }
 
-impl Pieces {
+impl Buckets {
     pub(super) fn of(sent: &[Vec<Sent>], end: Duration) -> Self {
-        let piece = (end / PIECES as u32).max(Duration::from_millis(1));
+        let bucket = (end / BUCKETS as u32).max(Duration::from_millis(1));
         let at = |time: Duration| {
-            let index = time.as_nanos() / piece.as_nanos();
-            usize::try_from(index).unwrap_or(usize::MAX).min(PIECES - 1)
+            let index = time.as_nanos() / bucket.as_nanos();
+            usize::try_from(index)
+                .unwrap_or(usize::MAX)
+                .min(BUCKETS - 1)
         };
-        let mut acked = vec![0; PIECES];
-        let mut waits: Vec<Vec<f64>> = vec![Vec::new(); PIECES];
+        let mut acked = vec![0; BUCKETS];
+        let mut waits: Vec<Vec<f64>> = vec![Vec::new(); BUCKETS];
         for sent in sent.iter().flatten().filter(|sent| sent.failure.is_none()) {
             acked[at(sent.ended)] += 1;
             let wait = sent.ended.saturating_sub(sent.at);
@@ -41,19 +42,19 @@ impl Pieces {
             Some((*waits.get(waits.len() / 2)?, *waits.last()?))
         });
         Self {
-            piece,
+            bucket,
             acked,
             waits_ms: waits_ms.collect(),
         }
     }
 
-    /// The most records a second.
+    /// Peak throughput in records per second.
     pub(super) fn most(&self) -> f64 {
         let most = self.acked.iter().max().copied().unwrap_or(0);
-        most as f64 / self.piece.as_secs_f64()
+        most as f64 / self.bucket.as_secs_f64()
     }
 
-    /// Records a second as an area, the most of them at the top.
+    /// The throughput as an area path, scaled to its peak.
     pub(super) fn throughput(&self) -> String {
         let most = self.acked.iter().max().copied().unwrap_or(0).max(1) as f64;
         let mut path = format!("M0 {HEIGHT}");
@@ -65,7 +66,7 @@ impl Pieces {
         path
     }
 
-    /// The powers of ten, in milliseconds, that the waits are between; `None` where there are none.
+    /// The powers of ten that bound the latencies in milliseconds, or `None` without data.
     pub(super) fn decades(&self) -> Option<(i32, i32)> {
         let waits = || self.waits_ms.iter().flatten();
         let least = waits().map(|(middle, _)| *middle).min_by(f64::total_cmp)?;
@@ -77,7 +78,7 @@ impl Pieces {
         Some((low, high.max(low + 1)))
     }
 
-    /// The middle wait and the longest one as lines, between powers of ten.
+    /// The median and maximum latency as line paths on a logarithmic scale.
     pub(super) fn latency(&self, (low, high): (i32, i32)) -> (String, String) {
         let y = |ms: f64| {
             let part = (ms.max(0.1).log10() - f64::from(low)) / f64::from(high - low);
@@ -101,22 +102,22 @@ impl Pieces {
 }
 
 fn x(index: usize) -> f64 {
-    index as f64 * WIDTH / PIECES as f64
+    index as f64 * WIDTH / BUCKETS as f64
 }
 
-/// A number with at most one digit after the point.
+/// Formats a number with at most one decimal.
 pub(super) fn short(number: f64) -> String {
     let text = format!("{number:.1}");
     text.strip_suffix(".0").map_or(text.clone(), str::to_owned)
 }
 
-/// Where a time is, in the units of a picture.
+/// The x coordinate of a time.
 pub(super) fn place(at: Duration, end: Duration) -> f64 {
     let end = end.as_secs_f64().max(f64::MIN_POSITIVE);
     (at.as_secs_f64() / end).clamp(0.0, 1.0) * WIDTH
 }
 
-/// Times at even distances, few enough to be read.
+/// Evenly spaced ticks for the time axis.
 pub(super) fn ticks(end: Duration) -> Vec<Duration> {
     const STEPS: [u64; 15] = [
         1, 2, 5, 10, 20, 30, 60, 120, 300, 600, 1_800, 3_600, 7_200, 18_000, 36_000,
@@ -152,25 +153,25 @@ mod tests {
     }
 
     #[test]
-    fn a_load_in_pieces() {
+    fn buckets_throughput_and_latency() {
         let sent = |at, ended| Sent {
             at: Duration::from_millis(at),
             ended: Duration::from_millis(ended),
             failure: None,
         };
-        let none = Pieces::of(&[], Duration::ZERO);
+        let none = Buckets::of(&[], Duration::ZERO);
         assert_eq!((none.most(), none.decades()), (0.0, None));
         let all = [
             vec![sent(0, 2), sent(1, 4), sent(1, 501)],
             vec![sent(990, 1_000)],
         ];
-        let pieces = Pieces::of(&all, Duration::from_secs(1));
-        assert_eq!(pieces.decades(), Some((0, 3)));
-        let (middle, longest) = pieces.latency((0, 3));
+        let buckets = Buckets::of(&all, Duration::from_secs(1));
+        assert_eq!(buckets.decades(), Some((0, 3)));
+        let (middle, longest) = buckets.latency((0, 3));
         assert_eq!(middle, "M4.2 84.1M987.5 66.7");
         assert_eq!(longest, "M4.2 10M987.5 66.7");
         // Two records within eight milliseconds, and then none.
-        assert_eq!(pieces.most().round(), 240.0);
-        assert!(pieces.throughput().starts_with("M0 100V0H8.3V100H16.7"));
+        assert_eq!(buckets.most().round(), 240.0);
+        assert!(buckets.throughput().starts_with("M0 100V0H8.3V100H16.7"));
     }
 }

@@ -4,22 +4,22 @@ use expect_test::expect_file;
 
 use super::super::audit::Audit;
 use super::super::history::Change;
+use super::super::progress::Event;
 use super::super::report::leaderless;
 use super::super::spread::Spread;
-use super::super::talk::Event;
 use super::*;
 
 fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
 
-/// Twelve partitions of three brokers, one of which is away from 3 s to 6 s. Those that it led have no
-/// leader for 300 ms.
+/// Twelve partitions on three brokers. Broker 2 is offline from 3 s to 6 s, and its partitions are
+/// leaderless for 300 ms.
 fn history() -> History {
     let mut history = History::default();
-    let mut broker = |at, id, is_there| {
+    let mut broker = |at, id, is_online| {
         let id = BrokerId(id);
-        history.note(ms(at), &Change::Broker { id, is_there });
+        history.note(ms(at), &Change::Broker { id, is_online });
     };
     for id in 1..=3 {
         broker(400, id, true);
@@ -46,7 +46,7 @@ fn history() -> History {
     history
 }
 
-/// A record each 40 ms to each partition; those of broker 2 wait while there is no leader.
+/// One record per partition every 40 ms; broker 2's partitions stall while leaderless.
 fn sent() -> Vec<Vec<Sent>> {
     let sent = |partition: u64| {
         let times = (0..200).map(|n| 600 + n * 40 + partition * 3);
@@ -88,7 +88,7 @@ fn report() -> Report {
             max: ms(312),
         }),
         leaderless: leaderless(&history(), ms(9_000)),
-        hit: 4,
+        affected: 4,
         failures: Vec::new(),
         leaders: vec![
             ("before", leads([4, 4, 4])),
@@ -97,17 +97,17 @@ fn report() -> Report {
             ("election", leads([4, 4, 4])),
         ],
         events: vec![
-            event(400, "3 brokers serve"),
-            event(600, "300 records a second to 12 partitions"),
-            event(3_000, "broker 2 is killed; it led 4 partitions"),
+            event(400, "started 3 brokers"),
+            event(600, "300 records/s to 12 partitions"),
+            event(3_000, "broker 2 was killed; it led 4 partitions"),
             event(
                 3_300,
                 "4 partitions have a leader again after 300 ms: 1, 4, 7, 10",
             ),
             event(6_000, "broker 2 is back"),
-            event(7_200, "preferred leaders are elected"),
+            event(7_200, "elected preferred leaders"),
         ],
-        form: ClusterForm::Own {
+        form: ClusterKind::Embedded {
             ready: ms(400),
             killed: BrokerId(2),
             led_again: ms(300),
@@ -116,8 +116,8 @@ fn report() -> Report {
     }
 }
 
-fn shown(report: &Report, history: &History, sent: &[Vec<Sent>]) -> String {
-    page(Story {
+fn render(report: &Report, history: &History, sent: &[Vec<Sent>]) -> String {
+    page(PageData {
         report,
         history,
         sent,
@@ -125,17 +125,17 @@ fn shown(report: &Report, history: &History, sent: &[Vec<Sent>]) -> String {
 }
 
 #[test]
-fn a_drill() {
-    let page = shown(&report(), &history(), &sent());
-    // The style is in a file of its own, and so is that of all pages; an element a line is readable.
+fn page_matches_the_snapshot() {
+    let page = render(&report(), &history(), &sent());
+    // Omit the style sheets and put each element on a line to keep the snapshot readable.
     let page = page.replace(BASE_STYLE, "").replace(STYLE, "");
     let lines = page.replace("><", ">\n<");
     expect_file!["../../../tests/snapshots/drill.html"].assert_eq(&lines);
 }
 
 #[test]
-fn nothing_comes_from_elsewhere() {
-    let page = shown(&report(), &history(), &sent());
+fn page_loads_no_external_resources() {
+    let page = render(&report(), &history(), &sent());
     for foreign in [
         "<script", "http:", "https:", "url(", "@import", "<link", "<img",
     ] {
@@ -153,18 +153,18 @@ fn names_are_escaped() {
             what: hostile.to_owned(),
         }],
         failures: vec![hostile.to_owned()],
-        form: ClusterForm::Other {
+        form: ClusterKind::External {
             topic: hostile.into(),
         },
         ..report()
     };
-    let page = shown(&report, &history(), &sent());
+    let page = render(&report, &history(), &sent());
     assert!(!page.contains("<script"), "{page}");
     assert!(page.matches("&lt;script&gt;").count() >= 3, "{page}");
 }
 
 #[test]
-fn empty_drills_and_large_ones() {
+fn renders_empty_and_large_drills() {
     let none = Report {
         took: Duration::ZERO,
         leaders: Vec::new(),
@@ -174,12 +174,12 @@ fn empty_drills_and_large_ones() {
         unread: None,
         ..report()
     };
-    let page = shown(&none, &History::default(), &[]);
+    let page = render(&none, &History::default(), &[]);
     assert!(page.contains("No record was acknowledged."), "{page}");
     assert!(!page.contains("NaN") && !page.contains("inf"), "{page}");
 
     let many = vec![sent().remove(1); 10_000];
-    let page = shown(&report(), &history(), &many);
-    assert!(page.contains("48 of 10000 partitions, those whose records waited longest."));
+    let page = render(&report(), &history(), &many);
+    assert!(page.contains("48 of 10000 partitions, those with the highest latency."));
     assert!(page.len() < 1 << 20, "{} bytes", page.len());
 }

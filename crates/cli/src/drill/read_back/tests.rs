@@ -8,7 +8,7 @@ use super::*;
 
 const TOPIC: &str = "drill";
 
-/// A client that knows these brokers alone.
+/// A client that bootstraps from these brokers only.
 fn clients_of(cluster: &EmbeddedCluster, ids: &[BrokerId]) -> ClientBuilder {
     let brokers = cluster.brokers().filter(|(id, _)| ids.contains(id));
     let servers = brokers.filter_map(|(_, address)| Some(address?.to_string()));
@@ -18,23 +18,23 @@ fn clients_of(cluster: &EmbeddedCluster, ids: &[BrokerId]) -> ClientBuilder {
     )))
 }
 
-async fn make(admin: &Admin, partitions: i32, replicas: i16) {
+async fn create(admin: &Admin, partitions: i32, replicas: i16) {
     let topic = NewTopic::new(TOPIC, partitions, replicas);
-    let made = admin.create_topics(&[topic], Default::default()).await;
-    for (_, made) in made.expect("an answer") {
-        made.expect("a topic");
+    let created = admin.create_topics(&[topic], Default::default()).await;
+    for (_, created) in created.expect("a response") {
+        created.expect("a topic");
     }
 }
 
 async fn leaders(admin: &Admin) -> Vec<Option<BrokerId>> {
     let selection = TopicSelection::named([TOPIC]);
     let topics = admin.describe_topics(&selection, Default::default()).await;
-    let mut topics = topics.expect("an answer").into_values().flatten();
+    let mut topics = topics.expect("a response").into_values().flatten();
     let topic = topics.next().expect("the topic");
     topic.partitions.iter().map(|of| of.leader).collect()
 }
 
-/// Sends records with these numbers, and says that they were acknowledged.
+/// Produces records with these sequence numbers and waits for their acknowledgements.
 async fn send(client: ClientBuilder, partition: i32, numbers: std::ops::Range<u64>) -> Vec<Sent> {
     let producer = client.producer(ProducerOptions::default()).await;
     let producer = producer.expect("a producer");
@@ -42,7 +42,7 @@ async fn send(client: ClientBuilder, partition: i32, numbers: std::ops::Range<u6
     for number in numbers {
         let record = ProducerRecord::new(TOPIC).partition(partition);
         let record = record.value(Bytes::copy_from_slice(&number.to_be_bytes()));
-        let delivery = producer.send(record).await.expect("room");
+        let delivery = producer.send(record).await.expect("buffer space");
         delivery.await.expect("an acknowledgement");
         sent.push(Sent {
             at: Duration::ZERO,
@@ -61,11 +61,11 @@ async fn send(client: ClientBuilder, partition: i32, numbers: std::ops::Range<u6
 async fn read_first_partition(client: &ClientBuilder, sent: &[Vec<Sent>]) -> ReadBack {
     let mut timeout = Duration::from_millis(250);
     loop {
-        let patience = Patience {
-            still: timeout,
-            whole: timeout,
+        let timeouts = ReadTimeouts {
+            idle: timeout,
+            retry: timeout,
         };
-        let read = read_back(client.clone(), &TOPIC.into(), sent, patience).await;
+        let read = read_back(client.clone(), &TOPIC.into(), sent, timeouts).await;
         if read.numbers[0].is_some() || timeout > Duration::from_secs(30) {
             return read;
         }
@@ -74,7 +74,7 @@ async fn read_first_partition(client: &ClientBuilder, sent: &[Vec<Sent>]) -> Rea
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_is_cut_off_is_not_believed() {
+async fn stale_log_of_a_partitioned_leader_is_ignored() {
     let started = EmbeddedCluster::builder()
         .brokers(3)
         .property("broker.session.timeout.ms", "3000")
@@ -85,7 +85,7 @@ async fn a_leader_that_is_cut_off_is_not_believed() {
     let ids: Vec<BrokerId> = cluster.brokers().map(|(id, _)| id).collect();
     let all = clients_of(&cluster, &ids);
     let admin = all.admin().await.expect("a broker");
-    make(&admin, 1, 3).await;
+    create(&admin, 1, 3).await;
     let mut sent = send(all.clone(), 0, 0..10).await;
     let first = leaders(&admin).await[0].expect("a leader");
     let others: Vec<BrokerId> = ids.into_iter().filter(|id| *id != first).collect();
@@ -98,17 +98,17 @@ async fn a_leader_that_is_cut_off_is_not_believed() {
     let others = clients_of(&cluster, &others);
     let admin = others.admin().await.expect("a broker");
     while leaders(&admin).await[0].is_none_or(|leader| leader == first) {
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
     sent.extend(send(others, 0, 10..20).await);
-    // Which broker is asked first is left to chance.
+    // The bootstrap broker is chosen at random.
     for _ in 0..8 {
         let sent = std::slice::from_ref(&sent);
-        let read = read_back(all.clone(), &TOPIC.into(), sent, Patience::default()).await;
+        let read = read_back(all.clone(), &TOPIC.into(), sent, ReadTimeouts::default()).await;
         assert_eq!(read.numbers, [Some((0..20).collect())], "{read:?}");
     }
     cluster.heal_all();
-    cluster.stop().await.expect("a clean end");
+    cluster.stop().await.expect("a clean shutdown");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -118,28 +118,28 @@ async fn a_partition_without_a_leader_is_unread_and_the_others_are_read() {
     let ids: Vec<BrokerId> = cluster.brokers().map(|(id, _)| id).collect();
     let client = clients_of(&cluster, &ids);
     let admin = client.admin().await.expect("a broker");
-    make(&admin, 2, 1).await;
+    create(&admin, 2, 1).await;
     let mut sent = Vec::new();
     for partition in 0..2 {
         sent.push(send(client.clone(), partition, 0..5).await);
     }
     let gone = leaders(&admin).await[1].expect("a leader");
-    cluster.kill_broker(gone).await.expect("it runs");
+    cluster.kill_broker(gone).await.expect("a running broker");
     let client = clients_of(&cluster, &ids);
     let admin = client.admin().await.expect("a broker");
     while leaders(&admin).await[1].is_some() {
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
     let read = read_first_partition(&client, &sent).await;
     assert_eq!(read.numbers, [Some((0..5).collect()), None], "{read:?}");
     assert_eq!(
-        read.trouble.as_deref(),
-        Some("no leader tells the end of 1 partition")
+        read.last_error.as_deref(),
+        Some("timed out listing the end offsets of 1 partition")
     );
-    // Records that are not there are missing at the end of all patience, too.
+    // After the timeout a short log is accepted, so its missing records count as lost.
     sent.truncate(1);
     sent[0].extend_from_within(..);
     let read = read_first_partition(&client, &sent).await;
     assert_eq!(read.numbers, [Some((0..5).collect())], "{read:?}");
-    cluster.stop().await.expect("a clean end");
+    cluster.stop().await.expect("a clean shutdown");
 }

@@ -1,4 +1,4 @@
-//! What a look at a cluster shows: which brokers are in service, and who leads.
+//! A snapshot of cluster metadata: the live brokers and the partition leaders.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 /// A partition as a broker describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Led {
+pub(super) struct PartitionState {
     pub(super) leader: Option<BrokerId>,
     epoch: Option<LeaderEpoch>,
     pub(super) preferred: Option<BrokerId>,
@@ -16,31 +16,31 @@ pub(super) struct Led {
     in_sync: usize,
 }
 
-/// What one answer says.
+/// The cluster state in one Metadata response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Seen {
-    /// When it was asked for, from the drill's beginning, and when the answer came.
+pub(super) struct Snapshot {
+    /// Request time, relative to the start of the drill; `at` is the response time.
     pub(super) asked: Duration,
     pub(super) at: Duration,
-    /// The brokers in service.
+    /// The live brokers.
     pub(super) brokers: BTreeSet<BrokerId>,
     /// All partitions of the topic, in order.
-    pub(super) led: Vec<Led>,
+    pub(super) led: Vec<PartitionState>,
 }
 
-impl Led {
+impl PartitionState {
     pub(super) fn is_in_sync(&self) -> bool {
         self.in_sync == self.replicas
     }
 
-    pub(super) fn is_whole(&self) -> bool {
+    pub(super) fn is_healthy(&self) -> bool {
         self.leader.is_some() && self.is_in_sync()
     }
 }
 
-impl Seen {
-    /// Asks any broker.
-    pub(super) async fn look(
+impl Snapshot {
+    /// Requests metadata from any broker.
+    pub(super) async fn fetch(
         admin: &Admin,
         topic: &SmallString,
         began: Instant,
@@ -49,10 +49,10 @@ impl Seen {
         let selection = TopicSelection::Named(vec![topic.clone()]);
         let metadata = admin.metadata(&selection, Default::default()).await?;
         let brokers = metadata.cluster.brokers.iter().map(|broker| broker.id);
-        // A broker that does not know the topic yet tells nothing of it.
+        // A broker that has not learned of the topic yet returns no partitions.
         let topic = metadata.topics.into_values().find_map(Result::ok);
         let partitions = topic.map(|topic| topic.partitions).unwrap_or_default();
-        let led = partitions.into_iter().map(|partition| Led {
+        let led = partitions.into_iter().map(|partition| PartitionState {
             leader: partition.leader,
             epoch: partition.leader_epoch,
             preferred: partition.preferred_leader(),
@@ -67,20 +67,19 @@ impl Seen {
         })
     }
 
-    /// What is known with this look after an earlier one: a broker that lags behind may have told of
-    /// leaders that are over.
+    /// Merges in the previous snapshot, so that a lagging broker cannot roll back a leader epoch.
     pub(super) fn after(mut self, before: &Self) -> Self {
         for (led, known) in self.led.iter_mut().zip(&before.led) {
             if led.epoch < known.epoch {
                 led.clone_from(known);
             }
         }
-        let untold = before.led.get(self.led.len()..).unwrap_or_default();
-        self.led.extend_from_slice(untold);
+        let missing = before.led.get(self.led.len()..).unwrap_or_default();
+        self.led.extend_from_slice(missing);
         self
     }
 
-    /// What is so where a broker does not run, whether others have missed it yet or not.
+    /// Removes a killed broker and its leaderships, even if it has not been fenced yet.
     pub(super) fn without(mut self, killed: BrokerId) -> Self {
         self.brokers.remove(&killed);
         for led in &mut self.led {
@@ -89,7 +88,7 @@ impl Seen {
         self
     }
 
-    /// How many partitions each broker leads; those of `brokers` that lead none are there, too.
+    /// Counts leaders per broker, including zero counts for `brokers`.
     pub(super) fn leads(
         &self,
         brokers: impl IntoIterator<Item = BrokerId>,
@@ -102,7 +101,7 @@ impl Seen {
     }
 }
 
-/// The broker that leads most; of several the one with the lowest id.
+/// The broker that leads the most partitions; the lowest id breaks ties.
 pub(super) fn busiest(counts: &BTreeMap<BrokerId, usize>) -> Option<BrokerId> {
     let most = counts.values().max()?;
     counts
@@ -111,22 +110,26 @@ pub(super) fn busiest(counts: &BTreeMap<BrokerId, usize>) -> Option<BrokerId> {
         .map(|(id, _)| *id)
 }
 
-/// What tests look at.
+/// Test fixtures.
 #[cfg(test)]
 pub(super) mod testing {
     use super::*;
 
-    /// A look at so many milliseconds: who is in service, and of each partition the leader or -1, the
-    /// leader epoch and how many of three replicas are in sync.
-    pub(in crate::drill) fn seen(at_ms: u64, brokers: &[i32], led: &[(i32, i32, usize)]) -> Seen {
-        let led = led.iter().map(|&(leader, epoch, in_sync)| Led {
+    /// Builds a snapshot. Each partition has three replicas and is given as (leader or -1, leader
+    /// epoch, ISR size).
+    pub(in crate::drill) fn snapshot(
+        at_ms: u64,
+        brokers: &[i32],
+        led: &[(i32, i32, usize)],
+    ) -> Snapshot {
+        let led = led.iter().map(|&(leader, epoch, in_sync)| PartitionState {
             leader: BrokerId(leader).known(),
             epoch: Some(LeaderEpoch(epoch)),
             preferred: None,
             replicas: 3,
             in_sync,
         });
-        Seen {
+        Snapshot {
             asked: Duration::from_millis(at_ms),
             at: Duration::from_millis(at_ms),
             brokers: brokers.iter().copied().map(BrokerId).collect(),
@@ -137,13 +140,13 @@ pub(super) mod testing {
 
 #[cfg(test)]
 mod tests {
-    use super::testing::seen;
+    use super::testing::snapshot;
     use super::*;
 
     #[test]
-    fn the_busiest_is_the_first_of_those_that_lead_most() {
+    fn busiest_broker_tie_goes_to_the_lowest_id() {
         let led = [3, 2, -1, 2, 3].map(|leader| (leader, 1, 3));
-        let counted = seen(0, &[], &led).leads([1, 2, 3].map(BrokerId));
+        let counted = snapshot(0, &[], &led).leads([1, 2, 3].map(BrokerId));
         let expected = [(BrokerId(1), 0), (BrokerId(2), 2), (BrokerId(3), 2)];
         assert_eq!(counted, expected.into());
         assert_eq!(busiest(&counted), Some(BrokerId(2)));
@@ -151,18 +154,18 @@ mod tests {
     }
 
     #[test]
-    fn what_is_older_changes_nothing() {
-        let before = seen(0, &[1, 2], &[(1, 5, 3), (2, 7, 3), (1, 1, 3)]);
-        let now = seen(9, &[2], &[(-1, 6, 2), (1, 6, 3)]).after(&before);
-        assert_eq!(now, seen(9, &[2], &[(-1, 6, 2), (2, 7, 3), (1, 1, 3)]));
-        // A broker that does not know the topic tells nothing.
-        assert_eq!(seen(9, &[1, 2], &[]).after(&before).led, before.led);
+    fn stale_leader_epochs_are_ignored() {
+        let before = snapshot(0, &[1, 2], &[(1, 5, 3), (2, 7, 3), (1, 1, 3)]);
+        let now = snapshot(9, &[2], &[(-1, 6, 2), (1, 6, 3)]).after(&before);
+        assert_eq!(now, snapshot(9, &[2], &[(-1, 6, 2), (2, 7, 3), (1, 1, 3)]));
+        // A response without the topic keeps the known leaders.
+        assert_eq!(snapshot(9, &[1, 2], &[]).after(&before).led, before.led);
     }
 
     #[test]
-    fn who_is_killed_leads_nothing() {
-        let told = seen(9, &[1, 2], &[(1, 5, 3), (2, 7, 3), (-1, 1, 3)]);
-        let so = seen(9, &[2], &[(-1, 5, 3), (2, 7, 3), (-1, 1, 3)]);
-        assert_eq!(told.without(BrokerId(1)), so);
+    fn killed_broker_leads_no_partitions() {
+        let reported = snapshot(9, &[1, 2], &[(1, 5, 3), (2, 7, 3), (-1, 1, 3)]);
+        let expected = snapshot(9, &[2], &[(-1, 5, 3), (2, 7, 3), (-1, 1, 3)]);
+        assert_eq!(reported.without(BrokerId(1)), expected);
     }
 }

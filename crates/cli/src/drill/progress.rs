@@ -1,3 +1,5 @@
+//! Progress output on standard error.
+
 use std::cell::RefCell;
 use std::convert::Infallible;
 use std::future::pending;
@@ -13,14 +15,14 @@ use crate::area::Area;
 use crate::output::Output;
 use crate::table::printable;
 
-/// How often the lines on a terminal are drawn anew.
+/// Redraw interval of the status display.
 const DRAW: Duration = Duration::from_millis(100);
-/// The most events that a report tells.
-const MOST_EVENTS: usize = 1_000;
+/// Maximum number of events in the report.
+const MAX_EVENTS: usize = 1_000;
 
-/// Says what happens: a line each, with when; on a terminal how it goes is drawn below, in place.
+/// Prints a timestamped line per event and, on a terminal, a live status display below.
 #[derive(Debug)]
-pub(super) struct Talk<'a> {
+pub(super) struct Progress<'a> {
     out: &'a Output,
     began: Instant,
     area: Option<Area>,
@@ -29,15 +31,15 @@ pub(super) struct Talk<'a> {
     events: RefCell<Vec<Event>>,
 }
 
-/// Something that was said.
+/// A printed progress message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Event {
-    /// When it happened, from the drill's beginning.
+    /// Time since the start of the drill.
     pub(super) at: Duration,
     pub(super) what: String,
 }
 
-impl<'a> Talk<'a> {
+impl<'a> Progress<'a> {
     pub(super) fn new(out: &'a Output, began: Instant) -> Self {
         Self {
             out,
@@ -49,13 +51,13 @@ impl<'a> Talk<'a> {
         }
     }
 
-    /// Something has happened.
-    pub(super) fn say(&self, what: &str) {
-        self.say_of(self.began.elapsed(), what);
+    /// Prints and records an event at the current time.
+    pub(super) fn event(&self, what: &str) {
+        self.event_at(self.began.elapsed(), what);
     }
 
-    /// Something has happened before.
-    pub(super) fn say_of(&self, at: Duration, what: &str) {
+    /// Prints and records an event that occurred at `at`.
+    pub(super) fn event_at(&self, at: Duration, what: &str) {
         let what = printable(what);
         let line = format!("{:6.2} s  {what}", at.as_secs_f64());
         match &self.area {
@@ -63,27 +65,27 @@ impl<'a> Talk<'a> {
             None => self.out.talk(&line),
         }
         let mut events = self.events.borrow_mut();
-        if events.len() < MOST_EVENTS {
+        if events.len() < MAX_EVENTS {
             let what = what.into_owned();
             events.push(Event { at, what });
         }
     }
 
-    /// What is under way from now on.
+    /// Sets the current step in the status display.
     pub(super) fn step(&self, step: impl Into<String>) {
         self.step.replace(step.into());
         self.draw();
     }
 
-    /// Shows how a load goes from now on.
+    /// Adds throughput and latency to the status display.
     pub(super) fn follow_load(&self, load: &Load) {
         self.live.borrow_mut().follow_load(load.counts());
     }
 
-    /// Shows who leads from now on.
+    /// Adds partition leadership to the status display.
     pub(super) fn follow_cluster(&self, watch: &Watch) {
-        let shown = Arc::clone(watch.shown());
-        self.live.borrow_mut().follow_cluster(shown);
+        let state = Arc::clone(watch.state());
+        self.live.borrow_mut().follow_cluster(state);
     }
 
     fn draw(&self) {
@@ -99,8 +101,8 @@ impl<'a> Talk<'a> {
         live.lines(self.began.elapsed(), &step, look)
     }
 
-    /// Does something, and draws meanwhile.
-    pub(super) async fn beside<T>(&self, work: impl Future<Output = T>) -> T {
+    /// Redraws the status display until `work` completes.
+    pub(super) async fn draw_during<T>(&self, work: impl Future<Output = T>) -> T {
         tokio::select! {
             biased;
             done = work => done,
@@ -118,13 +120,13 @@ impl<'a> Talk<'a> {
         }
     }
 
-    /// All that was said, the first ones of many.
+    /// Returns the recorded events.
     pub(super) fn events(&self) -> Vec<Event> {
         self.events.borrow().clone()
     }
 }
 
-impl Drop for Talk<'_> {
+impl Drop for Progress<'_> {
     fn drop(&mut self) {
         if let Some(area) = &self.area {
             self.out.draw(&area.anew(&[]));

@@ -1,4 +1,4 @@
-//! What changes on a cluster, in words.
+//! Formats cluster events as progress messages.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,35 +6,38 @@ use std::time::Duration;
 use klamm_client::BrokerId;
 
 use super::history::Change;
-use super::watch::News;
+use super::watch::ClusterEvent;
 use crate::table::plural;
 
-/// How many partitions are named in a line.
-const MOST_NAMED: usize = 10;
-/// How many are named with a time each: a line has 80 columns.
-const MOST_TIMED: usize = 4;
+/// Maximum number of partitions listed in a line.
+const MAX_NAMED: usize = 10;
+/// Maximum number of partitions listed with individual durations, to fit 80 columns.
+const MAX_TIMED: usize = 4;
 
-/// Tells of changes, with how long what they end has been so.
+/// Formats events, remembering when each outage began in order to report its duration.
 #[derive(Debug, Default)]
-pub(super) struct Words {
+pub(super) struct EventFormatter {
     leaderless: BTreeMap<usize, Duration>,
     away: BTreeMap<BrokerId, Duration>,
     silent: Option<Duration>,
 }
 
-impl Words {
-    /// When it was, and what: a line each.
-    pub(super) fn tell(&mut self, news: &News) -> (Duration, Vec<String>) {
-        match news {
-            News::Changed { at, changes } => (*at, self.changed(*at, changes)),
-            News::Silence { at, why } => {
+impl EventFormatter {
+    /// Returns the event's time and its message lines.
+    pub(super) fn format(&mut self, event: &ClusterEvent) -> (Duration, Vec<String>) {
+        match event {
+            ClusterEvent::Changed { at, changes } => (*at, self.changed(*at, changes)),
+            ClusterEvent::Unreachable { at, why } => {
                 self.silent = Some(*at);
-                (*at, vec![format!("no broker answers: {why}")])
+                (*at, vec![format!("the cluster is unreachable: {why}")])
             }
-            News::Answer { at } => {
+            ClusterEvent::Reachable { at } => {
                 let since = self.silent.take().unwrap_or(*at);
-                let after = shown(at.saturating_sub(since));
-                (*at, vec![format!("brokers answer again, {after} after")])
+                let after = format_duration(at.saturating_sub(since));
+                (
+                    *at,
+                    vec![format!("the cluster is reachable again after {after}")],
+                )
             }
         }
     }
@@ -47,7 +50,7 @@ impl Words {
         let mut in_sync = None;
         for change in changes {
             match *change {
-                Change::Broker { id, is_there } => lines.push(self.broker(at, id, is_there)),
+                Change::Broker { id, is_online } => lines.push(self.broker(at, id, is_online)),
                 Change::Leader {
                     partition,
                     before,
@@ -85,17 +88,17 @@ impl Words {
         lines
     }
 
-    fn broker(&mut self, at: Duration, id: BrokerId, is_there: bool) -> String {
-        if !is_there {
+    fn broker(&mut self, at: Duration, id: BrokerId, is_online: bool) -> String {
+        if !is_online {
             self.away.insert(id, at);
-            return format!("broker {id} has left");
+            return format!("broker {id} is offline");
         }
         match self.away.remove(&id) {
             Some(since) => {
-                let after = shown(at.saturating_sub(since));
-                format!("broker {id} is back, {after} after")
+                let after = format_duration(at.saturating_sub(since));
+                format!("broker {id} is back after {after}")
             }
-            None => format!("broker {id} has come"),
+            None => format!("broker {id} joined"),
         }
     }
 }
@@ -105,21 +108,24 @@ fn without_leader(lost: &[usize]) -> Option<String> {
     Some(format!("{count} {has} no leader: {}", named(lost)))
 }
 
-/// That partitions are led again, and after how long each.
+/// Describes the partitions that regained a leader, and how long that took.
 pub(super) fn with_leader(again: &[(usize, Duration)]) -> Option<String> {
     let (count, has) = have(again.len())?;
     let times = timed("after", again)?;
     Some(format!("{count} {has} a leader again{times}"))
 }
 
-/// How long something took for each partition; of many, how long at least and at most.
+/// Formats a duration per partition, or the range if there are many partitions.
 pub(super) fn timed(preposition: &str, times: &[(usize, Duration)]) -> Option<String> {
     let spans = times.iter().map(|(_, span)| *span);
-    let (least, most) = (shown(spans.clone().min()?), shown(spans.max()?));
-    if least != most && times.len() <= MOST_TIMED {
-        let each = times
-            .iter()
-            .map(|(partition, span)| format!("{partition} {preposition} {}", shown(*span)));
+    let (least, most) = (
+        format_duration(spans.clone().min()?),
+        format_duration(spans.max()?),
+    );
+    if least != most && times.len() <= MAX_TIMED {
+        let each = times.iter().map(|(partition, span)| {
+            format!("{partition} {preposition} {}", format_duration(*span))
+        });
         let each: Vec<String> = each.collect();
         return Some(format!(": {}", each.join(", ")));
     }
@@ -137,10 +143,7 @@ fn with_others(moved: &BTreeMap<(BrokerId, BrokerId), usize>) -> Option<String> 
         .iter()
         .map(|((before, leader), count)| format!("{count} from broker {before} to {leader}"))
         .collect();
-    Some(format!(
-        "{count} {has} another leader: {}",
-        moves.join(", ")
-    ))
+    Some(format!("{count} {has} a new leader: {}", moves.join(", ")))
 }
 
 fn have(count: usize) -> Option<(String, &'static str)> {
@@ -148,19 +151,19 @@ fn have(count: usize) -> Option<(String, &'static str)> {
     (count > 0).then(|| (plural(count, "partition"), has))
 }
 
-/// Partitions by number, the first ones.
+/// Lists the first partition indexes and counts the rest.
 pub(super) fn named(partitions: &[usize]) -> String {
-    let numbers = partitions.iter().take(MOST_NAMED);
+    let numbers = partitions.iter().take(MAX_NAMED);
     let numbers: Vec<String> = numbers.map(ToString::to_string).collect();
     let numbers = numbers.join(", ");
-    match partitions.len().saturating_sub(MOST_NAMED) {
+    match partitions.len().saturating_sub(MAX_NAMED) {
         0 => numbers,
         more => format!("{numbers} and {more} more"),
     }
 }
 
-/// How long something took.
-pub(super) fn shown(span: Duration) -> String {
+/// Formats a duration in milliseconds, or in seconds from 10 s.
+pub(super) fn format_duration(span: Duration) -> String {
     if span < Duration::from_secs(10) {
         format!("{} ms", span.as_millis())
     } else {
@@ -173,54 +176,54 @@ mod tests {
     use expect_test::expect;
 
     use super::super::history::changes;
-    use super::super::seen::Seen;
-    use super::super::seen::testing::seen;
+    use super::super::snapshot::Snapshot;
+    use super::super::snapshot::testing::snapshot;
     use super::*;
 
     #[test]
-    fn a_broker_goes_and_comes_back() {
+    fn describes_a_broker_restart() {
         let looks = [
-            seen(20, &[1, 3], &[(-1, 2, 2), (-1, 2, 2), (3, 2, 2)]),
-            seen(350, &[1, 3], &[(3, 3, 2), (-1, 2, 2), (3, 2, 2)]),
-            seen(361, &[1, 3], &[(3, 3, 2), (1, 3, 2), (3, 2, 2)]),
-            seen(12_000, &[1, 2, 3, 4], &[(3, 3, 3), (1, 3, 2), (3, 2, 3)]),
-            seen(12_010, &[1, 2, 3, 4], &[(2, 4, 3), (2, 4, 3), (3, 2, 3)]),
+            snapshot(20, &[1, 3], &[(-1, 2, 2), (-1, 2, 2), (3, 2, 2)]),
+            snapshot(350, &[1, 3], &[(3, 3, 2), (-1, 2, 2), (3, 2, 2)]),
+            snapshot(361, &[1, 3], &[(3, 3, 2), (1, 3, 2), (3, 2, 2)]),
+            snapshot(12_000, &[1, 2, 3, 4], &[(3, 3, 3), (1, 3, 2), (3, 2, 3)]),
+            snapshot(12_010, &[1, 2, 3, 4], &[(2, 4, 3), (2, 4, 3), (3, 2, 3)]),
         ];
-        let mut before = seen(0, &[1, 2, 3], &[(2, 1, 3), (2, 1, 3), (3, 2, 3)]);
-        let mut words = Words::default();
+        let mut before = snapshot(0, &[1, 2, 3], &[(2, 1, 3), (2, 1, 3), (3, 2, 3)]);
+        let mut formatter = EventFormatter::default();
         let mut lines = String::new();
-        let mut tell = |news: &News| {
-            let (at, told) = words.tell(news);
-            for line in told {
+        let mut print_events = |event: &ClusterEvent| {
+            let (at, formatted) = formatter.format(event);
+            for line in formatted {
                 lines.push_str(&format!("{:5} {line}\n", at.as_millis()));
             }
         };
         for look in looks {
             let changes = changes(&before, &look);
-            tell(&News::Changed {
+            print_events(&ClusterEvent::Changed {
                 at: look.at,
                 changes,
             });
             before = look;
         }
         let at = Duration::from_millis;
-        tell(&News::Silence {
+        print_events(&ClusterEvent::Unreachable {
             at: at(20_000),
             why: "connection refused".into(),
         });
-        tell(&News::Answer { at: at(20_400) });
+        print_events(&ClusterEvent::Reachable { at: at(20_400) });
         expect![[r#"
-               20 broker 2 has left
+               20 broker 2 is offline
                20 2 partitions have no leader: 0, 1
                20 3 partitions have replicas out of sync
               350 1 partition has a leader again after 330 ms: 0
               361 1 partition has a leader again after 341 ms: 1
-            12000 broker 2 is back, 12.0 s after
-            12000 broker 4 has come
-            12010 2 partitions have another leader: 1 from broker 1 to 2, 1 from broker 3 to 2
+            12000 broker 2 is back after 12.0 s
+            12000 broker 4 joined
+            12010 2 partitions have a new leader: 1 from broker 1 to 2, 1 from broker 3 to 2
             12010 all replicas are in sync
-            20000 no broker answers: connection refused
-            20400 brokers answer again, 400 ms after
+            20000 the cluster is unreachable: connection refused
+            20400 the cluster is reachable again after 400 ms
         "#]]
         .assert_eq(&lines);
     }
@@ -229,19 +232,21 @@ mod tests {
     fn many_partitions_are_counted() {
         let led: Vec<_> = (0..13).map(|_| (1, 1, 3)).collect();
         let lost: Vec<_> = (0..13).map(|_| (-1, 2, 3)).collect();
-        let changes = changes(&seen(0, &[1], &led), &seen(1, &[1], &lost));
-        let (_, lines) = Words::default().tell(&News::Changed {
+        let changes = changes(&snapshot(0, &[1], &led), &snapshot(1, &[1], &lost));
+        let (_, lines) = EventFormatter::default().format(&ClusterEvent::Changed {
             at: Duration::ZERO,
             changes,
         });
         let line = "13 partitions have no leader: 0, 1, 2, 3, 4, 5, 6, 7, 8, 9 and 3 more";
         assert_eq!(lines, [line]);
-        assert!(super::super::history::changes(&Seen::default(), &Seen::default()).is_empty());
+        assert!(
+            super::super::history::changes(&Snapshot::default(), &Snapshot::default()).is_empty()
+        );
     }
 
     #[test]
-    fn each_partition_has_its_time_where_they_are_few() {
-        let told = |times: &[u64]| {
+    fn few_partitions_get_individual_durations() {
+        let formatted = |times: &[u64]| {
             let times = times.iter().map(|time| Duration::from_millis(*time));
             let times: Vec<_> = times.enumerate().collect();
             with_leader(&times).unwrap_or_default()
@@ -255,11 +260,11 @@ mod tests {
         "#]]
         .assert_eq(
             &[
-                told(&[]),
-                told(&[310]),
-                told(&[310, 310]),
-                told(&[310, 9, 20_000]),
-                told(&[3, 4, 7, 10, 9]),
+                formatted(&[]),
+                formatted(&[310]),
+                formatted(&[310, 310]),
+                formatted(&[310, 9, 20_000]),
+                formatted(&[3, 4, 7, 10, 9]),
                 String::new(),
             ]
             .join("\n"),

@@ -1,0 +1,356 @@
+//! The scripted drill on an embedded cluster: kill, failover, restart and preferred election.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use klamm_client::{
+    Admin, Bootstrap, BrokerId, ClientBuilder, ClientConfig, ElectLeadersOptions, ElectionScope,
+    ElectionType, NewTopic, ServerAddress,
+};
+use klamm_server::EmbeddedCluster;
+use tokio::time::{Instant, sleep};
+
+use super::DrillResult;
+use super::args::DrillArgs;
+use super::audit::audit;
+use super::load::{Load, LoadSpec, MAX_RECORDS, Sent, produce_problem};
+use super::messages::with_leader;
+use super::progress::Progress;
+use super::read_back::{ReadTimeouts, read_back};
+use super::report::{ClusterKind, Report, failures, leaderless};
+use super::snapshot::{PartitionState, Snapshot, busiest};
+use super::spread::{Spread, longest_wait};
+use super::watch::Watch;
+use crate::connect::client_problem;
+use crate::errors::Problem;
+use crate::interrupt::{Interrupt, Interrupted};
+use crate::output::Output;
+use crate::table::plural;
+
+const TOPIC: &str = "drill";
+const REPLICATION: i16 = 3;
+/// Timeout of each step.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// The phases after which leaders are counted.
+const PHASES: [&str; 4] = ["before", "failover", "restart", "election"];
+
+/// Runs the drill until it completes or a signal interrupts it.
+pub(super) async fn run(
+    args: &DrillArgs,
+    out: &Output,
+) -> Result<Result<DrillResult, Interrupted>, Problem> {
+    let mut interrupt = Interrupt::new();
+    let began = Instant::now();
+    let progress = Progress::new(out, began);
+    match interrupt
+        .race(progress.draw_during(drill(args, &progress, began)))
+        .await
+    {
+        Ok(result) => result.map(Ok),
+        Err(interrupted) => Ok(Err(interrupted)),
+    }
+}
+
+async fn drill(
+    args: &DrillArgs,
+    progress: &Progress<'_>,
+    began: Instant,
+) -> Result<DrillResult, Problem> {
+    progress.step(format!(
+        "starting {}",
+        plural(args.brokers.into(), "broker")
+    ));
+    let started = EmbeddedCluster::builder()
+        .brokers(args.brokers)
+        .start()
+        .await;
+    let mut cluster = started.map_err(|error| {
+        Problem::failure("failed to start the cluster").because(error.to_string())
+    })?;
+    let ready = began.elapsed();
+    progress.event(&format!(
+        "started {}",
+        plural(args.brokers.into(), "broker")
+    ));
+    progress.step("creating the topic");
+    let setup = Setup::prepare(args, &cluster, began).await?;
+    progress.follow_cluster(&setup.watch);
+    let failover = setup.run_failover(args, &mut cluster, progress).await?;
+    progress.event("producer stopped; reading the records back");
+    progress.step("reading the records back");
+    let client = setup.client.clone();
+    let consumed = read_back(
+        client,
+        &TOPIC.into(),
+        &failover.sent,
+        ReadTimeouts::default(),
+    )
+    .await;
+    let affected = failover
+        .sent
+        .iter()
+        .zip(&failover.affected)
+        .filter(|(_, affected)| **affected);
+    let waits = affected.filter_map(|(sent, _)| longest_wait(sent, failover.away));
+    let leaders = PHASES.into_iter().zip(failover.leaders);
+    let history = setup.watch.history();
+    let report = Report {
+        partitions: args.partitions,
+        rate: args.rate,
+        audit: audit(&failover.sent, &consumed.numbers),
+        unread: consumed.last_error,
+        unavailability: Spread::of(waits.collect()),
+        leaderless: leaderless(&history, began.elapsed()),
+        affected: failover
+            .affected
+            .iter()
+            .filter(|affected| **affected)
+            .count(),
+        failures: failures(&failover.sent),
+        leaders: leaders.collect(),
+        events: progress.events(),
+        form: ClusterKind::Embedded {
+            ready,
+            killed: failover.killed,
+            led_again: failover.led_again,
+            in_sync_again: failover.in_sync_again,
+        },
+        took: began.elapsed(),
+    };
+    // The data is discarded, so skip controlled shutdown.
+    for id in setup.brokers {
+        node(cluster.kill_broker(id).await)?;
+    }
+    node(cluster.stop().await)?;
+    Ok(DrillResult {
+        report,
+        history,
+        sent: failover.sent,
+    })
+}
+
+/// The clients and metadata poller of a drill.
+struct Setup {
+    client: ClientBuilder,
+    admin: Admin,
+    watch: Watch,
+    brokers: Vec<BrokerId>,
+    began: Instant,
+}
+
+/// The measurements of the scripted failover.
+#[derive(Debug)]
+struct Failover {
+    killed: BrokerId,
+    /// For each partition, whether the killed broker was its leader.
+    affected: Vec<bool>,
+    /// Kill and restart times, relative to the start of the drill.
+    away: (Duration, Duration),
+    /// Time from the kill until metadata showed a new leader for every affected partition.
+    led_again: Duration,
+    /// Time from the restart until all replicas were in sync.
+    in_sync_again: Duration,
+    /// Leader counts per broker: initially, and after the failover, restart and election.
+    leaders: [BTreeMap<BrokerId, usize>; 4],
+    /// The produced records, indexed by partition.
+    sent: Vec<Vec<Sent>>,
+}
+
+impl Setup {
+    /// Creates the topic and waits until every partition has a leader and a full ISR.
+    async fn prepare(
+        args: &DrillArgs,
+        cluster: &EmbeddedCluster,
+        began: Instant,
+    ) -> Result<Self, Problem> {
+        let servers = ServerAddress::parse_list(&cluster.bootstrap_servers());
+        let servers = servers.map_err(|error| {
+            Problem::failure("invalid bootstrap servers").because(error.to_string())
+        })?;
+        let mut client = ClientBuilder::from(ClientConfig::new(Bootstrap::Brokers(servers)));
+        client.config.default_api_timeout = TIMEOUT;
+        let admin = client.admin().await;
+        let admin =
+            admin.map_err(|error| client_problem("failed to connect to the cluster", &error))?;
+        let mut topic = NewTopic::new(TOPIC, args.partitions.into(), REPLICATION);
+        topic
+            .configs
+            .extend([("min.insync.replicas".into(), "2".into())]);
+        let created = admin.create_topics(&[topic], Default::default()).await;
+        let created =
+            created.map_err(|error| client_problem("failed to create the topic", &error))?;
+        for (_, result) in created {
+            result.map_err(|error| {
+                Problem::failure("failed to create the topic").because(error.to_string())
+            })?;
+        }
+        let watch = Watch::begin(client.clone(), TOPIC.into(), began).await;
+        let watch = watch.map_err(|error| client_problem("failed to fetch metadata", &error))?;
+        let setup = Self {
+            client,
+            admin,
+            watch,
+            brokers: cluster.brokers().map(|(id, _)| id).collect(),
+            began,
+        };
+        let partitions = usize::from(args.partitions);
+        let what = "leaders and full ISRs";
+        setup
+            .until(what, |snapshot| {
+                snapshot.led.len() == partitions
+                    && snapshot.led.iter().all(PartitionState::is_healthy)
+            })
+            .await?;
+        Ok(setup)
+    }
+
+    async fn until(
+        &self,
+        what: &str,
+        predicate: impl FnMut(&Snapshot) -> bool,
+    ) -> Result<Arc<Snapshot>, Problem> {
+        self.watch
+            .until(TIMEOUT, predicate)
+            .await
+            .map_err(|last_error| {
+                let seconds = TIMEOUT.as_secs();
+                let late = format!("timed out after {seconds} s waiting for {what}");
+                let why = last_error
+                    .map(|last_error| format!("\n{last_error}"))
+                    .unwrap_or_default();
+                Problem::failure("the drill failed").because(late + &why)
+            })
+    }
+
+    fn leads(&self, snapshot: &Snapshot) -> BTreeMap<BrokerId, usize> {
+        snapshot.leads(self.brokers.iter().copied())
+    }
+
+    /// Runs the kill, restart and election under produce load.
+    async fn run_failover(
+        &self,
+        args: &DrillArgs,
+        cluster: &mut EmbeddedCluster,
+        progress: &Progress<'_>,
+    ) -> Result<Failover, Problem> {
+        let spec = LoadSpec {
+            topic: TOPIC.into(),
+            partitions: args.partitions,
+            rate: args.rate,
+        };
+        let load = Load::begin(self.client.clone(), spec, self.began).await;
+        let load = load.map_err(|error| produce_problem(&error))?;
+        progress.event(&format!(
+            "producing {} records/s to {} with acks=all",
+            args.rate,
+            plural(args.partitions.into(), "partition")
+        ));
+        progress.follow_load(&load);
+        progress.step("producing");
+        sleep(args.calm).await;
+
+        let before = self
+            .until("partitions", |snapshot| !snapshot.led.is_empty())
+            .await?;
+        let led_before = self.leads(&before);
+        // The cluster has brokers, so the fallback is never used.
+        let killed = busiest(&led_before).unwrap_or(BrokerId(1));
+        let affected: Vec<bool> = before
+            .led
+            .iter()
+            .map(|led| led.leader == Some(killed))
+            .collect();
+        let killed_at = self.began.elapsed();
+        node(cluster.kill_broker(killed).await)?;
+        // Metadata lists the broker as leader until the controller fences it.
+        self.watch.killed(killed, killed_at);
+        let count = affected.iter().filter(|affected| **affected).count();
+        progress.event(&format!(
+            "broker {killed} was killed; it led {}",
+            plural(count, "partition")
+        ));
+        progress.step(format!("waiting for failover from broker {killed}"));
+        let is_led = |led: &PartitionState| led.leader.is_some_and(|leader| leader != killed);
+        let failed_over = self
+            .until("new leaders", |snapshot| snapshot.led.iter().all(is_led))
+            .await?;
+        let led_again = self.began.elapsed().saturating_sub(killed_at);
+        let history = self.watch.history();
+        let again: Vec<_> = history.leaderless(self.began.elapsed()).collect();
+        with_leader(&again)
+            .iter()
+            .for_each(|line| progress.event(line));
+        progress.step(format!("producing while broker {killed} is offline"));
+        sleep(args.calm).await;
+
+        progress.step(format!("restarting broker {killed}"));
+        let restarted_at = self.began.elapsed();
+        self.watch.starts();
+        node(cluster.start_broker(killed).await)?;
+        progress.event(&format!("broker {killed} is back"));
+        progress.step(format!("waiting for broker {killed} to rejoin the ISRs"));
+        let restarted = self
+            .until("all replicas to be in sync", |snapshot| {
+                snapshot.led.iter().all(PartitionState::is_in_sync)
+            })
+            .await?;
+        let in_sync_again = self.began.elapsed().saturating_sub(restarted_at);
+        progress.event(&format!(
+            "its replicas are in sync {} ms after the restart; it leads {}",
+            in_sync_again.as_millis(),
+            plural(self.leads(&restarted)[&killed], "partition")
+        ));
+
+        // The timeline should show the imbalance that the election repairs.
+        progress.step(format!("producing while broker {killed} is idle"));
+        sleep(args.calm).await;
+
+        progress.step("electing preferred leaders");
+        let elected = self.admin.elect_leaders(
+            ElectionType::Preferred,
+            ElectionScope::All,
+            ElectLeadersOptions::default(),
+        );
+        elected.all().await.map_err(|error| {
+            Problem::failure("preferred leader election failed").because(error.to_string())
+        })?;
+        progress.event("elected preferred leaders");
+        let is_preferred = |led: &PartitionState| led.leader == led.preferred;
+        let after = self
+            .until("the preferred leaders", |snapshot| {
+                snapshot.led.iter().all(is_preferred)
+            })
+            .await?;
+        progress.step("producing");
+        sleep(args.calm).await;
+        progress.step("waiting for pending acknowledgements");
+        let sent = load.end().await.map_err(|error| produce_problem(&error))?;
+        let count: usize = sent.iter().map(Vec::len).sum();
+        if count as u64 >= MAX_RECORDS {
+            return Err(
+                Problem::failure("the producer stopped before the drill finished")
+                    .because(format!("reached the limit of {MAX_RECORDS} records"))
+                    .next("lower --rate or --calm"),
+            );
+        }
+        Ok(Failover {
+            killed,
+            affected,
+            away: (killed_at, restarted_at),
+            led_again,
+            in_sync_again,
+            leaders: [
+                led_before,
+                self.leads(&failed_over),
+                self.leads(&restarted),
+                self.leads(&after),
+            ],
+            sent,
+        })
+    }
+}
+
+fn node<T>(done: Result<T, klamm_server::EmbeddedError>) -> Result<T, Problem> {
+    done.map_err(|error| Problem::failure("the drill failed").because(error.to_string()))
+}
