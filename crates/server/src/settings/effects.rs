@@ -56,6 +56,12 @@ const CONTROLLER_KEYS: &[&str] = &[
     "unclean.leader.election.interval.ms",
 ];
 
+/// Keys that have a field in the public settings, although no broker reads it.
+const PARSED_ONLY: &[&str] = &[
+    "log.dir.failure.timeout.ms",
+    "num.recovery.threads.per.data.dir",
+];
+
 const AUTHORIZER_KEYS: &[&str] = &["allow.everyone.if.no.acl.found", "super.users"];
 const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 
@@ -76,7 +82,9 @@ pub(super) fn check_file(node: &NodeSettings, table: &KeyTable, reading: &mut Re
         if table.key(key).is_none() {
             check_topic_default(entry, reading);
         }
-        if !is_broker && SILENT.contains(&key) {
+        if PARSED_ONLY.contains(&key) {
+            reading.warn(entry, "has no effect here: ignored");
+        } else if !is_broker && SILENT.contains(&key) {
             reading.warn(entry, NOT_ON_CONTROLLER);
         } else if !node.is_controller() && CONTROLLER_KEYS.contains(&key) {
             reading.warn(entry, NOT_ON_BROKER);
@@ -147,7 +155,7 @@ pub(crate) fn ignored_reason(resource: &ConfigResource, key: &str, value: &str) 
         Some(UNCLEAN_ELECTION) => return None,
         Some(name) if enables_compaction(name, value) => NO_COMPACTION,
         Some(name) if TOPIC_DEFAULTS.contains(&name) => return None,
-        _ if BROKER_KEYS.key(key).is_some() => STATIC_ONLY,
+        _ if BROKER_KEYS.key(key).is_some() && !PARSED_ONLY.contains(&key) => STATIC_ONLY,
         _ => "is not supported by klamm's brokers",
     };
     Some(format!("{key} {reason}"))

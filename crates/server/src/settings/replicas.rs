@@ -33,11 +33,11 @@ pub struct ReplicaSettings {
     pub high_watermark_interval: Duration,
     /// `log.segment.delete.delay.ms`: the delay before removed log files are deleted.
     pub delete_delay: Duration,
-    /// `num.recovery.threads.per.data.dir`: how many threads open logs.
+    /// `num.recovery.threads.per.data.dir`. Parsed, but not applied.
     pub recovery_threads: usize,
     /// `producer.id.expiration.ms`: the idle time after which a producer's state expires.
     pub producer_expiration: Duration,
-    /// `log.dir.failure.timeout.ms`: the timeout for reporting a failed directory.
+    /// `log.dir.failure.timeout.ms`. Parsed, but not applied.
     pub dir_failure_timeout: Duration,
 }
 

@@ -46,6 +46,9 @@ fn read(role: &str, lines: &str) -> Result<(String, Vec<Warning>), klamm_config:
         // Brokers use the rest only to validate and describe configs.
         broker.configs = klamm_controller::ControllerConfig::new(broker.node.id);
         broker.replicas.properties.clear();
+        // Nothing reads these fields, so a change in them is not an effect.
+        broker.replicas.recovery_threads = 0;
+        broker.replicas.dir_failure_timeout = Default::default();
     }
     let secret = controller.as_ref().map(|it| &it.tokens.config.secret_key);
     Ok((
