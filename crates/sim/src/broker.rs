@@ -1,4 +1,4 @@
-//! What a broker has: on its disk, and while it runs.
+//! The persistent and in-memory state of a simulated broker.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,46 +12,46 @@ use klamm_replica::{ProposedIsr, Replica, Settings, WaiterId};
 /// A broker.
 #[derive(Debug, Default)]
 pub(crate) struct Broker {
-    /// Its log directories, those included that have failed.
+    /// All log directories, including failed ones.
     pub(crate) dirs: Vec<Uuid>,
-    /// Those that have failed.
+    /// The failed log directories.
     pub(crate) failed: BTreeSet<Uuid>,
-    /// The file that a clean stop leaves: the epoch that the broker had.
+    /// The broker epoch in the clean shutdown file.
     pub(crate) clean_stop: Option<i64>,
     /// Its replicas.
     pub(crate) replicas: BTreeMap<Place, Hosted>,
-    /// Which of its connections are the present ones.
+    /// The generation of the current connections.
     pub(crate) connection: u64,
-    /// What it has while it runs.
+    /// The state of the current incarnation.
     pub(crate) run: Run,
 }
 
-/// What a broker has while it runs.
+/// The in-memory state of one broker incarnation.
 #[derive(Debug, Default)]
 pub(crate) struct Run {
     pub(crate) incarnation: Uuid,
-    /// The epoch of the run before, where that stopped cleanly.
+    /// The previous broker epoch, if the shutdown was clean.
     pub(crate) previous_epoch: i64,
-    /// The metadata as far as it knows it to be committed.
+    /// The broker's view of the committed metadata.
     pub(crate) loader: Loader,
-    /// The end of what the loader has.
+    /// The end offset of the applied metadata.
     pub(crate) applied: Offset,
     /// The epoch of its registration.
     pub(crate) epoch: Option<i64>,
     pub(crate) unfenced: bool,
     pub(crate) stopping: bool,
-    /// Requests that wait for an answer.
+    /// In-flight requests.
     pub(crate) open: BTreeMap<u64, RequestKind>,
     pub(crate) next_beat: Duration,
-    /// How often it was told in a row that its registration is not the present one.
+    /// Consecutive responses that rejected the registration as stale.
     pub(crate) disowned: u32,
-    /// ISRs that the request under way asks for.
+    /// The ISRs proposed by the in-flight request.
     pub(crate) proposed: BTreeMap<Place, ProposedIsr>,
-    /// Fetches under way, and until when an answer is waited for.
+    /// In-flight fetches and their deadlines.
     pub(crate) fetching: BTreeMap<BrokerId, Duration>,
 }
 
-/// What a request to the controller is about. There is one of each at a time.
+/// A kind of controller request. At most one of each kind is in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RequestKind {
     Register,
@@ -65,7 +65,7 @@ impl Broker {
         self.run.loader.image()
     }
 
-    /// Whether it knows all that was committed before its registration, and so what it has to do.
+    /// Whether the broker's metadata has caught up with its registration.
     pub(crate) fn is_ready(&self) -> bool {
         self.run
             .epoch
@@ -81,7 +81,7 @@ impl Broker {
         online.filter(|id| !self.failed.contains(id))
     }
 
-    /// A replica whose directory is online, and what the broker knows of others.
+    /// Returns a replica in an online directory, and the broker's view of the cluster.
     pub(crate) fn online(&mut self, place: Place) -> Option<(&mut Hosted, &Cluster)> {
         let hosted = self.replicas.get_mut(&place)?;
         let is_online = !self.failed.contains(&hosted.dir);
@@ -89,35 +89,35 @@ impl Broker {
     }
 }
 
-/// A replica of a partition: its log, which outlives the broker's process, and its machine.
+/// A partition replica: its log, which survives restarts, and its state machine.
 #[derive(Debug)]
 pub(crate) struct Hosted {
     pub(crate) log: MemoryLog,
     pub(crate) dir: Uuid,
-    /// None until the broker has heard of the partition since it started.
+    /// `None` until this incarnation has received the partition's metadata.
     pub(crate) running: Option<Running>,
 }
 
-/// A replica's machine, and who waits for it.
+/// A replica's state machine and pending requests.
 #[derive(Debug)]
 pub(crate) struct Running {
     pub(crate) replica: Replica,
     pub(crate) settings: Settings,
-    /// The state that the metadata has told last.
+    /// The last partition epoch applied from the metadata.
     pub(crate) told: PartitionEpoch,
-    /// Requests to produce that wait for acks=all.
+    /// Produce requests waiting for acks=all.
     pub(crate) waiting: BTreeMap<WaiterId, Waiting>,
-    /// An ISR that has yet to be asked for.
+    /// An ISR proposal that has not been sent yet.
     pub(crate) proposal: Option<ProposedIsr>,
 }
 
-/// A request to produce that waits.
+/// A delayed produce request.
 #[derive(Clone, Debug)]
 pub(crate) struct Waiting {
     /// What the client sent.
     pub(crate) batch: RecordBatch,
-    /// Where it ends in the log.
+    /// The batch's end offset.
     pub(crate) end: Offset,
-    /// How long it waits.
+    /// The request's deadline.
     pub(crate) until: Duration,
 }

@@ -14,20 +14,19 @@ pub(crate) use self::model::{State, place};
 pub(crate) use self::truth::Truth;
 use crate::disk::{Disk, Entry};
 
-/// What must hold in every run. The checkers look at the disks and at what the machines say, and
-/// know nothing of how they come to it.
+/// Safety invariants. The checkers observe disks and state machine outputs, not internal state.
 #[derive(Debug, Default)]
 pub(crate) struct Checker {
     leaders: BTreeMap<LeaderEpoch, BrokerId>,
     elections: BTreeMap<BrokerId, ElectionState>,
-    /// Everything that anybody has called committed.
+    /// All batches that any node has reported as committed.
     committed: Vec<Entry>,
-    /// How many batches of it each node has called committed, and so were compared.
+    /// The number of committed batches already verified for each node.
     seen: BTreeMap<BrokerId, usize>,
 }
 
 impl Checker {
-    /// One leader per epoch, and one that has all committed records.
+    /// Checks that each epoch has one leader, which has all committed records.
     pub(crate) fn leadership(
         &mut self,
         node: BrokerId,
@@ -75,7 +74,7 @@ impl Checker {
         }
     }
 
-    /// A vote is on the disk before it is given.
+    /// Checks that a vote is persisted before it is granted.
     pub(crate) fn answered(
         node: BrokerId,
         request: &Request,
@@ -106,7 +105,7 @@ impl Checker {
         }
     }
 
-    /// What is committed never changes, and a majority of the voters has it durably.
+    /// Checks that committed records never change and are durable on a majority of voters.
     pub(crate) fn committed<'a>(
         &mut self,
         node: BrokerId,
@@ -115,7 +114,7 @@ impl Checker {
         voters: &VoterSet,
         disks: impl Fn(BrokerId) -> Option<&'a Disk>,
     ) -> Result<(), String> {
-        // What was compared stays as it is: only a truncation changes it, which is checked.
+        // Skip verified batches: only truncation changes them, and it is checked separately.
         let seen = self.seen.get(&node).copied().unwrap_or(0);
         let entries: Vec<Entry> = disk.entries(seen, offset).collect();
         if entries.last().is_none_or(|last| last.end != offset) {
@@ -151,7 +150,7 @@ impl Checker {
         Ok(())
     }
 
-    /// A snapshot has what is committed and nothing else.
+    /// Checks that a snapshot contains exactly the committed records.
     pub(crate) fn installed(&self, node: BrokerId, disk: &Disk) -> Result<(), String> {
         let count = disk.entries(0, disk.end()).count();
         match self.committed.get(..count) {
@@ -162,8 +161,8 @@ impl Checker {
         }
     }
 
-    /// A majority of the voters has what is committed, also after a node has removed records. The
-    /// others may remove what somebody has committed meanwhile: they fetch it again.
+    /// Checks that a majority of voters still has the committed records after a truncation. A
+    /// minority may truncate records committed in the meantime, and fetches them again.
     pub(crate) fn kept<'a>(
         &self,
         node: BrokerId,
@@ -186,7 +185,7 @@ impl Checker {
         }
     }
 
-    /// Peers that keep to the protocol give no cause for these.
+    /// Correct peers never cause these incidents.
     pub(crate) fn incident(node: BrokerId, incident: &Incident) -> Result<(), String> {
         match incident {
             Incident::QuorumLost { .. } => Ok(()),
@@ -194,12 +193,12 @@ impl Checker {
         }
     }
 
-    /// A node that starts again learns anew what is committed.
+    /// Resets a restarted node, which must learn the high watermark again.
     pub(crate) fn restarted(&mut self, node: BrokerId) {
         self.seen.remove(&node);
     }
 
-    /// How far anybody has called records committed.
+    /// The highest committed offset that any node has reported.
     pub(crate) fn end(&self) -> Offset {
         self.committed.last().map_or(Offset(0), |last| last.end)
     }

@@ -1,4 +1,4 @@
-//! Nodes, a network between them, and time that jumps from event to event.
+//! The discrete-event simulation of nodes and their network.
 
 mod brokers;
 mod clients;

@@ -9,19 +9,19 @@ use klamm_raft::{
     SnapshotPart, Start, VoterSet,
 };
 
-/// What a node has on its disk. A crash takes what was not flushed, or a part of it.
+/// A simulated disk. A crash loses some or all unflushed writes.
 #[derive(Clone, Debug)]
 pub(crate) struct Disk {
     election: Option<ElectionState>,
     /// All records, with those that only snapshots have: for the checkers.
     batches: Vec<RecordBatch>,
-    /// Where the log begins.
+    /// The log start offset.
     start: Offset,
     /// Snapshots: the batches up to their end, as they are in the log.
     snapshots: BTreeMap<OffsetAndEpoch, Bytes>,
     /// The snapshot that is being fetched.
     part: BytesMut,
-    /// Appends that are not durable yet, and how many batches there are with them.
+    /// Unflushed appends, each with the batch count after it.
     unflushed: VecDeque<(AppendId, usize)>,
     /// How many batches are durable.
     durable: usize,
@@ -46,7 +46,7 @@ impl Disk {
         }
     }
 
-    /// What a node finds when it starts.
+    /// The state loaded at startup.
     pub(crate) fn start(&self) -> Start {
         let mut log = LogShape::new(self.start);
         let mut control = Vec::new();
@@ -91,7 +91,7 @@ impl Disk {
         self.election = Some(election);
     }
 
-    /// Appends batches. Says what is wrong with them if they do not continue the log.
+    /// Appends batches, or fails if they are not contiguous with the log.
     pub(crate) fn append(&mut self, append: &Append) -> Result<(), String> {
         if append.base != self.end() {
             return Err(format!("append at {} to {}", append.base, self.end()));
@@ -130,14 +130,14 @@ impl Disk {
             .map_or(Offset(0), end_of)
     }
 
-    /// The batches between two offsets, also such that only snapshots have.
+    /// The batches between two offsets, including those only in snapshots.
     pub(crate) fn between(&self, from: Offset, to: Offset) -> impl Iterator<Item = &RecordBatch> {
         let first = self.batches.partition_point(|batch| end_of(batch) <= from);
         let rest = self.batches[first..].iter();
         rest.take_while(move |batch| end_of(batch) <= to)
     }
 
-    /// Makes all of it durable, as before a clean stop.
+    /// Flushes everything, as in a clean shutdown.
     pub(crate) fn flush_all(&mut self) {
         self.durable = self.batches.len();
     }
@@ -163,7 +163,7 @@ impl Disk {
 
     /// Loses records that were not flushed, all or some of them.
     pub(crate) fn crash(&mut self, rng: &mut Rng) {
-        // A snapshot is on the disk, with all that it has.
+        // Records in a snapshot are durable.
         let last = self.snapshots.last_key_value();
         let saved = last.map_or(Offset(0), |(id, _)| id.offset);
         let saved = self.batches.partition_point(|batch| end_of(batch) <= saved);
@@ -174,7 +174,7 @@ impl Disk {
         self.unflushed.clear();
     }
 
-    /// The records of an answer: `None` if the disk does not have them.
+    /// Reads the records for a response; `None` if they are not on disk.
     pub(crate) fn read(&self, read: Read) -> Option<Bytes> {
         match read {
             Read::Log { from, .. } if from < self.start => None,
@@ -182,7 +182,7 @@ impl Disk {
             Read::Snapshot { id, position, .. } => {
                 let bytes = self.snapshots.get(&id)?;
                 let first = position as usize;
-                // Several parts, few enough to be through before there is a later snapshot.
+                // Use several chunks, but few enough to finish before the next snapshot.
                 let part = (bytes.len() / 4).max(500);
                 let end = bytes.len().min(first + part);
                 (first < end).then(|| bytes.slice(first..end))
@@ -202,7 +202,7 @@ impl Disk {
         bytes.freeze()
     }
 
-    /// Makes a snapshot of the records before an offset. Its id and length.
+    /// Snapshots the records before an offset, and returns the snapshot ID and size.
     pub(crate) fn snapshot(&mut self, end: Offset) -> Option<(OffsetAndEpoch, u64)> {
         let count = self.batches.partition_point(|batch| end_of(batch) <= end);
         let last = self.batches[..count].last()?;
@@ -238,7 +238,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Puts the snapshot that was fetched in the place of the log. Its length and control records.
+    /// Replaces the log with the fetched snapshot, and returns its size and control records.
     pub(crate) fn install(
         &mut self,
         id: OffsetAndEpoch,
@@ -259,14 +259,14 @@ impl Disk {
         self.start = id.offset;
         let len = bytes.len() as u64;
         self.snapshots = [(id, bytes)].into_iter().collect();
-        // A snapshot has its control records at no offset of the log but before its end.
+        // A snapshot's control records are assigned the offset just before its end.
         let before = Offset(id.offset.0 - 1);
         let control = self.start().control;
         let control = control.into_iter().map(|(_, record)| (before, record));
         Ok((len, control.collect()))
     }
 
-    /// The batches up to an offset but for the first ones, as what they are known by.
+    /// Checker entries for the batches up to an offset, skipping the first `skip`.
     pub(crate) fn entries(&self, skip: usize, end: Offset) -> impl Iterator<Item = Entry> {
         self.batches
             .iter()

@@ -57,13 +57,13 @@ pub struct Report {
     pub elections: u64,
     /// How many nodes crashed.
     pub crashes: u64,
-    /// How often records were removed since the leader did not have them.
+    /// How many diverging metadata logs were truncated.
     pub truncations: u64,
-    /// How often a snapshot took the place of a node's log.
+    /// How many fetched snapshots were installed.
     pub installs: u64,
     /// How many batches were appended by leaders.
     pub proposals: u64,
-    /// How far the log was committed.
+    /// The committed offset of the metadata log.
     pub committed: Offset,
     /// How many controller responses were checked against the committed log.
     pub answers: u64,
@@ -136,11 +136,11 @@ impl Report {
 pub struct Failure {
     /// The run's seed.
     pub seed: u64,
-    /// Whether it was one of a cluster with brokers.
+    /// Whether the run included controllers and brokers.
     pub controller: bool,
-    /// When it happened, in the run's time.
+    /// The simulated time of the violation.
     pub at: Duration,
-    /// What happened.
+    /// A description of the violation.
     pub what: String,
 }
 

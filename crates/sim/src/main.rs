@@ -3,7 +3,7 @@
 #![expect(
     clippy::print_stdout,
     clippy::print_stderr,
-    reason = "a tool of the project that shows runs"
+    reason = "a development tool that prints its results"
 )]
 
 use std::process::ExitCode;

@@ -6,10 +6,10 @@ mod brokers;
 
 pub use brokers::{BrokerPlan, Flaw};
 
-/// What a run is like. All of it comes from the seed.
+/// The parameters of a run, all derived from the seed.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// What the run is made of.
+    /// The random seed.
     pub seed: u64,
     /// How many voters there are, with ids from 1.
     pub voters: usize,
@@ -17,28 +17,27 @@ pub struct Plan {
     pub observers: usize,
     /// Whether the voters are in the log (`kraft.version` 1) or in the configuration.
     pub dynamic: bool,
-    /// How long faults happen.
+    /// The duration of the fault injection phase.
     pub faulty: Duration,
-    /// How many of a thousand messages are lost.
+    /// Messages dropped, per thousand.
     pub lost: u32,
-    /// How many of a thousand messages come twice.
+    /// Messages duplicated, per thousand.
     pub doubled: u32,
-    /// How many of a thousand messages take up to a second.
+    /// Messages delayed by up to a second, per thousand.
     pub slow: u32,
-    /// The longest time that other messages take.
+    /// The maximum latency of other messages.
     pub latency: Duration,
     /// The longest time until appended records are durable.
     pub flush: Duration,
-    /// The average time between crashes; none without one.
+    /// The average time between crashes; `None` disables them.
     pub crash_every: Option<Duration>,
-    /// The average time between changes of who can reach whom.
+    /// The average time between network partition changes.
     pub partition_every: Option<Duration>,
     /// The average time between requests to the leader to resign.
     pub resign_every: Option<Duration>,
-    /// The average time between snapshots that a node makes; none without one.
+    /// The average time between snapshots; `None` disables them.
     pub snapshot_every: Option<Duration>,
-    /// Whether disks lose what they called durable when they crash. No quorum can stand that; it
-    /// shows that the checkers see it.
+    /// Whether a crash loses flushed writes. No quorum tolerates this; it tests the checkers.
     pub forgetful: bool,
     /// The average time between appends.
     pub append_every: Duration,

@@ -1,4 +1,4 @@
-//! Messages as they go over the network: encoded, in a version that both sides have.
+//! Encodes messages in a version that both nodes support.
 
 use bytes::Bytes;
 use klamm_protocol::{ApiKey, EncodeError, Message, VersionRange, decode, encode};
@@ -59,12 +59,12 @@ pub(crate) fn encode_request(
         Request::RemoveRaftVoter(message) => encode(message, version),
         Request::UpdateRaftVoter(message) => encode(message, version),
     };
-    // What cannot be said in that version is not said at all.
+    // A request that cannot be encoded in this version is not sent.
     let body = body.map_err(|_: EncodeError| SendError::UnsupportedVersion)?;
     Ok(Frame { key, version, body })
 }
 
-/// Reads a request. The machine's own requests are always read.
+/// Decodes a request. Requests from the state machine must always decode.
 pub(crate) fn decode_request(frame: &Frame) -> Request {
     match frame.key.0 {
         1 => Request::Fetch(read(frame)),
@@ -79,8 +79,7 @@ pub(crate) fn decode_request(frame: &Frame) -> Request {
     }
 }
 
-/// Encodes a response in the version of its request: an answer that does not fit it is a fault of
-/// the machine.
+/// Encodes a response in its request's version. A failure is a state machine bug.
 pub(crate) fn encode_response(response: &Response, request: &Frame) -> Result<Frame, EncodeError> {
     let version = request.version;
     let body = match response {

@@ -1,4 +1,4 @@
-//! What an answer says has to be committed when the answer goes out, and forever.
+//! Checks that responses describe committed state, and that this state is never lost.
 
 use std::collections::BTreeMap;
 
@@ -14,20 +14,20 @@ use klamm_protocol::{Offset, Uuid};
 use super::model::{Model, State, place};
 use crate::requests::{Request, Response};
 
-/// What clients were told.
+/// The results reported to clients.
 #[derive(Debug, Default)]
 pub(crate) struct Answers {
-    /// Topics that exist, as clients were told: until a client asks to delete them.
+    /// Topics reported as created. They must exist until a client requests deletion.
     made: BTreeMap<Uuid, String>,
-    /// Topics that are gone, as clients were told.
+    /// Topics reported as deleted.
     deleted: BTreeMap<Uuid, String>,
-    /// How many answers were held to what is committed.
+    /// The number of responses checked.
     pub(crate) count: u64,
 }
 
 impl Answers {
-    /// Whatever clients were told is still so. `may_be_deleted` says for which topics a client has
-    /// asked to delete them.
+    /// Checks that earlier responses still hold. `may_be_deleted` identifies topics whose deletion
+    /// was requested.
     pub(crate) fn stand(
         &self,
         model: &Model,
@@ -52,7 +52,7 @@ impl Answers {
         }
     }
 
-    /// An answer goes out to a request that arrived when the log ended at `arrived`.
+    /// Checks the response to a request that arrived at log end offset `arrived`.
     pub(crate) fn told(
         &mut self,
         ask: &Request,
@@ -166,13 +166,13 @@ impl Answers {
     }
 }
 
-/// The topic with a name; clients make topics of one name several times, so it may be another one.
+/// Looks up a topic by name. Names are reused, so it may be a recreated topic.
 fn by_name<'a>(model: &'a Model, name: &str) -> Option<(Uuid, &'a str)> {
     let found = model.topics.iter().find(|(_, known)| **known == *name);
     found.map(|(id, name)| (*id, name.as_str()))
 }
 
-/// Whether a topic is younger than a request, so that the request was about another one.
+/// Whether the topic was created after the request arrived.
 fn arrived_before_topic(model: &Model, topic: Uuid, arrived: Offset) -> bool {
     let first = model.history.get(&place(topic, 0));
     first.is_some_and(|history| history.first().is_some_and(|(at, _)| *at >= arrived))
@@ -205,7 +205,7 @@ fn altered(
             })
 }
 
-/// An election that is answered with success has written something.
+/// Checks that a successful election wrote a record.
 fn elected(response: &ElectLeadersResponse, arrived: Offset, model: &Model) -> bool {
     response.replica_election_results.iter().all(|topic| {
         let Some((id, _)) = by_name(model, &topic.topic) else {
@@ -220,7 +220,7 @@ fn elected(response: &ElectLeadersResponse, arrived: Offset, model: &Model) -> b
     })
 }
 
-/// A reassignment that is answered with success was begun or there already.
+/// Checks that an accepted reassignment was started or already in place.
 fn reassigned(place: Place, asked: &ReassignablePartition, arrived: Offset, model: &Model) -> bool {
     let Some(history) = model.history.get(&place) else {
         return true;
@@ -244,7 +244,8 @@ fn reassigned(place: Place, asked: &ReassignablePartition, arrived: Offset, mode
     })
 }
 
-/// What is listed was so at some time since the request came, and what was so all the time is listed.
+/// Checks that each listed reassignment was active at some point during the request, and that those
+/// active throughout are listed.
 fn listed(response: &ListPartitionReassignmentsResponse, arrived: Offset, model: &Model) -> bool {
     let mut told = BTreeMap::new();
     for topic in &response.topics {
@@ -261,7 +262,7 @@ fn listed(response: &ListPartitionReassignmentsResponse, arrived: Offset, model:
         else {
             return false;
         };
-        // A topic that is younger may have the name of one that was listed.
+        // A newer topic may reuse the name of a listed one.
         let Some(first) = history.iter().rposition(|(at, _)| *at < arrived) else {
             return true;
         };

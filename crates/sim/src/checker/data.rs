@@ -1,5 +1,4 @@
-//! The data of partitions: what was acknowledged with acks=all, what is below high watermarks, and
-//! what clients were told.
+//! Checks partition data: acks=all writes, high watermarks and offsets returned to clients.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +10,7 @@ use klamm_replica::testing::MemoryLog;
 
 use crate::disk::Entry;
 
-/// What must be there.
+/// The expected partition data.
 #[derive(Debug, Default)]
 pub(crate) struct Data {
     partitions: BTreeMap<Place, Partition>,
@@ -21,31 +20,32 @@ pub(crate) struct Data {
 
 #[derive(Debug, Default)]
 struct Partition {
-    /// By offset, with the epoch of the leader that acknowledged it first: later ones have it.
+    /// Acknowledged batches by offset, with the first acknowledging epoch. Later leaders must have
+    /// them.
     acknowledged: BTreeMap<Offset, (Entry, LeaderEpoch)>,
     /// Every batch that some replica had below its high watermark.
     committed: Vec<Entry>,
-    /// How many of them each replica has below its own, and so were compared.
+    /// The number of committed batches already verified for each replica.
     seen: BTreeMap<BrokerId, usize>,
-    /// The sequence number that each producer has come to in them.
+    /// Each producer's sequence number in the committed batches.
     sequences: BTreeMap<i64, i32>,
-    /// Up to where clients were told that they can read, and in which epoch.
+    /// The high watermark returned to clients, with its leader epoch.
     told: (LeaderEpoch, Offset),
-    /// What leaders of earlier epochs have said may be lost: a leader was elected uncleanly.
+    /// Writes from earlier epochs may have been lost in an unclean election.
     from_epoch: LeaderEpoch,
-    /// More replicas have lost their disk than the cluster is to survive.
+    /// Whether more replicas lost data than the cluster can tolerate.
     is_lost: bool,
-    /// How often that was so, or a leader was elected uncleanly.
+    /// The number of such losses and unclean elections.
     losses: u32,
 }
 
 impl Partition {
-    /// Whether what replicas say in an epoch binds anybody.
+    /// Whether durability guarantees apply to this epoch.
     fn counts(&self, epoch: LeaderEpoch) -> bool {
         !self.is_lost && epoch >= self.from_epoch
     }
 
-    /// The next batch is committed: each producer's follow each other, and none is there twice.
+    /// Commits the next batch, checking for sequence gaps and duplicates.
     fn commit(&mut self, batch: &BatchHeader, entry: Entry) -> Result<(), String> {
         self.committed.push(entry);
         let Some(last) = batch.last_sequence() else {
@@ -62,7 +62,7 @@ impl Partition {
 }
 
 impl Data {
-    /// A leader acknowledges a batch. `copies` says how many replicas have it in truth.
+    /// Checks an acknowledgement. `copies` is the number of replicas that have the batch.
     pub(crate) fn acknowledges(
         &mut self,
         place: Place,
@@ -89,7 +89,7 @@ impl Data {
         }
     }
 
-    /// A replica has a high watermark: what is below it is the same everywhere, and forever.
+    /// Checks that records below the high watermark match across replicas and never change.
     pub(crate) fn committed(
         &mut self,
         place: Place,
@@ -123,7 +123,7 @@ impl Data {
         Ok(())
     }
 
-    /// A replica has removed what comes after its first `left` batches.
+    /// Checks the truncation of a replica to its first `left` batches.
     pub(crate) fn cut(
         &mut self,
         place: Place,
@@ -146,21 +146,20 @@ impl Data {
         }
     }
 
-    /// A replica is there anew, or again.
+    /// Records that a replica was created or reopened.
     pub(crate) fn opened(&mut self, place: Place, broker: BrokerId) {
         let partition = self.partitions.entry(place).or_default();
         partition.seen.remove(&broker);
     }
 
-    /// What clients were told of where the committed records end, for one that knows an epoch.
+    /// The high watermark previously returned, for a client that knows the given epoch.
     pub(crate) fn told(&self, place: Place, epoch: LeaderEpoch) -> Offset {
         let partition = self.partitions.get(&place);
         let told = partition.filter(|partition| partition.counts(epoch));
         told.map_or(Offset(0), |partition| partition.told.1)
     }
 
-    /// A leader tells a client where the committed records end, or that it has not read those that
-    /// it has. That never goes back.
+    /// Checks that the high watermark visible to clients never decreases.
     pub(crate) fn tells(
         &mut self,
         place: Place,
@@ -186,7 +185,7 @@ impl Data {
         }
     }
 
-    /// A leader was elected that may lack records.
+    /// Permits data loss after an unclean election.
     pub(crate) fn forgive(&mut self, place: Place, epoch: LeaderEpoch) {
         let partition = self.partitions.entry(place).or_default();
         *partition = Partition {
@@ -196,7 +195,7 @@ impl Data {
         };
     }
 
-    /// Replicas have lost records, and it is nobody's fault that they are gone.
+    /// Records a data loss that the protocol cannot prevent.
     pub(crate) fn lost(&mut self, place: Place) {
         let partition = self.partitions.entry(place).or_default();
         partition.is_lost = true;
@@ -209,7 +208,7 @@ impl Data {
         partition.map_or(0, |partition| partition.losses)
     }
 
-    /// A leader has all that was acknowledged, and so has who is in sync.
+    /// Checks that the leader and in-sync replicas have all acknowledged records.
     pub(crate) fn check(
         &self,
         place: Place,

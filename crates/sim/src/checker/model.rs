@@ -1,4 +1,4 @@
-//! The committed metadata, made of the records by plain rules: nothing of a controller is used.
+//! A reference model of the committed metadata, independent of the controller's code.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,12 +52,12 @@ pub(crate) struct Model {
     /// Registrations, and those of them that were unfenced at some time.
     pub(crate) registrations: BTreeSet<(i32, i64)>,
     pub(crate) unfenced: BTreeSet<(i32, i64)>,
-    /// Where brokers were last unregistered.
+    /// The offset of each broker's last unregistration.
     pub(crate) unregistered: BTreeMap<i32, Offset>,
     pub(crate) configs: BTreeMap<(i8, String, String), String>,
     pub(crate) elr_enabled: bool,
-    /// Replicas whose directory failed, and that their broker then put in another: what they have
-    /// there may be less, so that it is no reason to have them lead.
+    /// Replicas moved after a directory failure. They may lack records, so the controller is not
+    /// required to elect them.
     moved: BTreeSet<(Place, i32)>,
 }
 
@@ -73,7 +73,7 @@ impl Model {
         self.is_active(id) && self.is_in_online_dir(state, id)
     }
 
-    /// Whether a live replica that has everything is to lead where nobody does.
+    /// Whether a live, complete replica must be elected if the partition is leaderless.
     pub(crate) fn is_to_lead(&self, place: Place, state: &State, id: i32) -> bool {
         self.is_live(state, id) && !self.moved.contains(&(place, id))
     }
@@ -93,7 +93,7 @@ impl Model {
         }
     }
 
-    /// A config of a topic, else of all nodes.
+    /// A topic config, falling back to the cluster default.
     pub(crate) fn topic_config(&self, topic: Uuid, key: &str) -> Option<&str> {
         let name = self.topics.get(&topic)?;
         let of_topic = self.configs.get(&(2, name.clone(), key.to_owned()));
@@ -101,7 +101,7 @@ impl Model {
         of_topic.or_else(of_all).map(String::as_str)
     }
 
-    /// Takes over a record that takes effect. What it does to a partition comes back.
+    /// Applies a record and returns the resulting partition change.
     pub(crate) fn apply(&mut self, record: &Record, at: Offset) -> Result<Option<Changed>, String> {
         match record {
             Record::RegisterBroker(r) => {
@@ -226,7 +226,7 @@ impl Model {
         if let Some(directories) = &r.directories {
             state.directories = directories.clone();
         }
-        // -2 stands for no change, and any leader for a new epoch.
+        // -2 means no change; any other value bumps the leader epoch.
         if r.leader != -2 {
             state.leader = r.leader;
             state.leader_epoch += 1;
@@ -239,7 +239,7 @@ impl Model {
         Ok(self.became(place, Some(before), state, at))
     }
 
-    /// A change that is more than one of directories looks at those that are there.
+    /// Updates `moved`. Any change beyond a directory assignment uses the current directories.
     fn note_moved(&mut self, place: Place, before: &State, after: &State) {
         let led = |state: &State| {
             (

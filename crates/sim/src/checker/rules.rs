@@ -1,4 +1,4 @@
-//! What every committed state of a cluster has to be like.
+//! Invariants of every committed cluster state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,25 +8,25 @@ use klamm_protocol::{LeaderEpoch, Offset};
 
 use super::model::{Changed, Model, Registered, State};
 
-/// What besides the records bears on a change of a leader.
+/// Context outside the metadata log that affects leader changes.
 #[derive(Debug, Default)]
 pub(crate) struct Asked {
-    /// Where records begin that answer a client's request for unclean elections: epoch and offset.
+    /// The epoch and start offset of each client-requested unclean election.
     pub(crate) unclean: BTreeSet<(LeaderEpoch, Offset)>,
-    /// Where the batch that is judged begins.
+    /// The start of the batch being checked.
     pub(crate) batch: (LeaderEpoch, Offset),
-    /// ISRs that leaders have asked for: partition, its epoch then, members.
+    /// Proposed ISRs: partition, partition epoch and members.
     pub(crate) isr: BTreeSet<(Place, i32, Vec<i32>)>,
-    /// Brokers that were fenced early: the epoch, and until when they may come back.
+    /// Early-fenced brokers: the epoch and the deadline for returning.
     pub(crate) uncertain: BTreeMap<i32, (i64, Duration)>,
     /// The time.
     pub(crate) now: Duration,
 }
 
-/// How a leader came to lead.
+/// How a leader was elected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Election {
-    /// It leads already, or nobody does.
+    /// The leader is unchanged, or the partition is leaderless.
     None,
     Clean,
     LastKnown,
@@ -41,7 +41,7 @@ impl Asked {
 }
 
 impl Model {
-    /// Holds a change of a partition to the rules, in the cluster as it is after the batch.
+    /// Validates a partition change against the cluster state after the batch.
     pub(crate) fn judge(&self, changed: &Changed, asked: &Asked) -> Result<Election, String> {
         let (place, after) = (changed.place, &changed.after);
         let fail = |what: &str| Err(format!("{place}: {what}: {changed:?}"));
@@ -90,7 +90,7 @@ impl Model {
             _ => return fail("a leader outside of the rules"),
         };
         if election == Election::Clean && before.isr.iter().any(|id| self.is_live(after, *id)) {
-            // Who is in sync comes before who is eligible.
+            // ISR members take precedence over ELR members.
             let has_everything = before.isr.contains(&leader) || wanted(&after.isr);
             if !has_everything {
                 return fail("an eligible replica leads where one in sync could");
@@ -124,7 +124,7 @@ impl Model {
         Ok(election)
     }
 
-    /// Whether a broker that was fenced early may still come back as it was.
+    /// Whether an early-fenced broker may still return with the same epoch.
     fn may_return(&self, id: i32, asked: &Asked) -> bool {
         let broker = self.brokers.get(&id);
         asked.uncertain.get(&id).is_some_and(|(epoch, until)| {
@@ -138,7 +138,7 @@ impl Model {
         config == Some("true")
     }
 
-    /// Whether a partition without a leader is to have one, without a client's help.
+    /// Whether a leaderless partition must get a leader automatically.
     pub(crate) fn can_be_led(&self, place: Place, state: &State) -> bool {
         let is_live = |id: &i32| self.is_live(state, *id);
         let clean = match state.isr.is_empty() {
@@ -157,7 +157,7 @@ impl Model {
             || unclean.into_iter().flatten().any(is_live)
     }
 
-    /// Holds every partition to what must be so after each batch.
+    /// Checks the invariants of all partitions after a batch.
     pub(crate) fn check(&self) -> Result<(), String> {
         for (place, state) in &self.partitions {
             self.check_partition(*place, state)
@@ -195,7 +195,8 @@ impl Model {
         if state.leader != -1 && !state.last_known.is_empty() {
             return Err("a last known leader beside a leader");
         }
-        // Without ELR the last one stays; and so does who is to lead after an unclean cancellation.
+        // The last ISR member stays if ELR is disabled, as does the leader chosen by an unclean
+        // cancellation.
         let may_stay = !self.elr_enabled || state.recovery == 1;
         let is_last = |_: &i32| may_stay && state.isr.len() == 1 && state.leader == -1;
         if !state
@@ -220,8 +221,8 @@ impl Model {
     }
 }
 
-/// Whether a reassignment is cancelled although only replicas that it added are in sync: that is a
-/// client's wish, and loses records.
+/// Whether a client cancelled a reassignment while only adding replicas were in sync, which loses
+/// records.
 fn gives_up(before: &State, after: &State) -> bool {
     let is_added = |id: &i32| before.adding.contains(id);
     after.adding.is_empty()

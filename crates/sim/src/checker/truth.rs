@@ -1,4 +1,4 @@
-//! What is committed, and what must hold of it and of all that is said about it.
+//! Tracks the committed metadata and checks nodes against it.
 
 use std::collections::BTreeMap;
 
@@ -14,16 +14,16 @@ use crate::records::records_of;
 /// The checkers' own copy of the cluster.
 #[derive(Debug, Default)]
 pub(crate) struct Truth {
-    /// The end of what it has.
+    /// The end offset of the applied records.
     pub(crate) end: Offset,
     pub(crate) model: Model,
     pub(crate) asked: Asked,
     pub(crate) data: Data,
-    /// What klamm makes of the same records.
+    /// The production loader, fed the same records.
     loader: Loader,
     /// The records of the transaction that is open.
     open: Option<Vec<Record>>,
-    /// Who took the lead of a partition in which epoch.
+    /// The leader of each partition in each epoch.
     leaders: BTreeMap<(Place, LeaderEpoch), BrokerId>,
     batches: u64,
     pub(crate) elections: u64,
@@ -35,7 +35,7 @@ impl Truth {
         self.loader.image()
     }
 
-    /// Takes over a batch that is committed.
+    /// Applies a committed batch.
     pub(crate) fn committed(&mut self, batch: &RecordBatch) -> Result<(), String> {
         let base = batch.header().base_offset;
         let mut effective = Vec::new();
@@ -62,7 +62,7 @@ impl Truth {
             return Ok(());
         }
         for changed in &changes {
-            // A topic may be gone already with the next record.
+            // The next record may delete the topic.
             if self.model.partitions.contains_key(&changed.place) {
                 self.elected(changed)?;
             }
@@ -87,7 +87,7 @@ impl Truth {
         Ok(())
     }
 
-    /// A broker leads a partition: it begins to, or acknowledges something.
+    /// Checks a broker that becomes leader or acknowledges a write.
     pub(crate) fn leads(
         &mut self,
         place: Place,
@@ -103,7 +103,7 @@ impl Truth {
         }
     }
 
-    /// Holds a node's image to the committed one, where the two are of one offset.
+    /// Compares a node's image with the committed one, if their offsets match.
     pub(crate) fn holds(&self, node: BrokerId, image: &Image, at: Offset) -> Result<(), String> {
         match at != self.end || image == self.loader.image() {
             true => Ok(()),
@@ -113,7 +113,7 @@ impl Truth {
         }
     }
 
-    /// What is checked once a run is over.
+    /// Runs the final checks.
     pub(crate) fn over(&self) -> Result<(), String> {
         let image = self.loader.image();
         same(&self.model, image)?;
@@ -130,7 +130,7 @@ impl Truth {
     }
 }
 
-/// The image is what the records say.
+/// Checks that the image matches the model.
 fn same(model: &Model, image: &Image) -> Result<(), String> {
     let topics = image.topics();
     let partitions: usize = topics.iter().map(|topic| topic.partition_count()).sum();
@@ -174,7 +174,7 @@ fn ids(brokers: &[BrokerId]) -> Vec<i32> {
     brokers.iter().map(|broker| broker.0).collect()
 }
 
-/// What the indexes say is what a scan of all partitions finds.
+/// Checks that the indexes match a scan of all partitions.
 fn indexes(image: &Image) -> Result<(), String> {
     let topics = image.topics();
     let scan = |is_in: &dyn Fn(&klamm_metadata::Partition) -> bool| -> Vec<Place> {

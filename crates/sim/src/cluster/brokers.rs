@@ -1,4 +1,4 @@
-//! Brokers on the observers: how they come, stay in touch with the controller, and go.
+//! Broker lifecycle on observer nodes: startup, heartbeats and shutdown.
 
 mod data;
 mod faults;
@@ -16,7 +16,7 @@ use super::events::{Alarm, Event};
 use crate::broker::{Broker, RequestKind, Run};
 use crate::records::replay;
 
-/// How often a broker looks at its clock.
+/// The interval between broker ticks.
 const TICK: Duration = Duration::from_millis(80);
 
 impl Cluster {
@@ -33,7 +33,7 @@ impl Cluster {
         };
         let clean = broker.clean_stop.take();
         if clean.is_none() && !broker.failed.is_empty() {
-            // Somebody has put in a new disk.
+            // Simulate a disk replacement.
             broker.dirs.retain(|dir| !broker.failed.contains(dir));
             broker.dirs.push(new_dir);
             let dirs = &broker.dirs;
@@ -57,7 +57,7 @@ impl Cluster {
         );
     }
 
-    /// A broker has handed over everything, and stops.
+    /// Stops a broker after controlled shutdown.
     fn broker_stops(&mut self, id: BrokerId) {
         self.log(Some(id), "stops");
         self.report.stops += 1;
@@ -75,7 +75,7 @@ impl Cluster {
         self.stop(id);
     }
 
-    /// What a broker does in time.
+    /// Runs a broker's periodic tasks.
     pub(super) fn broker_tick(&mut self, id: BrokerId, generation: u64) {
         if self.nodes[&id].generation != generation || !self.is_up(id) {
             return;
@@ -111,7 +111,7 @@ impl Cluster {
         }
     }
 
-    /// More of the metadata is committed, as far as a broker knows.
+    /// Applies newly committed metadata on a broker.
     pub(super) fn broker_follows(&mut self, id: BrokerId, offset: Offset) -> Result<(), String> {
         let disk = &self.nodes[&id].disk;
         let Some(broker) = self.brokers.get_mut(&id) else {
@@ -135,7 +135,7 @@ impl Broker {
         }
     }
 
-    /// Its process is gone.
+    /// Discards the in-memory state when the process exits.
     fn end(&mut self) {
         self.run = Run::default();
         for hosted in self.replicas.values_mut() {
@@ -143,7 +143,7 @@ impl Broker {
         }
     }
 
-    /// Writes high watermarks down.
+    /// Checkpoints the high watermarks.
     fn checkpoint(&mut self) {
         for hosted in self.replicas.values_mut() {
             if let Some(running) = &hosted.running {

@@ -1,4 +1,4 @@
-//! A client that changes the cluster.
+//! The simulated admin client.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +31,7 @@ const MAX_PARTITIONS: i32 = 6;
 /// The client.
 #[derive(Debug, Default)]
 pub(super) struct Client {
-    /// Whom it takes for the controller.
+    /// The last known active controller.
     controller: Option<BrokerId>,
     open: BTreeMap<u64, BrokerId>,
     /// The topics that it has asked to delete.
@@ -39,7 +39,7 @@ pub(super) struct Client {
 }
 
 impl Cluster {
-    /// The client asks for something.
+    /// Sends a random admin request.
     pub(super) fn client_asks(&mut self) {
         if self.healed {
             return;
@@ -60,7 +60,7 @@ impl Cluster {
         self.client.open.insert(ticket, to);
     }
 
-    /// A controller has answered the client, or nobody has.
+    /// Handles an admin response or timeout.
     pub(super) fn client_told(&mut self, ticket: u64, reply: Option<Response>) {
         if let Some(asked) = self.client.open.remove(&ticket) {
             self.client.controller = match reply {
@@ -185,7 +185,7 @@ impl Cluster {
         .into()
     }
 
-    /// Sets, or takes back, a config of a topic or of the cluster.
+    /// Sets or deletes a topic or cluster config.
     fn configure(&mut self, name: &str) -> Request {
         let (key, value) = match self.rng.u8(..4) {
             0 => ("unclean.leader.election.enable", "true"),
@@ -230,7 +230,7 @@ impl Cluster {
         .into()
     }
 
-    /// Every partition goes back to its preferred leader.
+    /// Requests a preferred leader election for all partitions.
     pub(super) fn elect_preferred(&mut self) {
         let request = ElectLeadersRequest {
             election_type: 0,

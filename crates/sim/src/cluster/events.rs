@@ -49,7 +49,7 @@ pub(super) enum Alarm {
     Broker { node: BrokerId, generation: u64 },
 }
 
-/// Events in the order of their times; those of one time in the order they were put in.
+/// Events ordered by time, then by insertion.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     events: BTreeMap<(Duration, u64), Event>,

@@ -1,4 +1,4 @@
-//! What goes between clients, brokers and controllers besides KRaft.
+//! Non-Raft messages between clients, brokers and controllers.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use super::Cluster;
 use super::events::Event;
 use crate::requests::{Party, Request, Response};
 
-/// How long a request waits for its answer.
+/// The request timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(1_000);
 
 /// A message.
@@ -24,7 +24,7 @@ pub(super) enum Mail {
         ticket: u64,
         ask: Request,
     },
-    /// An answer of a controller; none where the connection is gone.
+    /// A controller response, or `None` if the connection closed.
     Response {
         to: Party,
         ticket: u64,
@@ -36,7 +36,7 @@ pub(super) enum Mail {
         broker: BrokerId,
         connection: u64,
     },
-    /// A follower wants records.
+    /// A follower's fetch request.
     Fetch {
         to: BrokerId,
         from: BrokerId,
@@ -44,21 +44,21 @@ pub(super) enum Mail {
         broker_epoch: i64,
         partitions: Vec<(Place, Fetch)>,
     },
-    /// A leader has records, or knows where the logs part.
+    /// A fetch response with records or a diverging epoch.
     Fetched {
         to: BrokerId,
         generation: u64,
         from: BrokerId,
         partitions: Vec<Answered>,
     },
-    /// A producer has a batch.
+    /// A produce request.
     Produce {
         to: BrokerId,
         place: Place,
         batch: RecordBatch,
         acks: Acks,
     },
-    /// What has become of a producer's batch, with the epoch of the leader.
+    /// A produce response, with the leader epoch.
     Produced {
         place: Place,
         header: BatchHeader,
@@ -73,7 +73,7 @@ pub(super) enum Mail {
     },
 }
 
-/// What a leader answers to a follower that asked for a partition.
+/// One partition of a fetch response.
 #[derive(Clone, Debug)]
 pub(super) struct Answered {
     pub(super) place: Place,
@@ -81,7 +81,7 @@ pub(super) struct Answered {
     pub(super) answer: FetchAnswer,
 }
 
-/// The place of clients in the network.
+/// The node ID that represents clients in the network.
 const CLIENT: BrokerId = BrokerId(1_000);
 
 impl Party {
@@ -94,7 +94,7 @@ impl Party {
 }
 
 impl Cluster {
-    /// Asks a controller.
+    /// Sends a request to a controller.
     pub(super) fn ask(&mut self, from: Party, to: BrokerId, ask: Request) -> u64 {
         self.tickets += 1;
         let ticket = self.tickets;
@@ -208,23 +208,23 @@ impl Cluster {
         }
     }
 
-    /// Sends something of a client to a broker.
+    /// Sends a message from a client to a broker.
     pub(super) fn post_as_client(&mut self, to: BrokerId, mail: Mail) {
         self.post(CLIENT, to, mail);
     }
 
-    /// Sends something of a broker to a client.
+    /// Sends a message from a broker to a client.
     pub(super) fn post_to_client(&mut self, from: BrokerId, mail: Mail) {
         self.post(from, CLIENT, mail);
     }
 
-    /// Sends an answer to whoever asked.
+    /// Sends a response to the requester.
     pub(super) fn reply_to(&mut self, from: BrokerId, to: Party, ticket: u64, reply: Response) {
         let reply = Some(reply);
         self.post(from, to.node(), Mail::Response { to, ticket, reply });
     }
 
-    /// The controllers learn that the connections of a broker are gone, as far as they can.
+    /// Notifies reachable controllers that a broker's connections have closed.
     pub(super) fn close_connections(&mut self, broker: BrokerId) {
         let connection = match self.brokers.get_mut(&broker) {
             Some(state) => state.connection,

@@ -11,10 +11,10 @@ use super::{Cluster, LISTENER};
 use crate::checker::Checker;
 use crate::wire::{Frame, decode_request, decode_response, encode_request, encode_response};
 
-/// Who can reach whom.
+/// Connectivity between nodes.
 #[derive(Debug, Default)]
 pub(super) struct Network {
-    /// The part of the network that each node is in; all are in one if there is none.
+    /// Each node's side of the network partition; empty if fully connected.
     parts: BTreeMap<BrokerId, u8>,
 }
 
@@ -34,7 +34,7 @@ pub(super) enum Delivery {
 }
 
 impl Network {
-    /// Parts the network anew: in two, or one node from the others, or not at all.
+    /// Splits the network in two, isolates one node, or heals the network.
     pub(super) fn part(&mut self, nodes: &[BrokerId], rng: &mut Rng) {
         self.parts.clear();
         match rng.u8(..4) {
@@ -61,7 +61,7 @@ impl Cluster {
         self.network.connects(a, b)
     }
 
-    /// All connections of a node are reset: what it has asked is not answered any more.
+    /// Resets a node's connections, failing its in-flight requests.
     pub(super) fn raft_connections_lost(&mut self, id: BrokerId) {
         let generation = self.nodes[&id].generation;
         for request in std::mem::take(&mut self.node(id).sent) {
@@ -71,7 +71,7 @@ impl Cluster {
         }
     }
 
-    /// Sends a machine's request on its way.
+    /// Sends a Raft request.
     pub(super) fn send(&mut self, from: BrokerId, send: &Send) {
         let host = &send.to.endpoint.host;
         let to = host.strip_prefix("node-").and_then(|id| id.parse().ok());
@@ -105,7 +105,7 @@ impl Cluster {
         }
     }
 
-    /// Sends an answer back to who asked.
+    /// Sends a Raft response.
     pub(super) fn reply(&mut self, from: BrokerId, answer: Answer) -> Result<(), String> {
         let Some(asked) = self.node(from).open.remove(&answer.id) else {
             return Err(format!("{from} answers {:?} twice", answer.id));
@@ -138,7 +138,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Puts a message into the network, which may lose it, double it, or take long.
+    /// Transmits a message, which may be dropped, duplicated or delayed.
     pub(super) fn transmit(&mut self, from: BrokerId, to: BrokerId, message: Event) {
         self.report.messages += 1;
         let copies = match &self.plan {
@@ -158,7 +158,7 @@ impl Cluster {
         }
     }
 
-    /// A message arrives, if it does.
+    /// Delivers a message if possible.
     pub(super) fn deliver(&mut self, delivery: Delivery) {
         match delivery {
             Delivery::Request { to, asked } => {
@@ -200,7 +200,7 @@ impl Cluster {
                 if self.nodes[&to].generation == generation {
                     self.node(to).sent.remove(&request);
                 }
-                // That the two cannot reach each other is seen when the request goes out.
+                // Connectivity is checked when the request is sent.
                 let result = result.map(|frame| decode_response(&frame));
                 self.with_raft(to, generation, |raft, now| {
                     raft.handle_response(request, result, now);

@@ -11,8 +11,8 @@ use super::Cluster;
 use super::events::Event;
 use super::mail::Mail;
 
-/// How many batches a producer sends at most from the first on that was not acknowledged: leaders
-/// know a producer's last five again.
+/// The maximum number of batches sent from the first unacknowledged one. Leaders deduplicate a
+/// producer's last five.
 const IN_FLIGHT: u64 = 4;
 
 /// The producers, one for each partition.
@@ -24,13 +24,13 @@ pub(super) struct Producers {
     records: u64,
 }
 
-/// An idempotent producer. What was not acknowledged it sends again.
+/// An idempotent producer that retries unacknowledged batches.
 #[derive(Debug)]
 struct Producer {
     id: i64,
     next_sequence: i32,
     batches: u64,
-    /// What was not acknowledged, by number.
+    /// Unacknowledged batches, by number.
     sent: VecDeque<(u64, RecordBatch)>,
     /// The latest epoch of a leader that has acknowledged something.
     epoch: LeaderEpoch,
@@ -50,8 +50,8 @@ impl Producer {
         }
     }
 
-    /// The first batch goes alone: a leader that does not know a producer takes any number for the
-    /// first.
+    /// The first batch is sent alone, because a leader accepts any sequence from an unknown
+    /// producer.
     fn may_send_more(&self) -> bool {
         let is_known = self.epoch.0 >= 0;
         let first = self.sent.front();
@@ -60,7 +60,7 @@ impl Producer {
 }
 
 impl Cluster {
-    /// A producer writes to whoever some broker takes for the leader.
+    /// Produces to the leader named by a random broker's metadata.
     pub(super) fn producer_writes(&mut self) {
         if self.healed {
             return;
@@ -72,7 +72,7 @@ impl Cluster {
         };
         let count = self.rng.usize(1..=3);
         if self.rng.u8(..5) == 0 {
-            // Somebody does not care what becomes of it.
+            // A fire-and-forget write.
             let batch = self.batch(BatchOptions::default(), count);
             return self.produce(leader, place, batch, Acks::Leader);
         }
@@ -128,7 +128,7 @@ impl Cluster {
         self.post_as_client(to, mail);
     }
 
-    /// A leader has answered a producer.
+    /// Handles a produce response.
     pub(super) fn produce_told(
         &mut self,
         place: Place,
@@ -145,8 +145,7 @@ impl Cluster {
         }
         let is_it = |batch: &RecordBatch| batch.header().base_sequence == header.base_sequence;
         match result {
-            // After an unclean election a leader that has not heard of it still takes records, which are
-            // lost with it.
+            // After an unclean election, a stale leader still accepts records, which are lost.
             Ok(()) if epoch < producer.epoch => {}
             Ok(()) => {
                 producer.sent.retain(|(_, batch)| !is_it(batch));
@@ -155,7 +154,7 @@ impl Cluster {
             Err(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER) => {
                 let first = producer.sent.front();
                 let is_next = first.is_some_and(|(_, batch)| is_it(batch));
-                // Others wait for the one before them, or were sent to a leader of the past.
+                // Other batches are waiting for their predecessor, or went to a stale leader.
                 if !is_next || epoch < producer.epoch {
                     return;
                 }
@@ -170,7 +169,7 @@ impl Cluster {
         }
     }
 
-    /// A consumer asks whoever some broker takes for the leader for what is committed.
+    /// Reads committed records from the leader named by a random broker's metadata.
     pub(super) fn consumer_reads(&mut self) {
         if self.healed {
             return;
@@ -182,7 +181,7 @@ impl Cluster {
         }
     }
 
-    /// Some partition, with its leader as some broker knows it.
+    /// Picks a partition and its leader from a random broker's metadata.
     fn any_led(&mut self) -> Option<(Place, BrokerId, LeaderEpoch)> {
         let brokers: Vec<BrokerId> = self.brokers.keys().copied().collect();
         let any = brokers[self.rng.usize(..brokers.len())];

@@ -1,4 +1,4 @@
-//! What has to be so once the faults have ended.
+//! Liveness checks that run after fault injection stops.
 
 use std::time::Duration;
 
@@ -11,13 +11,13 @@ use crate::checker::State;
 
 /// How long a healed cluster may take to commit a record on all of its nodes, and to settle.
 const RECOVERY: Duration = Duration::from_secs(60);
-/// How often it is looked at whether a cluster has settled.
+/// The interval between convergence checks.
 const LOOK: Duration = Duration::from_millis(500);
-/// The topic that is made last.
+/// The last topic created.
 const LAST_TOPIC: &str = "last";
 
 impl Cluster {
-    /// Whatever the leader appends from now on has to get to every node.
+    /// Checks that new records replicate to every node.
     pub(super) fn recover_quorum(&mut self) {
         let ends = self.nodes.values().map(|node| node.disk.end().0);
         let target = Offset(ends.max().unwrap_or(0) + 1);
@@ -35,7 +35,8 @@ impl Cluster {
         }
     }
 
-    /// Every broker comes back, every partition gets a leader that can, and all of them go home.
+    /// Waits for all brokers to return and for partitions to elect their preferred leaders where
+    /// possible.
     pub(super) fn recover_cluster(&mut self) {
         let end = self.now + RECOVERY;
         self.wait(end, |cluster| cluster.unsettled());
@@ -55,7 +56,7 @@ impl Cluster {
         }
     }
 
-    /// Runs until there is nothing left to say.
+    /// Runs until the check reports nothing pending.
     fn wait(&mut self, end: Duration, left: impl Fn(&mut Self) -> Option<String>) {
         while self.failed.is_none()
             && let Some(what) = left(self)
@@ -85,7 +86,7 @@ impl Cluster {
         self.elect_preferred();
     }
 
-    /// What is not yet as it has to become.
+    /// Describes why the cluster has not converged yet.
     fn unsettled(&mut self) -> Option<String> {
         let end = self.truth.end;
         let ends = self.nodes.values().map(|node| node.disk.end());
@@ -114,7 +115,7 @@ impl Cluster {
         None
     }
 
-    /// What the replicas in sync have yet to copy from the leader, or to learn of it.
+    /// Describes how in-sync replicas lag behind the leader.
     fn behind(&self, place: Place, state: &State) -> Option<&'static str> {
         let replica = |id: &i32| {
             let broker = self.brokers.get(&BrokerId(*id))?;
@@ -159,7 +160,7 @@ impl Cluster {
         (is_left && can_end).then_some("is still reassigned")
     }
 
-    /// Who is not where it belongs.
+    /// Describes a partition that is not on its preferred leader.
     fn away(&mut self) -> Option<String> {
         if self.truth.image().topics().by_name(LAST_TOPIC).is_none() {
             return Some("the last topic is not there".into());
@@ -175,7 +176,7 @@ impl Cluster {
         away.map(|(place, state)| format!("{place} is not with its preferred leader: {state:?}"))
     }
 
-    /// Holds everything to what was acknowledged.
+    /// Checks the final state against all acknowledgements.
     fn hold(&self) -> Result<(), String> {
         self.truth.over()?;
         self.answers
@@ -206,7 +207,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The checkers take over what a node has found to be committed.
+    /// Passes newly committed batches to the checkers.
     pub(super) fn more_is_committed(&mut self, id: BrokerId) -> Result<(), String> {
         if self.brokers.is_empty() {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Who the nodes of a run are.
+//! Creates the nodes of a run.
 
 use std::collections::BTreeMap;
 

@@ -4,7 +4,7 @@ use fastrand::Rng;
 
 use super::often;
 
-/// What the brokers and clients of a run are like.
+/// The broker and client parameters of a run.
 #[derive(Clone, Debug)]
 pub struct BrokerPlan {
     /// The level of `metadata.version`.
@@ -37,38 +37,38 @@ pub struct BrokerPlan {
     pub stop_every: Option<Duration>,
     /// The average time between failures of a log directory.
     pub directory_every: Option<Duration>,
-    /// How many of a thousand crashes of brokers lose what was not flushed.
+    /// Broker crashes that lose unflushed writes, per thousand.
     pub power: u32,
-    /// What is done wrong on purpose: it shows that the checkers see it.
+    /// An injected bug, which the checkers should catch.
     pub flaw: Option<Flaw>,
 }
 
-/// Something that a node does wrong on purpose.
+/// A deliberately injected bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flaw {
-    /// The controller answers before what it answers is committed.
+    /// The controller responds before its records are committed.
     AnswersEarly,
     /// The controller elects a replica that is not in sync.
     ElectsOutOfSync,
     /// The controller fences a broker, and leaves its partitions as they are.
     ForgetsFence,
-    /// A controller that does not lead any more keeps what it had decided.
+    /// A controller keeps uncommitted state after losing leadership.
     KeepsDecisions,
-    /// The controller takes every stop of a broker for a clean one.
+    /// The controller treats every broker shutdown as clean.
     TrustsEveryStop,
     /// A leader acknowledges records before its followers have them.
     AcknowledgesEarly,
-    /// The controller does not elect leaders where there may be one again.
+    /// The controller leaves partitions leaderless although a candidate is available.
     LeavesLeaderless,
-    /// A broker takes itself for the leader in another's epoch.
+    /// A broker acts as leader in another broker's epoch.
     LeadsUninvited,
-    /// A leader does not tell followers where their logs part from its own.
+    /// A leader does not report log divergence to followers.
     HidesDivergence,
-    /// A leader tells a follower that their logs part where both begin.
+    /// A leader reports divergence at the start of the log.
     SaysAllDiverges,
-    /// A leader tells clients where the committed records end before it knows, or in another epoch.
+    /// A leader returns its high watermark before it is established, or in the wrong epoch.
     TellsOffsetsEarly,
-    /// A broker that starts does not know what producers have written.
+    /// A restarted broker loses its producer state.
     ForgetsProducers,
     /// A follower does not fetch some partitions.
     StopsFetching,
@@ -79,7 +79,7 @@ impl BrokerPlan {
         let millis = |value| Duration::from_millis(value);
         let elr = rng.u8(..4) > 0;
         Self {
-            // 3.9, where eligible leader replicas are not yet, or the latest.
+            // The latest version, or 3.9, which predates ELR.
             metadata_level: if elr || rng.bool() { 33 } else { 21 },
             elr,
             min_isr: rng.usize(1..=2),

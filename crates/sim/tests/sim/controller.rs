@@ -27,7 +27,7 @@ fn controller_seeds_750_to_999_hold() {
 }
 
 #[test]
-fn a_controller_seed_repeats_its_run() {
+fn controller_runs_are_deterministic() {
     for seed in [2, 71, 82] {
         let first = run(Plan::controller(seed)).unwrap();
         let second = run(Plan::controller(seed)).unwrap();
@@ -35,9 +35,9 @@ fn a_controller_seed_repeats_its_run() {
     }
 }
 
-/// The faults do happen, and the work is done in spite of them.
+/// Faults occur, and the workload still makes progress.
 #[test]
-fn the_seeds_are_hard_on_brokers() {
+fn seeds_exercise_broker_faults() {
     let mut total = Report::default();
     for seed in 0..60 {
         total.add(run(Plan::controller(seed)).unwrap());

@@ -1,4 +1,4 @@
-//! What holds in every run. `KLAMM_FULL=1` runs ten times as many seeds.
+//! Simulation invariant tests. `KLAMM_FULL=1` runs ten times as many seeds.
 
 mod controller;
 
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use klamm_sim::{Plan, run};
 
-/// Runs a share of the seeds; each test has its own, so that they run side by side.
+/// Runs one shard of the seeds, so that tests run in parallel.
 fn hold(plan: fn(u64) -> Plan, share: Range<u64>) {
     let factor = if std::env::var_os("KLAMM_FULL").is_some() {
         10
@@ -43,7 +43,7 @@ fn seeds_750_to_999_hold() {
 
 /// A run is a function of its plan.
 #[test]
-fn a_seed_repeats_its_run() {
+fn quorum_runs_are_deterministic() {
     for seed in [3, 14, 159] {
         let first = run(Plan::new(seed)).unwrap();
         let second = run(Plan::new(seed)).unwrap();
@@ -53,11 +53,11 @@ fn a_seed_repeats_its_run() {
 
 /// Without faults, one election is enough.
 #[test]
-fn a_calm_quorum_keeps_its_first_leader() {
+fn quorum_without_faults_keeps_its_first_leader() {
     for voters in 1..=5 {
         for seed in 0..5 {
             let report = run(Plan::calm(seed, voters, 2)).unwrap();
-            // Two may begin an election at one time; then there is another.
+            // A split vote may require another election.
             assert!(
                 report.elections <= 2,
                 "{voters} voters, seed {seed}: {report:?}"
@@ -67,9 +67,9 @@ fn a_calm_quorum_keeps_its_first_leader() {
     }
 }
 
-/// The faults do happen: a simulation that never cuts a log or elects anew shows little.
+/// The seeds must cause truncations and new elections to be useful.
 #[test]
-fn the_seeds_are_hard_on_the_cluster() {
+fn seeds_exercise_quorum_faults() {
     let reports: Vec<_> = (0..40).map(|seed| run(Plan::new(seed)).unwrap()).collect();
     assert!(reports.iter().map(|report| report.elections).sum::<u64>() > 80);
     assert!(reports.iter().map(|report| report.crashes).sum::<u64>() > 80);
@@ -77,9 +77,9 @@ fn the_seeds_are_hard_on_the_cluster() {
     assert!(reports.iter().map(|report| report.installs).sum::<u64>() > 5);
 }
 
-/// A disk that lies about being durable is found out: the checkers do not take the machine's word.
+/// The checkers verify durability independently of the state machine.
 #[test]
-fn a_disk_that_forgets_is_found_out() {
+fn loss_of_flushed_writes_is_detected() {
     let found = (0..100).any(|seed| {
         let plan = Plan {
             forgetful: true,

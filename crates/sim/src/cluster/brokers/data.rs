@@ -1,4 +1,4 @@
-//! Records: from leaders to followers and to consumers.
+//! Follower and consumer fetches.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::plan::Flaw;
 
 /// How many batches of a partition a follower gets at a time.
 const MAX_BATCHES: usize = 8;
-/// How long a follower waits for a leader's answer.
+/// The timeout of a follower fetch.
 const FETCH_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Cluster {
@@ -101,7 +101,7 @@ impl Cluster {
         self.post(id, from, mail);
     }
 
-    /// A leader has answered a fetch.
+    /// Handles a fetch response.
     pub(in crate::cluster) fn fetch_told(
         &mut self,
         id: BrokerId,
@@ -138,11 +138,11 @@ impl Cluster {
                 written.transpose().map_err(refuses)?;
                 self.sometimes_flush(id, place);
             }
-            // All logs begin at 0, so who has other records than the leader is told where they part.
+            // All logs start at 0, so a diverging follower always gets a diverging epoch.
             Fetched::AskOffsets => {
                 return Err(format!("{place}: {id} is out of range with {asked:?}"));
             }
-            // It is fetched again with the next round, as far as there is something to fetch.
+            // The next round retries the fetch if needed.
             Fetched::Stale
             | Fetched::NoRecords
             | Fetched::Cut { .. }
@@ -152,8 +152,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// A consumer asks a broker, which it takes for the leader of an epoch, where the records end,
-    /// and for those after what it has read.
+    /// Handles a consumer's requests for the end offset and for records after its position.
     pub(in crate::cluster) fn read_asked(
         &mut self,
         id: BrokerId,

@@ -1,4 +1,4 @@
-//! What befalls brokers.
+//! Broker fault injection.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::cluster::Cluster;
 use crate::cluster::events::Event;
 
 impl Cluster {
-    /// A broker's process is gone, with or without the power of its machine.
+    /// Crashes a broker, with or without power loss.
     pub(in crate::cluster) fn broker_crashes(&mut self, id: BrokerId) {
         if !self.brokers.contains_key(&id) {
             return;
@@ -36,8 +36,8 @@ impl Cluster {
         }
     }
 
-    /// A replica has lost records. Without eligible leader replicas the last one in sync is elected
-    /// whatever it has lost, and this one may become that although its leader has only asked for it.
+    /// Records data loss on a replica. Without ELR, the last ISR member is elected regardless of
+    /// loss, and a pending ISR proposal may make this replica that member.
     fn replica_lost(&mut self, place: Place) {
         self.report.lost += 1;
         if !self.truth.model.elr_enabled {
@@ -61,7 +61,7 @@ impl Cluster {
         self.raft_connections_lost(id);
     }
 
-    /// A broker is asked to stop.
+    /// Starts a controlled shutdown.
     pub(in crate::cluster) fn stop_one(&mut self) {
         let every = self.plan.brokers.as_ref().and_then(|plan| plan.stop_every);
         self.again(every, Event::Stop);

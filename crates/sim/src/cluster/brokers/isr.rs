@@ -1,4 +1,4 @@
-//! ISRs that leaders propose, on their way to the controller.
+//! Sends leaders' ISR proposals to the controller.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ impl Cluster {
         self.ask_for_isrs(id);
     }
 
-    /// Asks for every ISR that is proposed, unless such a request is under way.
+    /// Sends all ISR proposals, unless an AlterPartition request is in flight.
     pub(super) fn ask_for_isrs(&mut self, id: BrokerId) {
         let Some(broker) = self.brokers.get_mut(&id) else {
             return;
@@ -66,7 +66,7 @@ impl Cluster {
         self.go_on(id, RequestKind::AlterPartition, request.into());
     }
 
-    /// The controller has decided on ISRs, or did not answer.
+    /// Handles an AlterPartition response or timeout.
     pub(super) fn isr_answered(
         &mut self,
         id: BrokerId,

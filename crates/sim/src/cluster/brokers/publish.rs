@@ -1,4 +1,4 @@
-//! What a broker makes of the metadata.
+//! Applies metadata changes to a broker's replicas.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::broker::{Broker, Hosted, Running};
 use crate::cluster::Cluster;
 use crate::plan::Flaw;
 
-/// A partition of which the metadata tells a broker something new.
+/// A partition whose metadata has changed.
 struct News {
     place: Place,
     partition: Partition,
@@ -20,7 +20,7 @@ struct News {
 }
 
 impl Cluster {
-    /// A broker acts on the metadata, once it knows what it may not know less of.
+    /// Applies the metadata once the broker has caught up.
     pub(super) fn publish(&mut self, id: BrokerId) {
         if !self.brokers[&id].is_ready() {
             return;
@@ -58,7 +58,7 @@ impl Cluster {
             broker.replicas.retain(|place, _| here.contains(place));
         }
         for news in news {
-            // It may crash over one of them.
+            // The broker may crash while applying an update.
             if self.is_up(id) {
                 self.publish_partition(id, news);
             }
@@ -93,8 +93,8 @@ impl Cluster {
         }
     }
 
-    /// Sees to it that a replica runs, if its directory is there, and says whether it was told of this
-    /// state before.
+    /// Opens a replica if its directory is online, and returns whether this state was already
+    /// applied.
     fn open(
         &mut self,
         id: BrokerId,
@@ -135,7 +135,7 @@ impl Cluster {
         Some(false)
     }
 
-    /// Has a broker lead uninvited, on purpose.
+    /// Injects the fault in which a broker acts as leader without being elected.
     fn with_flaw_of_broker(&mut self, id: BrokerId, partition: Partition) -> Partition {
         let is_told = self.broker_plan().flaw == Some(Flaw::LeadsUninvited);
         if !is_told || self.rng.u8(..8) > 0 {

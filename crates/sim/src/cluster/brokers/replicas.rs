@@ -1,4 +1,4 @@
-//! The machine of a replica: what goes in, and what it wants done.
+//! Drives the replica state machines.
 
 use std::time::Duration;
 
@@ -14,12 +14,12 @@ use crate::cluster::mail::Mail;
 use crate::disk::Entry;
 use crate::plan::Flaw;
 
-/// How long a request to produce waits for acks=all.
+/// The timeout of an acks=all produce request.
 const PRODUCE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 impl Cluster {
-    /// Gives a replica an input, if it runs, and carries out what it wants done. Nothing comes back
-    /// where the broker did not live through that.
+    /// Passes an input to a running replica and executes its outputs. Returns `None` if the broker
+    /// crashes meanwhile.
     pub(super) fn with_replica<T>(
         &mut self,
         id: BrokerId,
@@ -59,7 +59,7 @@ impl Cluster {
         }
     }
 
-    /// A replica wants something done, and the log's part of it is done.
+    /// Handles a replica output after it has been applied to the log.
     fn wants(&mut self, id: BrokerId, place: Place, output: Output) -> Result<(), String> {
         if self.trace.is_some() {
             self.log(Some(id), &format!("{place}: {output:?}"));
@@ -102,8 +102,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// A client's batch has arrived at a broker, which takes it if it leads and enough replicas are
-    /// in sync.
+    /// Handles a produce request, which needs a leader and enough in-sync replicas.
     pub(in crate::cluster) fn produced(
         &mut self,
         id: BrokerId,
@@ -150,7 +149,7 @@ impl Cluster {
         }
     }
 
-    /// Requests to produce that have waited for too long are given up.
+    /// Expires delayed produce requests.
     pub(super) fn stop_waiting(&mut self, id: BrokerId) {
         let now = self.now;
         let Some(broker) = self.brokers.get_mut(&id) else {
@@ -194,7 +193,7 @@ impl Cluster {
         };
         let replica = &running.replica;
         let (epoch, isr) = (replica.leader_epoch(), replica.isr());
-        // What was sent again is acknowledged as the batch that is there.
+        // A retry is acknowledged as the original batch.
         let batch = log.batch_before(end);
         let Some(batch) = batch.filter(|batch| batch.header().crc == sent.header().crc) else {
             return Err(format!(
@@ -202,7 +201,7 @@ impl Cluster {
             ));
         };
         let (base, entry) = (batch.header().base_offset, Entry::of(batch));
-        // Who has no replica any more, as where the topic was deleted, had it.
+        // A removed replica, for example of a deleted topic, still counts as a copy.
         let has = |(member, broker): &(&BrokerId, &Broker)| match broker.replicas.get(&place) {
             Some(hosted) => hosted.log.batch_before(end).map(Entry::of) == Some(entry),
             None => isr.contains(member),
@@ -227,7 +226,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Answers a client that it has a batch, or what is wrong with it.
+    /// Sends a produce response.
     fn produce_answered(
         &mut self,
         id: BrokerId,
@@ -242,7 +241,7 @@ impl Cluster {
         };
         let header = *sent.header();
         if result == Err(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER) {
-            // What came before may be acknowledged while such an answer is under way.
+            // Earlier batches may be acknowledged while this response is in flight.
             return self.produce_told(place, &header, epoch, result);
         }
         self.post_to_client(

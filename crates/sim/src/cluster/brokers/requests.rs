@@ -1,4 +1,4 @@
-//! What a broker asks a controller, and what it makes of the answers.
+//! Broker-to-controller requests and response handling.
 
 use klamm_metadata::MetadataVersion;
 use klamm_protocol::messages::assign_replicas_to_dirs::{
@@ -13,11 +13,11 @@ use crate::cluster::Cluster;
 use crate::controller::CLUSTER_ID;
 use crate::requests::{Party, Request, Response};
 
-/// How often a broker is told that it is not registered before somebody starts it anew.
+/// The number of stale-registration errors after which a broker is restarted.
 const MAX_DISOWNED: u32 = 5;
 
 impl Cluster {
-    /// Sends something to whoever the broker takes for the controller.
+    /// Sends a request to the broker's last known controller.
     pub(super) fn go_on(&mut self, id: BrokerId, kind: RequestKind, ask: Request) {
         let node = &self.nodes[&id];
         let leader = node.raft.as_ref().and_then(|raft| raft.leader());
@@ -69,7 +69,7 @@ impl Cluster {
         self.go_on(id, RequestKind::Heartbeat, request.into());
     }
 
-    /// Tells the controller in which directories replicas are.
+    /// Reports replica directory assignments to the controller.
     pub(super) fn assign_dirs(&mut self, id: BrokerId) {
         let broker = &self.brokers[&id];
         if broker.has_in_flight(RequestKind::AssignDirs) {
@@ -106,7 +106,7 @@ impl Cluster {
         self.go_on(id, RequestKind::AssignDirs, request.into());
     }
 
-    /// The controller has answered, or its answer is not waited for any more.
+    /// Handles a controller response or timeout.
     pub(in crate::cluster) fn broker_told(
         &mut self,
         id: BrokerId,
