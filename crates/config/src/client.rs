@@ -29,7 +29,7 @@ static CLIENT_KEYS: KeyTable = KeyTable {
             name: "bootstrap.servers",
             kind: Kind::List,
             default: None,
-            doc: "Brokers to ask first for the members of the cluster, as host:port,host:port.",
+            doc: "Brokers used to discover the cluster, as host:port,host:port.",
         },
         Key {
             name: "bootstrap.controllers",
@@ -41,17 +41,17 @@ static CLIENT_KEYS: KeyTable = KeyTable {
             name: "client.id",
             kind: Kind::String,
             default: Some(""),
-            doc: "The name that requests carry, for the servers' logs, metrics and quotas.",
+            doc: "The client ID sent in requests, for server logs, metrics and quotas.",
         },
         millis(
             "request.timeout.ms",
             "30000",
-            "How long one request may take, before it is given up and perhaps sent again.",
+            "The timeout of a single request, after which it may be retried.",
         ),
         millis(
             "default.api.timeout.ms",
             "60000",
-            "How long a call may take with all its requests and retries, where it has no timeout of its own.",
+            "The default timeout of a call, including all its requests and retries.",
         ),
         Key {
             name: "retries",
@@ -60,32 +60,32 @@ static CLIENT_KEYS: KeyTable = KeyTable {
                 max: i32::MAX,
             },
             default: Some("2147483647"),
-            doc: "How often a request that failed for a passing reason is sent again, within the call's timeout.",
+            doc: "The maximum number of retries after transient errors, within the call's timeout.",
         },
         millis(
             "retry.backoff.ms",
             "100",
-            "The pause before the first retry; it doubles with each, up to retry.backoff.max.ms.",
+            "The initial retry backoff; doubles up to retry.backoff.max.ms.",
         ),
         millis(
             "retry.backoff.max.ms",
             "1000",
-            "The longest pause before a retry.",
+            "The maximum retry backoff.",
         ),
         millis(
             "reconnect.backoff.ms",
             "50",
-            "The pause before the first reconnect; it doubles with each, up to reconnect.backoff.max.ms.",
+            "The initial reconnect backoff; doubles up to reconnect.backoff.max.ms.",
         ),
         millis(
             "reconnect.backoff.max.ms",
             "1000",
-            "The longest pause before a reconnect.",
+            "The maximum reconnect backoff.",
         ),
         millis(
             "socket.connection.setup.timeout.ms",
             "10000",
-            "How long each address of a host is tried.",
+            "The connection timeout for each address of a host.",
         ),
         Key {
             name: "security.protocol",
@@ -128,36 +128,34 @@ pub enum SecurityProtocol {
     Plaintext,
 }
 
-/// What a client's properties file says, parsed, defaults included.
+/// Parsed client properties, including defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientSettings {
-    /// Brokers to begin with, each meant to be `host:port`; may be empty.
+    /// Bootstrap brokers as unvalidated `host:port` strings; may be empty.
     pub bootstrap_servers: Vec<String>,
-    /// Controllers to begin with, each meant to be `host:port`; may be empty.
+    /// Bootstrap controllers as unvalidated `host:port` strings; may be empty.
     pub bootstrap_controllers: Vec<String>,
-    /// The name that requests carry; `None` where the file names none.
+    /// `client.id`, if set.
     pub client_id: Option<String>,
     /// How long one request may take.
     pub request_timeout: Duration,
-    /// How long a call may take where the file or the defaults say so; see
-    /// [`ClientSettings::api_timeout_is_given`].
+    /// The default timeout of a call; see [`ClientSettings::api_timeout_is_given`].
     pub default_api_timeout: Duration,
-    /// Whether the file sets `default.api.timeout.ms`; a tool with a default of its own leaves it
-    /// to the file.
+    /// Whether the file sets `default.api.timeout.ms`, which overrides a tool's own default.
     pub api_timeout_is_given: bool,
     /// Whether the file sets `request.timeout.ms`.
     pub request_timeout_is_given: bool,
-    /// How often a request is sent again.
+    /// The maximum number of retries.
     pub retries: u32,
-    /// The pause before the first retry.
+    /// The initial retry backoff.
     pub retry_backoff: Duration,
-    /// The longest pause before a retry.
+    /// The maximum retry backoff.
     pub retry_backoff_max: Duration,
-    /// The pause before the first reconnect.
+    /// The initial reconnect backoff.
     pub reconnect_backoff: Duration,
-    /// The longest pause before a reconnect.
+    /// The maximum reconnect backoff.
     pub reconnect_backoff_max: Duration,
-    /// How long each address of a host is tried.
+    /// The connection timeout for each address of a host.
     pub connection_setup_timeout: Duration,
     /// How connections are secured.
     pub security_protocol: SecurityProtocol,
@@ -213,20 +211,19 @@ fn is_security_key(key: &str) -> bool {
     key.starts_with("ssl.") || key.starts_with("sasl.")
 }
 
-/// What the key table reads: keys of SSL and SASL are warned about apart.
+/// The properties for the key table. SSL and SASL keys are handled separately.
 fn without_security_keys(properties: &Properties) -> Properties {
     properties.filtered(|entry| !is_security_key(&entry.key))
 }
 
-/// The rules that one value alone cannot break.
+/// Validates constraints that involve several keys.
 fn check(reading: &mut Reading<'_>) {
     let values = reading.values();
     let is_less = |key, than| {
         let both = values.is_given(key) && values.is_given(than);
         both && values.duration(key) < values.duration(than)
     };
-    // A default is not what the file says: the tool that reads it may have another, and lowers its
-    // own.
+    // Ignore defaults: the calling tool may have its own, and lowers them as needed.
     let less: Vec<_> = [
         ("default.api.timeout.ms", "request.timeout.ms"),
         ("retry.backoff.max.ms", "retry.backoff.ms"),

@@ -136,7 +136,7 @@ impl ServerAddress {
                 ));
             }
         }
-        // `parse` would take a sign.
+        // `parse` would accept a sign.
         let digits = port.bytes().all(|byte| byte.is_ascii_digit());
         match port.parse() {
             Ok(port) if digits && port > 0 => Ok(Self::new(host, port)),

@@ -28,7 +28,7 @@ pub trait Connector: Send + Sync + 'static {
     /// Opens a stream to a server.
     #[expect(
         clippy::type_complexity,
-        reason = "a name for it would hide what it is"
+        reason = "a type alias would obscure the signature"
     )]
     fn connect<'a>(
         &'a self,

@@ -11,13 +11,13 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 /// `socket.request.max.bytes`, 100 MiB.
 pub const DEFAULT_MAX_FRAME_BYTES: usize = 100 * 1024 * 1024;
 
-/// The least room for a read, so that small frames come several at a time.
+/// The minimum read buffer space, so that one read can return several small frames.
 const READ_BYTES: usize = 8 * 1024;
 
 /// The most buffers in one vectored write; Linux takes no more than 1,024.
 const MAX_SLICES: usize = 64;
 
-/// Why bytes are not frames.
+/// A framing error.
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum FrameError {
@@ -28,29 +28,29 @@ pub enum FrameError {
         length: i32,
         /// The limit, in bytes.
         limit: usize,
-        /// What the length reads as in another protocol.
+        /// The protocol that the length bytes appear to belong to.
         looks_like: Option<OtherProtocol>,
     },
     /// The stream ended within a frame.
     #[error("the server closed the connection in the middle of a response; check the server's log")]
     Truncated,
-    /// The stream broke.
+    /// An I/O error.
     #[error("connection error ({0})")]
     Io(Arc<io::Error>),
 }
 
 impl FrameError {
-    /// Whether a new connection may do better.
+    /// Whether a retry on a new connection may succeed.
     pub fn is_retriable(&self) -> bool {
         !matches!(self, Self::Length { .. })
     }
 }
 
-/// A protocol that is not Kafka's, known by its first four bytes.
+/// A non-Kafka protocol, recognized by its first four bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OtherProtocol {
-    /// `HTTP`: a web server's answer.
+    /// `HTTP`: a web server's response.
     Http,
     /// A TLS alert or handshake record: the listener expects TLS.
     Tls,
@@ -97,8 +97,8 @@ fn length_text(length: i32, limit: usize, looks_like: Option<OtherProtocol>) -> 
     }
 }
 
-/// Reads frames off a stream. A frame is read into one buffer that grows as its bytes come, so that
-/// a length alone claims no memory.
+/// Reads frames from a stream. The buffer grows as bytes arrive, so a length prefix alone cannot
+/// force a large allocation.
 #[derive(Debug)]
 pub struct FrameReader<R> {
     stream: R,

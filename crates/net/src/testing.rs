@@ -1,7 +1,7 @@
 //! A scripted Kafka server for tests, in memory or on a socket.
 //!
 //! In memory, with [`FakeNetwork`] as the [`Connector`], tests run on tokio's paused clock: nothing
-//! waits in real time, and no deadline passes while bytes are on their way.
+//! waits in real time, and no deadline expires while bytes are in flight.
 
 use std::collections::HashMap;
 use std::future::{Future, pending};
@@ -42,7 +42,7 @@ pub enum Reply<T> {
 
 /// A server with scripted responses. Clones share their state.
 ///
-/// A request without a handler closes the connection, as Kafka does with one it does not offer.
+/// A request without a handler closes the connection, as Kafka does for an unsupported API.
 #[derive(Clone, Default)]
 pub struct FakeServer(Arc<Mutex<State>>);
 
@@ -50,7 +50,7 @@ pub struct FakeServer(Arc<Mutex<State>>);
 struct State {
     #[expect(
         clippy::type_complexity,
-        reason = "a name for it would hide what it is"
+        reason = "a type alias would obscure the signature"
     )]
     handlers: HashMap<ApiKey, Box<dyn FnMut(&Bytes) -> Vec<Step> + Send>>,
     requests: Vec<ApiVersion>,

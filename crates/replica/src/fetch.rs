@@ -110,7 +110,7 @@ impl Replica {
         if let (Role::Leader(leader), Reader::Replica { id, .. }) = (&self.role, reader)
             && !leader.followers.contains_key(&id)
         {
-            // With an epoch in the request, this broker does not know of a new assignment yet.
+            // If the request has an epoch, this broker has not yet seen the new assignment.
             return Err(match position.current_leader_epoch {
                 Some(epoch) => ReplicaError::UnknownReplica(epoch),
                 None => ReplicaError::NotLeader,

@@ -398,7 +398,7 @@ impl EmbeddedCluster {
         // A bootstrap address must not have port 0. The controller never connects to this placeholder.
         let port = controller_port.max(1);
         let dir = self.dir().join(&name);
-        // A comma would make it several directories.
+        // A comma would be parsed as a directory separator in `log.dirs`.
         let text = dir.to_str().filter(|dir| !dir.contains(','));
         let text = text.ok_or_else(|| EmbeddedError::DirName(dir.clone()))?;
         let dir = builder::escaped(text);

@@ -60,7 +60,7 @@ pub enum SeekTo {
 pub struct ConsumerOptions {
     /// `isolation.level`.
     pub isolation: IsolationLevel,
-    /// `auto.offset.reset`: also where an assigned partition begins.
+    /// `auto.offset.reset`; also the initial position of an assigned partition.
     pub offset_reset: OffsetReset,
     /// `fetch.min.bytes`: the amount of data that a broker waits for before responding.
     pub fetch_min_bytes: i32,

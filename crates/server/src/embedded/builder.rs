@@ -85,8 +85,8 @@ impl EmbeddedClusterBuilder {
         self
     }
 
-    /// Starts the cluster, and waits until every broker serves and knows of the others. Must be
-    /// called within a tokio runtime.
+    /// Starts the cluster and waits until every broker is ready and has discovered the others. Must
+    /// be called within a tokio runtime.
     pub async fn start(self) -> Result<EmbeddedCluster, EmbeddedError> {
         if self.brokers == 0 || self.brokers > MAX_BROKERS {
             return Err(EmbeddedError::Count(self.brokers));

@@ -7,9 +7,9 @@ use super::window::{QUANTILES, Summary};
 /// The type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// A value that goes up and down.
+    /// A gauge.
     Gauge,
-    /// A count since the start.
+    /// A counter since startup.
     Counter,
     /// Recent quantiles, with a count and a sum since startup.
     Summary,

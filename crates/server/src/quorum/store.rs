@@ -27,7 +27,7 @@ const OLD_BOOTSTRAP: &str = "bootstrap.checkpoint";
 const OPEN_FILES: usize = 16;
 /// How many bytes a replay reads at once.
 const REPLAY_BYTES: usize = 4 << 20;
-/// The most bytes of a bootstrap file of an old version.
+/// The maximum size of a legacy bootstrap file.
 const MAX_BOOTSTRAP_BYTES: usize = 64 << 20;
 
 /// The files of the metadata log cannot be used.
