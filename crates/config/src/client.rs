@@ -67,11 +67,7 @@ static CLIENT_KEYS: KeyTable = KeyTable {
             "100",
             "The initial retry backoff; doubles up to retry.backoff.max.ms.",
         ),
-        millis(
-            "retry.backoff.max.ms",
-            "1000",
-            "The maximum retry backoff.",
-        ),
+        millis("retry.backoff.max.ms", "1000", "The maximum retry backoff."),
         millis(
             "reconnect.backoff.ms",
             "50",

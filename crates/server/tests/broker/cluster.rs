@@ -17,19 +17,19 @@ use klamm_server::{BrokerNode, ControllerNode, ServerNode, StartError};
 use tempfile::TempDir;
 use tokio::time::Instant;
 
-/// How long a condition is waited for. It is there after milliseconds, or never.
+/// The timeout for conditions, which normally hold within milliseconds.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 
 /// The id of the controller.
 const CONTROLLER: i32 = 100;
 
-/// The node that is a controller as well as a broker, where one is.
+/// The ID of the combined node, if there is one.
 pub(crate) const COMBINED: i32 = 1;
 
 /// The cluster's id.
 const CLUSTER: &str = "AAAAAAAAAAAAAAAAAAAAAQ";
 
-/// What klamm's brokers do not have.
+/// Features that klamm's brokers do not support.
 pub(crate) const WITHOUT: [&str; 4] = [
     "transaction.version=0",
     "group.version=0",
@@ -37,7 +37,7 @@ pub(crate) const WITHOUT: [&str; 4] = [
     "streams.version=0",
 ];
 
-/// A cluster on directories that go with it.
+/// A cluster in temporary directories.
 pub(crate) struct Cluster {
     dir: TempDir,
     port: u16,
@@ -46,7 +46,7 @@ pub(crate) struct Cluster {
     more: String,
 }
 
-/// A node that is a broker, alone or not.
+/// A broker or a combined node.
 enum Node {
     Broker(BrokerNode),
     Combined(ServerNode),
@@ -62,7 +62,7 @@ impl Node {
 }
 
 impl Cluster {
-    /// Nothing runs yet.
+    /// Creates a cluster with no running nodes.
     pub(crate) fn new() -> Self {
         Self {
             dir: tempfile::tempdir().expect("a temporary directory"),
@@ -82,7 +82,7 @@ impl Cluster {
         cluster
     }
 
-    /// A controller and so many brokers, which serve.
+    /// Starts a controller and `brokers` brokers, and waits until they are ready.
     pub(crate) async fn of(brokers: i32) -> Self {
         let mut cluster = Self::with_features(&WITHOUT).await;
         for id in 1..=brokers {
@@ -91,7 +91,7 @@ impl Cluster {
         cluster
     }
 
-    /// A node that is a controller and broker 1, and so many brokers with it.
+    /// Starts a cluster in which broker 1 is a combined node.
     pub(crate) async fn combined(brokers: i32) -> Self {
         let mut cluster = Self::new();
         cluster.prepare_combined();
@@ -102,12 +102,12 @@ impl Cluster {
         cluster
     }
 
-    /// Formats the directories of a node that is both.
+    /// Formats the combined node's directories.
     pub(crate) fn prepare_combined(&self) {
         self.format(&self.combined_file(1), InitialQuorum::Standalone, &WITHOUT);
     }
 
-    /// Starts the node that is both.
+    /// Starts the combined node.
     pub(crate) async fn begin_combined(&self) -> Result<ServerNode, StartError> {
         let text = self.combined_file(self.port);
         let (settings, warnings) = ServerSettings::read(&file(&text)).expect("settings");
@@ -115,16 +115,16 @@ impl Cluster {
         ServerNode::start(settings).await
     }
 
-    /// The same, and waits until it serves.
+    /// Starts the combined node and waits until it is ready.
     pub(crate) async fn start_combined(&mut self) {
         let mut node = self.begin_combined().await.expect("a node");
-        // It comes back at the same address.
+        // Reuse the address after a restart.
         self.port = node.controller_addresses()[0].port();
         node.ready().await.expect("it serves");
         self.brokers.push((COMBINED, Node::Combined(node)));
     }
 
-    /// The node that is both, which runs.
+    /// The running combined node.
     pub(crate) fn combined_node(&mut self) -> &mut ServerNode {
         let nodes = self.brokers.iter_mut();
         let node = nodes.filter_map(|(_, node)| match node {
@@ -173,7 +173,7 @@ impl Cluster {
         let (settings, warnings) = ControllerSettings::read(&file(&text)).expect("settings");
         assert_only_role_warnings(&warnings);
         let node = ControllerNode::start(settings).await.expect("a controller");
-        // It comes back at the same address.
+        // Reuse the address after a restart.
         self.port = node.addresses()[0].port();
         self.controller = Some(node);
     }
@@ -184,7 +184,7 @@ impl Cluster {
         stopped.await.expect("no panic").expect("it stops well");
     }
 
-    /// Ends a broker as a crash does.
+    /// Simulates a broker crash.
     pub(crate) async fn kill(&mut self, id: i32) {
         match self.take(id) {
             Node::Broker(node) => node.kill().await,
@@ -192,7 +192,7 @@ impl Cluster {
         }
     }
 
-    /// Stops a broker as a signal does.
+    /// Shuts a broker down gracefully.
     pub(crate) async fn stop(&mut self, id: i32) {
         match self.take(id) {
             Node::Broker(node) => node.stop().await.expect("it stops well"),
@@ -200,7 +200,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until a broker ends by itself, and says why.
+    /// Waits for a broker to exit and returns its error.
     pub(crate) async fn ends(&mut self, id: i32) -> String {
         let ended = tokio::time::timeout(PATIENCE, async {
             match self.take(id) {
@@ -313,7 +313,7 @@ impl Cluster {
         producer.expect("a broker serves")
     }
 
-    /// Every record of a partition, read from its beginning, until there are so many.
+    /// Consumes the given number of records from the start of a partition.
     pub(crate) async fn consume(&self, topic: &str, count: usize) -> Vec<String> {
         let config = self.config(&self.running());
         let consumer = Consumer::connect(config, ConsumerOptions::default()).await;
@@ -359,7 +359,7 @@ impl Cluster {
         }
     }
 
-    /// What a broker says of a topic's only partition; `None` while it does not know it.
+    /// A broker's metadata for a topic's only partition, if known.
     pub(crate) async fn partition(&self, at: i32, topic: &str) -> Option<PartitionDescription> {
         let admin = self.admin(at).await;
         let selection = TopicSelection::named([topic]);
@@ -372,7 +372,7 @@ impl Cluster {
         described.ok()?.partitions.into_iter().next()
     }
 
-    /// Waits until a broker says that a partition is as it should be.
+    /// Waits until a broker's partition metadata satisfies a condition.
     pub(crate) async fn until(
         &self,
         at: i32,

@@ -27,7 +27,7 @@ async fn produce(cluster: &Cluster, numbers: Range<usize>) {
     producer.close().await;
 }
 
-/// The topic's only partition has these numbers, in order.
+/// Asserts that the topic's only partition contains these numbers in order.
 async fn has(cluster: &Cluster, count: usize) {
     let expected: Vec<String> = (0..count).map(|number| number.to_string()).collect();
     assert_eq!(cluster.consume(TOPIC, count).await, expected);
@@ -41,7 +41,7 @@ fn in_sync(count: usize) -> impl Fn(&PartitionDescription) -> bool {
     move |partition| partition.isr.len() == count
 }
 
-/// Has the node keep its metadata log and the logs of partitions in directories of these names.
+/// Configures the node's metadata and data directories.
 fn put(cluster: &mut Cluster, metadata: &str, logs: [&str; 2]) {
     let path = |name: &str| cluster.path(COMBINED).join(name).display().to_string();
     let (metadata, logs) = (path(metadata), logs.map(path).join(","));
@@ -49,8 +49,7 @@ fn put(cluster: &mut Cluster, metadata: &str, logs: [&str; 2]) {
     cluster.set("log.dirs", &logs);
 }
 
-/// One node is a whole cluster, whatever its directories are, and comes back after a stop and after a
-/// crash.
+/// A single node recovers from a shutdown and a crash, with any directory layout.
 #[tokio::test(flavor = "multi_thread")]
 async fn one_node_is_a_cluster() {
     let one = |_: &mut Cluster| {};
@@ -84,9 +83,9 @@ async fn one_node_is_a_cluster() {
     }
 }
 
-/// The broker of a node that stops hands over first, and its controller sees to it.
+/// The broker completes controlled shutdown while its controller is still running.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_broker_goes_before_the_controller() {
+async fn broker_shuts_down_before_its_controller() {
     let mut cluster = Cluster::combined(2).await;
     cluster.create(2, TOPIC, &[COMBINED, 2]).await;
     cluster
@@ -96,7 +95,7 @@ async fn the_broker_goes_before_the_controller() {
     assert!(!exists(&mark));
     cluster.stop(COMBINED).await;
     assert!(exists(&mark));
-    // Nobody decides anything any more, so it was decided before.
+    // The controller is down, so leadership must have moved earlier.
     let partition = cluster.partition(2, TOPIC).await.expect("it is there");
     assert_eq!(partition.leader, Some(BrokerId(2)));
     assert_eq!(partition.isr, [BrokerId(2)]);
@@ -106,9 +105,9 @@ async fn the_broker_goes_before_the_controller() {
         .await;
 }
 
-/// Brokers of their own join, and records outlive any of the nodes.
+/// Dedicated brokers can join, and records survive the failure of any node.
 #[tokio::test(flavor = "multi_thread")]
-async fn brokers_beside_it_fail_over() {
+async fn combined_and_dedicated_brokers_fail_over() {
     let mut cluster = Cluster::combined(3).await;
     cluster.create(COMBINED, TOPIC, &[COMBINED, 2, 3]).await;
     cluster.until(3, TOPIC, "all are in sync", in_sync(3)).await;
@@ -120,7 +119,7 @@ async fn brokers_beside_it_fail_over() {
     cluster
         .until(2, TOPIC, "all are in sync again", in_sync(3))
         .await;
-    // Now who leads, and decides.
+    // Kill the node that is both partition leader and controller.
     cluster.kill(COMBINED).await;
     cluster.start_combined().await;
     cluster
@@ -133,9 +132,9 @@ async fn brokers_beside_it_fail_over() {
     }
 }
 
-/// The broker goes by the controller's snapshots where the log has no more what was before.
+/// The broker loads the controller's snapshot once the log prefix is deleted.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_log_that_is_shared_is_trimmed() {
+async fn shared_metadata_log_is_trimmed() {
     let mut cluster = Cluster::new();
     cluster.set("metadata.log.max.record.bytes.between.snapshots", "1000");
     cluster.set("metadata.max.retention.bytes", "0");
@@ -166,13 +165,13 @@ async fn the_log_that_is_shared_is_trimmed() {
     }
 }
 
-/// Where the disk of the metadata log fails, the node ends with both of its roles.
+/// A metadata disk failure stops both roles.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_failed_disk_ends_the_node() {
+async fn disk_failure_stops_the_node() {
     let mut cluster = Cluster::new();
     let metadata = cluster.path(0);
     cluster.set("metadata.log.dir", &metadata.display().to_string());
-    // It is written to again and again, and a new file is made soon.
+    // Force frequent writes and an early segment roll.
     cluster.set("metadata.max.idle.interval.ms", "1");
     cluster.set("internal.metadata.log.segment.bytes", "1024");
     cluster.prepare_combined();
@@ -186,9 +185,9 @@ async fn a_failed_disk_ends_the_node() {
     cluster.kill(COMBINED).await;
 }
 
-/// One directory is for one node at a time.
+/// Only one node at a time can use a directory.
 #[tokio::test(flavor = "multi_thread")]
-async fn its_directory_is_taken_once() {
+async fn directory_is_locked() {
     let cluster = Cluster::combined(1).await;
     let second = cluster.begin_combined().await.err();
     assert!(matches!(second, Some(StartError::Lock(_))), "{second:?}");
@@ -196,7 +195,7 @@ async fn its_directory_is_taken_once() {
 
 /// Health, readiness and metrics of both roles are at one address.
 #[tokio::test(flavor = "multi_thread")]
-async fn one_address_tells_of_both() {
+async fn one_http_endpoint_covers_both_roles() {
     let mut cluster = Cluster::new();
     cluster.set("klamm.http.listener", "127.0.0.1:0");
     cluster.prepare_combined();

@@ -7,7 +7,7 @@ fn record(topic: &str, n: usize) -> ProducerRecord {
     ProducerRecord::new(topic).partition(0).value(n.to_string())
 }
 
-/// Records of an idempotent producer with acks=all outlive their leaders, each once and in order.
+/// Idempotent acks=all records survive leader crashes, exactly once and in order.
 #[tokio::test(flavor = "multi_thread")]
 async fn acknowledged_records_outlive_their_leaders() {
     let mut cluster = Cluster::of(3).await;
@@ -59,9 +59,9 @@ async fn acknowledged_records_outlive_their_leaders() {
     assert_eq!(cluster.consume("orders", sent).await, expected);
 }
 
-/// A whole cluster that crashes has what it acknowledged.
+/// Acknowledged records survive a crash of the whole cluster.
 #[tokio::test(flavor = "multi_thread")]
-async fn records_are_there_after_all_have_crashed() {
+async fn records_survive_a_full_cluster_crash() {
     let mut cluster = Cluster::of(3).await;
     cluster.create(1, "orders", &[1, 2, 3]).await;
     let producer = cluster.producer().await;

@@ -1,4 +1,4 @@
-//! Log directories that the disk does not give: one of several, and the last.
+//! Log directory failures, including that of the last directory.
 
 use std::path::Path;
 use std::time::Duration;
@@ -24,7 +24,7 @@ fn logs_in(dir: &Path) -> usize {
     names.filter(|name| name.starts_with("spread-")).count()
 }
 
-/// Waits until so many partitions are led.
+/// Waits until the given number of partitions have a leader.
 async fn led(cluster: &Cluster, topic: &str, wanted: usize) -> Vec<PartitionDescription> {
     let admin = cluster.admin(1).await;
     let deadline = Instant::now() + PATIENCE;
@@ -45,8 +45,8 @@ async fn led(cluster: &Cluster, topic: &str, wanted: usize) -> Vec<PartitionDesc
     }
 }
 
-/// Waits until the controller knows which directory every replica is in: their ids are in its log
-/// once for the broker and once for each.
+/// Waits for all directory assignments. A directory ID appears in the metadata log once for the
+/// broker and once per replica.
 async fn assigned(cluster: &Cluster, dirs: &[&Path]) {
     let log = cluster
         .path(100)
@@ -75,7 +75,7 @@ async fn assigned(cluster: &Cluster, dirs: &[&Path]) {
     }
 }
 
-/// The directories that a broker names, with what is wrong with them.
+/// The log directories that a broker reports, with their errors.
 async fn described(cluster: &Cluster) -> Vec<(String, ErrorCode)> {
     let (connector, options) = (TcpConnector::default(), ConnectionOptions::default());
     let deadline = Instant::now() + PATIENCE;
@@ -123,7 +123,7 @@ async fn a_directory_that_cannot_be_opened_is_offline() {
     );
     cluster.stop(1).await;
 
-    // As of a disk that is gone: there is no directory.
+    // Simulate a missing disk.
     let aside = cluster.path(3);
     std::fs::rename(&second, &aside).unwrap();
     std::fs::write(&second, "").unwrap();
@@ -151,7 +151,7 @@ async fn a_directory_that_cannot_be_opened_is_offline() {
     );
 }
 
-/// Takes the directory of a broker away, as a disk does that is gone: no log can begin there.
+/// Removes a broker's directory, so that creating a log fails.
 async fn lose(cluster: &Cluster, id: i32) {
     let dir = cluster.path(id);
     std::fs::rename(&dir, cluster.path(9)).unwrap();
@@ -161,11 +161,11 @@ async fn lose(cluster: &Cluster, id: i32) {
         ..NewTopic::new("new", 1, 1)
     };
     let admin = cluster.admin(2).await;
-    // The one that is to answer may be the one that ends.
+    // The broker may exit before it responds.
     let _ = admin.create_topics(&[topic], Default::default()).await;
 }
 
-/// What a broker says that has lost its only directory.
+/// Checks the error of a broker that lost its only directory.
 fn is_told(said: &str, dir: &Path) {
     let dir = dir.display();
     let expected = format!(
@@ -175,10 +175,10 @@ fn is_told(said: &str, dir: &Path) {
     assert!(said.starts_with(&expected), "{said}");
 }
 
-/// A broker that has lost its last directory ends. The controller hears of it first: nobody waits until
-/// it is missed, which takes a quarter of an hour here.
+/// A broker that loses its last directory notifies the controller before exiting, so failover does
+/// not wait for the 15-minute timeout.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_without_a_directory_ends_and_others_lead() {
+async fn last_directory_failure_stops_the_broker_and_moves_leaders() {
     let mut cluster = Cluster::of(0).await;
     cluster.stop_controller().await;
     cluster.set("broker.session.timeout.ms", "900000");
@@ -195,9 +195,9 @@ async fn a_broker_without_a_directory_ends_and_others_lead() {
     cluster.until(2, "t", "the other leads", moved).await;
 }
 
-/// With the broker its controller ends.
+/// The controller stops together with the broker.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_combined_node_without_a_directory_ends() {
+async fn last_directory_failure_stops_a_combined_node() {
     let mut cluster = Cluster::combined(2).await;
     lose(&cluster, COMBINED).await;
     is_told(&cluster.ends(COMBINED).await, &cluster.path(COMBINED));

@@ -1,5 +1,5 @@
-//! Eligible leader replicas (KIP-966): a replica that was in sync may lead when it comes back, if the
-//! epoch in its directory says that it stopped in good order.
+//! Eligible leader replicas (KIP-966): a former ISR member is electable after a restart if its
+//! stored broker epoch shows a clean shutdown.
 
 use klamm_client::{NewTopic, PartitionDescription, Placement, TopicSelection};
 use klamm_protocol::BrokerId;
@@ -9,7 +9,7 @@ use crate::cluster::{Cluster, PATIENCE};
 
 const TOPIC: &str = "t";
 
-/// Waits until broker 3, which has no replica, knows of this leader, who is in sync and who eligible.
+/// Waits until broker 3, which has no replica, reports this leader, ISR and ELR.
 async fn until(cluster: &Cluster, leader: Option<i32>, isr: &[i32], elr: &[i32]) {
     let ids = |ids: &[i32]| ids.iter().copied().map(BrokerId).collect::<Vec<_>>();
     let (leader, isr, elr) = (leader.map(BrokerId), ids(isr), Some(ids(elr)));
@@ -32,7 +32,7 @@ async fn until(cluster: &Cluster, leader: Option<i32>, isr: &[i32], elr: &[i32])
     }
 }
 
-/// Two replicas that are both needed, and one broker more.
+/// Three brokers and a partition with two replicas, both needed for min ISR.
 async fn cluster() -> Cluster {
     let cluster = Cluster::of(3).await;
     let mut topic = NewTopic {
@@ -49,7 +49,7 @@ async fn cluster() -> Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_stopped_in_good_order_may_lead() {
+async fn cleanly_stopped_replica_is_eligible() {
     let mut cluster = cluster().await;
     cluster.stop(2).await;
     until(&cluster, Some(1), &[1], &[2]).await;
@@ -60,7 +60,7 @@ async fn who_stopped_in_good_order_may_lead() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_crashed_may_not() {
+async fn crashed_replica_is_not_eligible() {
     let mut cluster = cluster().await;
     cluster.kill(2).await;
     until(&cluster, Some(1), &[1], &[2]).await;
@@ -68,7 +68,7 @@ async fn who_crashed_may_not() {
     until(&cluster, None, &[], &[1, 2]).await;
     cluster.start(2).await;
     until(&cluster, None, &[], &[1]).await;
-    // It serves, and did not lead meanwhile: the other would follow it.
+    // The running broker was not elected; otherwise the other replica would follow it.
     cluster.start(1).await;
     until(&cluster, Some(1), &[1, 2], &[]).await;
 }

@@ -3,7 +3,7 @@ use klamm_server::{BrokerFatal, LifecycleError};
 
 use crate::cluster::{Cluster, WITHOUT};
 
-/// A cluster with features that klamm's brokers lack is refused by name.
+/// A broker refuses to join a cluster with unsupported features, and lists them.
 #[tokio::test(flavor = "multi_thread")]
 async fn features_that_are_not_supported_are_named() {
     let cluster = Cluster::with_features(&[]).await;
@@ -29,7 +29,7 @@ async fn features_that_are_not_supported_are_named() {
     node.kill().await;
 }
 
-/// The controller knows klamm's brokers by what they register.
+/// The controller recognizes klamm's brokers by their registration.
 #[tokio::test(flavor = "multi_thread")]
 async fn coordinators_topics_are_not_placed_on_brokers_without_coordinators() {
     let mut cluster = Cluster::with_features(&WITHOUT).await;
@@ -41,13 +41,13 @@ async fn coordinators_topics_are_not_placed_on_brokers_without_coordinators() {
     let (_, refused) = created.into_iter().next().expect("the topic");
     let text = refused.expect_err("nobody coordinates").to_string();
     assert!(text.contains("klamm's brokers (1)"), "{text}");
-    // Who chooses the replicas is not asked why.
+    // Explicit assignments are not restricted.
     cluster.create(1, "__consumer_offsets", &[1]).await;
 }
 
-/// Two nodes of one id do not take turns.
+/// A second node with the same ID does not displace the first.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_id_that_is_taken_is_refused() {
+async fn duplicate_broker_id_is_rejected() {
     let mut cluster = Cluster::with_features(&WITHOUT).await;
     cluster.add(1).await;
     cluster.prepare(2);
@@ -64,7 +64,7 @@ async fn an_id_that_is_taken_is_refused() {
     cluster.create(1, "t", &[1]).await;
 }
 
-/// A broker that finds no controller of its cluster says whom it has asked.
+/// The registration error names the controller that the broker contacted.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_controller_of_another_cluster_is_named() {
     let cluster = Cluster::with_features(&WITHOUT).await;

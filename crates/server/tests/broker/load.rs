@@ -1,4 +1,4 @@
-//! Records that are written while something happens, and what became of them.
+//! Background produce load and verification of its records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,19 +10,19 @@ use klamm_client::{
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// A producer that goes on until it is told to stop.
+/// A producer that runs until stopped.
 pub(crate) struct Load {
     stop: watch::Sender<bool>,
     count: watch::Receiver<usize>,
     task: JoinHandle<Sent>,
 }
 
-/// What a load has come to.
+/// The results of a load.
 #[derive(Debug, Default)]
 pub(crate) struct Sent {
-    /// The values that were acknowledged, by place.
+    /// Acknowledged values, by partition and offset.
     pub(crate) acknowledged: BTreeMap<(i32, i64), String>,
-    /// Those that were not, and may be there all the same.
+    /// Unacknowledged values, which may still have been written.
     pub(crate) unknown: BTreeSet<String>,
 }
 
@@ -68,7 +68,7 @@ impl Load {
         Self { stop, count, task }
     }
 
-    /// Waits until so many more records were acknowledged.
+    /// Waits for the given number of further acknowledgements.
     pub(crate) async fn goes_on(&mut self, records: usize) {
         let from = *self.count.borrow();
         let more = self.count.wait_for(|count| *count >= from + records);
@@ -82,8 +82,8 @@ impl Load {
     }
 }
 
-/// Reads a topic from its start until nothing is missing of what was acknowledged, and checks that
-/// all of it is where it was said to be, and everything once.
+/// Reads the topic and checks that every acknowledged record is at its acknowledged offset, without
+/// duplicates.
 pub(crate) async fn check(config: ClientConfig, topic: &str, partitions: i32, sent: &Sent) {
     let mut consumer = Consumer::connect(config, ConsumerOptions::default())
         .await

@@ -1,5 +1,5 @@
-//! A controller and brokers in this process, on real sockets and directories, with klamm's own clients:
-//! what they serve, and what failures do.
+//! API and failure tests of an in-process controller and brokers, using real sockets, real
+//! directories and klamm's clients.
 
 #![allow(clippy::unwrap_used, reason = "it is a test")]
 

@@ -35,13 +35,13 @@ fn is_led_by(id: i32) -> impl Fn(&PartitionDescription) -> bool {
     move |partition| partition.leader == Some(BrokerId(id))
 }
 
-/// Every broker knows the whole cluster, and whatever it is asked reaches the controller.
+/// Every broker serves full metadata and forwards admin requests to the controller.
 #[tokio::test(flavor = "multi_thread")]
-async fn any_broker_will_do() {
+async fn any_broker_serves_admin_requests() {
     let mut cluster = Cluster::of(3).await;
     for id in 1..=3 {
         let admin = cluster.admin(id).await;
-        // The last one that came may be news still.
+        // The last registration may not have propagated yet.
         let deadline = Instant::now() + PATIENCE;
         while brokers(&admin).await != [1, 2, 3] {
             assert!(Instant::now() < deadline, "broker {id} does not know all");
@@ -54,7 +54,7 @@ async fn any_broker_will_do() {
             .until(id, "by-1", "everybody is in sync", is_whole)
             .await;
     }
-    // Nothing is to be done while the preferred leader leads.
+    // No election is needed while the preferred replica is the leader.
     let second = cluster.admin(2).await;
     let error = prefer(&second, "by-1").await.expect_err("it leads");
     assert!(error.is_election_not_needed(), "{error}");
@@ -80,9 +80,9 @@ async fn any_broker_will_do() {
     }
 }
 
-/// Some clients look for a topic as soon as it is made, and take it for gone where it is not known.
+/// Some clients look up a topic right after creating it, and treat an unknown topic as deleted.
 #[tokio::test(flavor = "multi_thread")]
-async fn who_makes_a_change_sees_it() {
+async fn client_sees_its_own_metadata_changes() {
     let cluster = Cluster::of(1).await;
     let admin = cluster.admin(1).await;
     for n in 0..20 {
@@ -130,14 +130,14 @@ async fn who_makes_a_change_sees_it() {
     }
 }
 
-/// What one broker is told, all do; and the controller may be away for a while.
+/// Changes propagate to all brokers, which tolerate a controller outage.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_controller_may_come_back() {
+async fn brokers_survive_a_controller_restart() {
     let mut cluster = Cluster::of(2).await;
     cluster.create(1, "before", &[1, 2]).await;
     cluster.until(2, "before", "it is led", is_led_by(1)).await;
     cluster.stop_controller().await;
-    // What is known is served still.
+    // Cached metadata is still served.
     assert!(cluster.partition(2, "before").await.is_some());
     cluster.start_controller().await;
     cluster.create(2, "after", &[2, 1]).await;
@@ -146,9 +146,9 @@ async fn the_controller_may_come_back() {
     }
 }
 
-/// A broker that comes late finds a log whose beginning is gone, and takes a snapshot.
+/// A broker that joins after the log prefix was deleted fetches a snapshot.
 #[tokio::test(flavor = "multi_thread")]
-async fn one_that_comes_late_takes_a_snapshot() {
+async fn late_broker_fetches_a_snapshot() {
     let mut cluster = Cluster::with_features(&WITHOUT).await;
     cluster.stop_controller().await;
     cluster.set("metadata.log.max.record.bytes.between.snapshots", "1");
@@ -174,7 +174,7 @@ async fn one_that_comes_late_takes_a_snapshot() {
     let described = described.expect("an answer");
     assert_eq!(described.len(), 20);
     assert!(described.contains_key("topic-0"));
-    // It goes on from there after a restart.
+    // The broker resumes from the snapshot after a restart.
     cluster.kill(2).await;
     cluster.create(1, "meanwhile", &[1]).await;
     cluster.start(2).await;

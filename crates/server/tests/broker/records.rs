@@ -1,4 +1,4 @@
-//! Records through kills, stops and elections: none that was acknowledged is lost, none is doubled.
+//! Crashes, shutdowns and elections neither lose nor duplicate acknowledged records.
 
 use klamm_client::{ElectLeadersOptions, ElectionScope, ElectionType, PartitionDescription};
 use klamm_log::{CleanShutdown, OsDir};
@@ -14,7 +14,7 @@ fn is_whole(partition: &PartitionDescription) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn records_come_back() {
+async fn produced_records_are_consumed() {
     let cluster = Cluster::start(1).await;
     cluster.create(TOPIC, PARTITIONS, 1).await;
     let mut load = Load::start(cluster.clients(), TOPIC, PARTITIONS).await;
@@ -26,7 +26,7 @@ async fn records_come_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_is_killed_and_comes_back() {
+async fn records_survive_a_broker_crash() {
     let mut cluster = Cluster::start(3).await;
     cluster.create(TOPIC, PARTITIONS, 3).await;
     let mut load = Load::start(cluster.clients(), TOPIC, PARTITIONS).await;
@@ -43,7 +43,7 @@ async fn a_broker_is_killed_and_comes_back() {
         cluster.start_broker(killed).await;
         cluster.partitions_are(TOPIC, is_whole).await;
         load.goes_on(300).await;
-        // Through the one that has just come back.
+        // Use the broker that just restarted.
         let admin = cluster.admin_of(killed).await;
         let elected = admin.elect_leaders(
             ElectionType::Preferred,
@@ -61,7 +61,7 @@ async fn a_broker_is_killed_and_comes_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_is_stopped_and_comes_back() {
+async fn records_survive_a_broker_shutdown() {
     let mut cluster = Cluster::start(3).await;
     cluster.create(TOPIC, PARTITIONS, 3).await;
     let mut load = Load::start(cluster.clients(), TOPIC, PARTITIONS).await;
@@ -76,15 +76,15 @@ async fn a_broker_is_stopped_and_comes_back() {
         cluster.partitions_are(TOPIC, is_whole).await;
     }
     let sent = load.stop().await;
-    // Nothing had to be given up.
+    // No delivery failed.
     assert!(sent.unknown.is_empty(), "{:?}", sent.unknown);
     check(cluster.clients(), TOPIC, PARTITIONS, &sent).await;
     cluster.stop().await;
 }
 
-/// All at once: what was acknowledged is on the disks.
+/// Acknowledged records are recovered from disk when all brokers crash together.
 #[tokio::test(flavor = "multi_thread")]
-async fn all_brokers_are_killed_and_come_back() {
+async fn records_survive_a_crash_of_all_brokers() {
     let mut cluster = Cluster::start(3).await;
     cluster.create(TOPIC, PARTITIONS, 3).await;
     let mut load = Load::start(cluster.clients(), TOPIC, PARTITIONS).await;

@@ -1,4 +1,4 @@
-//! What is set for clients and resources, asked without klamm's client, which asks for none of it.
+//! Client and resource configuration APIs, tested with raw requests.
 
 use std::time::Duration;
 
@@ -23,9 +23,9 @@ const BROKER: i8 = 4;
 const BROKER_LOGGER: i8 = 8;
 const CLIENT_METRICS: i8 = 16;
 
-/// One broker is told, and the other asked.
+/// Alters configs through one broker and describes them through the other.
 #[tokio::test(flavor = "multi_thread")]
-async fn every_broker_tells_what_is_set() {
+async fn every_broker_describes_configs() {
     let cluster = Cluster::of(2).await;
     let (first, second) = (connect(&cluster, 1).await, connect(&cluster, 2).await);
     let quota = RequestEntryData {
@@ -64,7 +64,7 @@ async fn every_broker_tells_what_is_set() {
     let altered = ask(&first, 1, &configs).await;
     assert_eq!(ErrorCode(altered.responses[0].error_code), ErrorCode::NONE);
 
-    // Clients of the first version know of client metrics alone. They were set last.
+    // Version 0 lists only client metrics, which were set last.
     let list = ListConfigResourcesRequest::default();
     let deadline = Instant::now() + PATIENCE;
     while ask(&second, 0, &list).await.config_resources.is_empty() {
@@ -89,12 +89,12 @@ async fn every_broker_tells_what_is_set() {
     assert_eq!((&*told.key, told.value), ("producer_byte_rate", 1024.0));
 }
 
-/// Nobody has shown who it is, and what is for the controller gets there.
+/// Requests that need authentication are rejected, and controller requests are forwarded.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_brokers_refuse_and_hand_over() {
+async fn brokers_reject_or_forward_admin_requests() {
     let cluster = Cluster::of(1).await;
     let connection = connect(&cluster, 1).await;
-    // The controller would take the broker's word for it, and say that it has no key for tokens.
+    // If forwarded, the controller would trust the broker and report a missing token secret.
     let token = ask(&connection, 3, &CreateDelegationTokenRequest::default()).await;
     let not_allowed = ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED;
     assert_eq!(ErrorCode(token.error_code), not_allowed);

@@ -3,9 +3,9 @@ use klamm_protocol::BrokerId;
 
 use crate::cluster::{Cluster, PATIENCE, exists};
 
-/// A broker that stops hands over what it leads first, and marks its directories.
+/// A stopping broker moves its leadership away and writes clean shutdown files.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_stops_has_handed_over() {
+async fn controlled_shutdown_moves_leadership() {
     let mut cluster = Cluster::of(2).await;
     cluster.create(1, "t", &[1, 2]).await;
     let whole = |p: &PartitionDescription| p.isr.len() == 2;
@@ -22,10 +22,10 @@ async fn what_stops_has_handed_over() {
     cluster.until(2, "t", "it is in sync again", whole).await;
 }
 
-/// The others tell the controller at once that they know who leads now. They are not due to tell it
-/// anything for a quarter of an hour.
+/// Other brokers acknowledge the new leaders immediately, although their next heartbeat is 15
+/// minutes away.
 #[tokio::test(flavor = "multi_thread")]
-async fn nobody_waits_for_the_next_heartbeat_of_others() {
+async fn shutdown_does_not_wait_for_scheduled_heartbeats() {
     let mut cluster = Cluster::of(0).await;
     cluster.stop_controller().await;
     cluster.set("broker.session.timeout.ms", "2000000");
@@ -43,9 +43,9 @@ async fn nobody_waits_for_the_next_heartbeat_of_others() {
     assert!(!partition.isr.contains(&BrokerId(1)), "{partition:?}");
 }
 
-/// One that crashes leaves no mark, and its directories can be used at once.
+/// A crash leaves no clean shutdown file, and the directories are reusable immediately.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_crashes_leaves_no_mark() {
+async fn crash_leaves_no_clean_shutdown_file() {
     let mut cluster = Cluster::of(1).await;
     cluster.create(1, "t", &[1]).await;
     cluster.kill(1).await;
@@ -53,13 +53,13 @@ async fn what_crashes_leaves_no_mark() {
     cluster.start(1).await;
     let led = |p: &PartitionDescription| p.leader == Some(BrokerId(1));
     cluster.until(1, "t", "it leads again", led).await;
-    // It is the last of its kind: nobody can take over, and it stops all the same.
+    // The last broker stops even though no other can take over.
     cluster.stop(1).await;
 }
 
 /// A broker that never reached a controller stops, too.
 #[tokio::test(flavor = "multi_thread")]
-async fn one_without_a_controller_can_stop() {
+async fn broker_stops_without_a_controller() {
     let mut cluster = Cluster::of(0).await;
     cluster.stop_controller().await;
     cluster.prepare(1);

@@ -15,7 +15,7 @@ use klamm_server::{BrokerNode, ControllerNode};
 use tempfile::TempDir;
 use tokio::time::Instant;
 
-/// How long a condition is waited for. It is there after milliseconds, or never.
+/// The timeout for conditions, which normally hold within milliseconds.
 const PATIENCE: Duration = Duration::from_secs(90);
 
 const CLUSTER: &str = "AAAAAAAAAAAAAAAAAAAAAQ";
@@ -38,12 +38,12 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts so many brokers.
+    /// Starts a cluster with the given number of brokers.
     pub(crate) async fn start(brokers: usize) -> Self {
         let dirs: Vec<TempDir> = (0..=brokers)
             .map(|_| tempfile::tempdir().unwrap())
             .collect();
-        // Brokers are told of it in their files, so it is chosen before.
+        // Choose the port first, because the broker configs need it.
         let controller_port = free_port();
         let controller = properties(&format!(
             "node.id={CONTROLLER}\nprocess.roles=controller\n\
@@ -91,18 +91,18 @@ impl Cluster {
         self.brokers[id as usize - 1] = Some(broker);
     }
 
-    /// Ends a broker as a crash does.
+    /// Simulates a broker crash.
     pub(crate) async fn kill_broker(&mut self, id: i32) {
         self.brokers[id as usize - 1].take().unwrap().kill().await;
     }
 
-    /// Stops a broker as a signal does.
+    /// Shuts a broker down gracefully.
     pub(crate) async fn stop_broker(&mut self, id: i32) {
         let broker = self.brokers[id as usize - 1].take().unwrap();
         broker.stop().await.unwrap();
     }
 
-    /// Stops all that runs.
+    /// Stops all running nodes.
     pub(crate) async fn stop(mut self) {
         for id in self.ids() {
             if self.brokers[id as usize - 1].is_some() {
@@ -113,7 +113,7 @@ impl Cluster {
         stopped.await.unwrap().unwrap();
     }
 
-    /// How clients reach the brokers that run.
+    /// A client configuration for the running brokers.
     pub(crate) fn clients(&self) -> ClientConfig {
         let running = self.brokers.iter().flatten();
         let servers = running.map(|broker| {
@@ -135,7 +135,7 @@ impl Cluster {
         Admin::connect(config).await.unwrap()
     }
 
-    /// Makes a topic, and waits until its replicas are in sync.
+    /// Creates a topic and waits until its replicas are in sync.
     pub(crate) async fn create(&self, name: &str, partitions: i32, replicas: i16) {
         let mut topic = NewTopic::new(name, partitions, replicas);
         if replicas > 2 {
@@ -151,7 +151,7 @@ impl Cluster {
             .await;
     }
 
-    /// What a broker says of a topic's partitions.
+    /// A broker's metadata for a topic's partitions.
     pub(crate) async fn partitions(&self, name: &str) -> Vec<PartitionDescription> {
         let topics = TopicSelection::named([name]);
         let admin = self.admin().await;
@@ -165,7 +165,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until all partitions of a topic are as wanted.
+    /// Waits until all partitions of a topic satisfy a condition.
     pub(crate) async fn partitions_are(
         &self,
         name: &str,

@@ -1,4 +1,4 @@
-//! What old versions and small pages say, asked without klamm's client, which asks for neither.
+//! Old API versions and pagination, tested with raw requests.
 
 use std::time::Duration;
 
@@ -96,7 +96,7 @@ async fn every_version_of_metadata() {
         assert_eq!(names(&answer), ["both"], "version {version}");
         let partition = &answer.topics[0].partitions[0];
         assert_eq!((partition.leader_id, &*partition.isr_nodes), (1, &[1][..]));
-        // Clients of the first version take who is named for one that they can reach.
+        // Version 0 clients assume that every listed replica is reachable.
         let (replicas, code): (&[i32], _) = match version {
             0 => (&[1], ErrorCode::REPLICA_NOT_AVAILABLE),
             _ => (&[1, 2], ErrorCode::NONE),
@@ -175,7 +175,7 @@ async fn metadata_looks_up_a_topic_id_whatever_the_name() {
     }
 }
 
-/// Every version of Fetch that the broker announces brings the records, and tells of what is not there.
+/// Every advertised Fetch version returns records, and errors for unknown partitions.
 #[tokio::test(flavor = "multi_thread")]
 async fn every_version_of_fetch() {
     let cluster = Cluster::of(1).await;
@@ -245,7 +245,7 @@ async fn every_version_of_fetch() {
     }
 }
 
-/// Pages of every size are together the same as one answer.
+/// For any page size, the combined pages equal an unpaginated response.
 #[tokio::test(flavor = "multi_thread")]
 async fn pages_of_partitions() {
     let cluster = Cluster::of(1).await;

@@ -1,4 +1,4 @@
-//! Brokers come, stay, stop and die as Kafka's do.
+//! Broker registration, heartbeats, shutdown and failure.
 
 use klamm_metadata::{Image, Record};
 use klamm_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
@@ -8,11 +8,11 @@ use klamm_protocol::messages::describe_quorum::{
 use klamm_protocol::{BrokerId, ErrorCode};
 
 use crate::support::admin::{preferred, topic, topic_with};
-use crate::support::{Broker, Follower, Home, until};
+use crate::support::{Broker, Follower, NodeDir, until};
 
 #[tokio::test]
-async fn a_broker_registers_and_is_unfenced_when_it_knows_so() {
-    let home = Home::new();
+async fn broker_is_unfenced_after_catching_up() {
+    let home = NodeDir::new();
     let controller = home.start().await;
     let mut broker = Broker::new(&controller, 1, 1).await;
     broker.register().await;
@@ -22,7 +22,7 @@ async fn a_broker_registers_and_is_unfenced_when_it_knows_so() {
     assert!(known >= broker.epoch, "{known} of {}", broker.epoch);
     let response = broker.heartbeat().await;
     assert!(response.is_caught_up && !response.is_fenced);
-    // It sees itself in service by its own replica of the log.
+    // The broker sees its unfencing in its own copy of the metadata log.
     broker.follower.until_fenced(1, false).await;
     let image = broker.follower.image();
     let version = image.features().metadata_version();
@@ -33,10 +33,10 @@ async fn a_broker_registers_and_is_unfenced_when_it_knows_so() {
     assert!(image.cluster().controller(BrokerId(100)).is_some());
 }
 
-/// What changes for its partitions is written before its registration, and has the epoch's offset.
+/// Partition changes precede the registration record, starting at the offset used as the epoch.
 #[tokio::test]
-async fn another_run_is_unfenced_when_it_knows_of_its_own_registration() {
-    let home = Home::new();
+async fn new_incarnation_is_unfenced_after_fetching_its_registration() {
+    let home = NodeDir::new();
     let controller = home.start().await;
     let first = Broker::started(&controller, 1).await;
     let client = controller.connect().await;
@@ -58,8 +58,8 @@ async fn another_run_is_unfenced_when_it_knows_of_its_own_registration() {
 }
 
 #[tokio::test]
-async fn topics_are_created_and_led_and_elections_answered() {
-    let home = Home::new();
+async fn creates_topics_and_elects_leaders() {
+    let home = NodeDir::new();
     let controller = home.start().await;
     let mut one = Broker::started(&controller, 1).await;
     let _two = Broker::started(&controller, 2).await;
@@ -73,8 +73,8 @@ async fn topics_are_created_and_led_and_elections_answered() {
 }
 
 #[tokio::test]
-async fn what_was_answered_is_there_after_a_restart() {
-    let home = Home::new();
+async fn acknowledged_changes_survive_a_restart() {
+    let home = NodeDir::new();
     let controller = home.start().await;
     let mut broker = Broker::started(&controller, 1).await;
     let client = controller.connect().await;
@@ -84,7 +84,7 @@ async fn what_was_answered_is_there_after_a_restart() {
     let controller = home.start().await;
     let mut observer = Follower::new(&controller, -1).await;
     observer.until_led("orders", 0, 1).await;
-    // The broker has a full session first, and goes on as it was.
+    // The broker gets a full session and keeps its state.
     broker.reconnect(&controller).await;
     assert!(!broker.heartbeat().await.is_fenced);
     let elected = controller
@@ -96,13 +96,13 @@ async fn what_was_answered_is_there_after_a_restart() {
 }
 
 #[tokio::test]
-async fn a_broker_that_says_nothing_is_fenced_when_its_session_ends() {
-    let mut home = Home::new();
+async fn silent_broker_is_fenced_on_session_expiry() {
+    let mut home = NodeDir::new();
     let controller = home.start().await;
     let mut silent = Broker::started(&controller, 1).await;
     let mut other = Broker::started(&controller, 2).await;
     let (topic, client) = (&[[1, 2].as_slice()], controller.connect().await);
-    // Who is in sync may lead later, whichever session ends first on a busy machine.
+    // An in-sync replica stays electable, whichever session expires first on a busy machine.
     let orders = topic_with("orders", topic, "min.insync.replicas", "2");
     client.create(&orders).await;
     controller.stop().await;
@@ -110,7 +110,7 @@ async fn a_broker_that_says_nothing_is_fenced_when_its_session_ends() {
     home.set("broker.session.timeout.ms", "300");
     home.set("broker.heartbeat.interval.ms", "100");
     let controller = home.start().await;
-    // Both have their connections all the time.
+    // Both brokers stay connected throughout.
     for broker in [&mut silent, &mut other] {
         broker.reconnect(&controller).await;
         broker.follower.fetch(0).await;
@@ -129,7 +129,7 @@ async fn a_broker_that_says_nothing_is_fenced_when_its_session_ends() {
 
 #[tokio::test]
 async fn a_controlled_shutdown_moves_leaders_first() {
-    let home = Home::new();
+    let home = NodeDir::new();
     let controller = home.start().await;
     let mut one = Broker::started(&controller, 1).await;
     let mut two = Broker::started(&controller, 2).await;
@@ -152,8 +152,8 @@ async fn a_controlled_shutdown_moves_leaders_first() {
 }
 
 #[tokio::test]
-async fn another_run_of_a_live_broker_is_refused() {
-    let home = Home::new();
+async fn second_incarnation_of_a_live_broker_is_rejected() {
+    let home = NodeDir::new();
     let controller = home.start().await;
     let mut first = Broker::started(&controller, 1).await;
     let mut second = Broker::new(&controller, 1, 2).await;
@@ -164,8 +164,8 @@ async fn another_run_of_a_live_broker_is_refused() {
 }
 
 #[tokio::test]
-async fn the_quorum_knows_who_follows() {
-    let home = Home::new();
+async fn quorum_reports_its_observers() {
+    let home = NodeDir::new();
     let controller = home.start().await;
     let _broker = Broker::started(&controller, 1).await;
     let request = DescribeQuorumRequest {
@@ -186,8 +186,8 @@ async fn the_quorum_knows_who_follows() {
 }
 
 #[tokio::test]
-async fn a_quiet_log_gets_a_record_now_and_then() {
-    let mut home = Home::new();
+async fn idle_log_gets_periodic_no_op_records() {
+    let mut home = NodeDir::new();
     home.set("metadata.max.idle.interval.ms", "1");
     let controller = home.start().await;
     let mut observer = Follower::new(&controller, -1).await;
@@ -197,7 +197,7 @@ async fn a_quiet_log_gets_a_record_now_and_then() {
     while observer.applied() < before + 3 {
         observer.fetch(1_000).await;
     }
-    // The image is none the wiser.
+    // The image is unchanged.
     assert_eq!(self::records(&observer), records);
 }
 

@@ -1,4 +1,4 @@
-//! What a listener does with connections that behave, and with others.
+//! Listener handling of valid and invalid connections.
 
 use klamm_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 use klamm_protocol::messages::describe_cluster::DescribeClusterRequest;
@@ -8,7 +8,7 @@ use klamm_protocol::{ErrorCode, Request, decode};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::support::{Client, Controller, Home, NODE, until};
+use crate::support::{Client, Controller, NODE, NodeDir, until};
 
 async fn raw(controller: &Controller) -> TcpStream {
     let address = controller.address();
@@ -21,14 +21,14 @@ async fn answer_to(controller: &Controller, bytes: &[u8]) -> Vec<u8> {
     let mut stream = raw(controller).await;
     stream.write_all(bytes).await.expect("sent");
     let mut answer = Vec::new();
-    // A reset is as good as an end.
+    // A reset counts as a close.
     let _ = stream.read_to_end(&mut answer).await;
     answer
 }
 
 #[tokio::test]
-async fn it_tells_what_it_serves() {
-    let home = Home::new();
+async fn api_versions_lists_supported_apis() {
+    let home = NodeDir::new();
     let controller = home.start().await;
     let response = controller
         .connect()
@@ -61,7 +61,7 @@ async fn it_tells_what_it_serves() {
 
 #[tokio::test]
 async fn a_later_version_of_api_versions_is_answered_in_version_0() {
-    let home = Home::new();
+    let home = NodeDir::new();
     let controller = home.start().await;
     // Length, API 18, version 99, correlation id 7, no client id, no tags.
     let request = [0, 0, 0, 11, 0, 18, 0, 99, 0, 0, 0, 7, 0xff, 0xff, 0];
@@ -86,24 +86,24 @@ async fn a_later_version_of_api_versions_is_answered_in_version_0() {
 }
 
 #[tokio::test]
-async fn what_is_not_served_closes_the_connection() {
-    let home = Home::new();
+async fn unsupported_request_closes_the_connection() {
+    let home = NodeDir::new();
     let controller = home.start().await;
     let client = controller.connect().await;
     assert!(client.is_refused(13, &MetadataRequest::default()).await);
     for bytes in [
-        // A frame of no length, of a negative one, over the limit, and what is no frame at all.
+        // Zero, negative and oversized frame lengths, and non-Kafka data.
         &[0, 0, 0, 0][..],
         &[0xff, 0, 0, 0],
         &[0x7f, 0xff, 0xff, 0xff],
         b"GET / HTTP/1.1\r\n\r\n",
-        // A header without an end; a body without one.
+        // A truncated header and a truncated body.
         &[0, 0, 0, 1, 0],
         &[0, 0, 0, 10, 0, 43, 0, 1, 0, 0, 0, 7, 0xff, 0xff],
     ] {
         assert_eq!(answer_to(&controller, bytes).await, b"", "{bytes:?}");
     }
-    // Others are served on.
+    // Other connections are unaffected.
     let response = controller
         .connect()
         .await
@@ -114,15 +114,15 @@ async fn what_is_not_served_closes_the_connection() {
 
 #[tokio::test]
 async fn idle_connections_are_closed() {
-    let mut home = Home::new();
+    let mut home = NodeDir::new();
     home.set("connections.max.idle.ms", "1");
     let controller = home.start().await;
     assert_eq!(answer_to(&controller, &[]).await, b"");
 }
 
 #[tokio::test]
-async fn there_are_no_more_connections_than_allowed() {
-    let mut home = Home::new();
+async fn connection_limit_is_enforced() {
+    let mut home = NodeDir::new();
     home.set("max.connections", "1");
     let controller = home.start().await;
     let first = controller.connect().await;
@@ -143,7 +143,7 @@ async fn there_are_no_more_connections_than_allowed() {
 
 #[tokio::test]
 async fn clients_find_the_controllers() {
-    let home = Home::new();
+    let home = NodeDir::new();
     let controller = home.start().await;
     let client: Client = controller.connect().await;
     let request = DescribeClusterRequest {
@@ -160,7 +160,7 @@ async fn clients_find_the_controllers() {
         .map(|b| (b.broker_id, b.port))
         .collect();
     assert_eq!(brokers, [(100, i32::from(controller.address().port()))]);
-    // Create, Alter, Describe, ClusterAction and the configs; nobody forbids anything.
+    // Create, Alter, Describe, ClusterAction and the config operations are all allowed.
     assert_eq!(
         response.cluster_authorized_operations,
         0b1_1111_1010_0000 & !(1 << 6)
@@ -174,19 +174,19 @@ async fn clients_find_the_controllers() {
             ..request.clone()
         };
         let response = client.ask(&others).await;
-        // An error is of no kind of endpoints; the field's default is that of brokers.
+        // An error response has the default endpoint type, which is brokers.
         let said = (ErrorCode(response.error_code), response.endpoint_type);
         assert_eq!(said, (error, 1));
     }
-    // Version 0 asks for brokers, and knows no error for that.
+    // Version 0 always requests brokers and has no endpoint mismatch error.
     let oldest = client.ask_in(0, &DescribeClusterRequest::default()).await;
     assert_eq!(ErrorCode(oldest.error_code), ErrorCode::INVALID_REQUEST);
 }
 
-/// As Apache Kafka's, which registers when the metadata does not have it any more.
+/// As in Apache Kafka, a controller registers again if its registration is removed.
 #[tokio::test]
-async fn a_controller_that_is_unregistered_and_runs_is_found_again() {
-    let home = Home::new();
+async fn unregistered_controller_registers_again() {
+    let home = NodeDir::new();
     let controller = home.start().await;
     let client = controller.connect().await;
     let request = UnregisterControllerRequest {
@@ -207,11 +207,11 @@ async fn a_controller_that_is_unregistered_and_runs_is_found_again() {
 }
 
 #[tokio::test]
-async fn answers_come_in_the_order_of_the_requests() {
-    let home = Home::new();
+async fn responses_are_in_request_order() {
+    let home = NodeDir::new();
     let controller = home.start().await;
     let client = controller.connect().await;
-    // The connection matches answers by their order; one that is out of it would be an error.
+    // The connection fails if a response arrives out of order.
     let asks = (0..200).map(|_| {
         let client = client.clone();
         async move { client.ask(&ApiVersionsRequest::default()).await.error_code }

@@ -6,13 +6,13 @@ use klamm_protocol::messages::alter_partition::{
 };
 
 use crate::support::admin::{topic, topic_with};
-use crate::support::{Broker, Client, Controller, Follower, Home, until};
+use crate::support::{Broker, Client, Controller, Follower, NodeDir, until};
 
 /// A session that outlasts every test.
 const LONG_SESSION: &str = "3600000";
 
-fn home(grace_ms: &str, session_ms: &str) -> Home {
-    let mut home = Home::new();
+fn home(grace_ms: &str, session_ms: &str) -> NodeDir {
+    let mut home = NodeDir::new();
     home.set("klamm.broker.connection.loss.grace.ms", grace_ms);
     home.set("broker.session.timeout.ms", session_ms);
     home.set("broker.heartbeat.interval.ms", "100");
@@ -52,7 +52,7 @@ async fn shrink(client: &Client, leader: &Broker, topic: &str, isr: &[i32]) {
     assert_eq!(response.topics[0].partitions[0].error_code, 0);
 }
 
-/// Brokers 1 and 2, and a topic that 1 leads alone: 2 is out of sync, and would be elected uncleanly.
+/// Brokers 1 and 2 and a topic with only broker 1 in the ISR, so electing 2 would be unclean.
 async fn out_of_sync(controller: &Controller) -> (Broker, Broker, Follower) {
     let mut one = Broker::started(controller, 1).await;
     let two = Broker::started(controller, 2).await;

@@ -1,4 +1,4 @@
-//! Requests that brokers forward for their clients, and who may do what.
+//! Request forwarding and authorization.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use klamm_metadata::{Operation, Permission, ResourceType};
@@ -18,9 +18,9 @@ use klamm_protocol::messages::list_partition_reassignments::{
 use klamm_protocol::{ErrorCode, Request, encode, frame};
 
 use crate::support::admin::{preferred, topic};
-use crate::support::{Broker, Client, Home};
+use crate::support::{Broker, Client, NodeDir};
 
-/// What a broker sends for its client.
+/// Wraps a client request in an Envelope.
 pub(crate) fn envelope<R: Request>(user: &str, request: &R) -> EnvelopeRequest {
     let inner = frame::encode_request(7, None, R::STABLE.max, request).expect("a frame");
     let principal = DefaultPrincipalData {
@@ -39,7 +39,7 @@ pub(crate) fn envelope<R: Request>(user: &str, request: &R) -> EnvelopeRequest {
     }
 }
 
-/// What a client of a broker is answered.
+/// The response to a forwarded request.
 async fn answer<R: Request>(client: &Client, user: &str, request: &R) -> R::Response {
     let response: EnvelopeResponse = client.ask(&envelope(user, request)).await;
     assert_eq!(ErrorCode(response.error_code), ErrorCode::NONE);
@@ -51,7 +51,7 @@ async fn answer<R: Request>(client: &Client, user: &str, request: &R) -> R::Resp
 
 #[tokio::test]
 async fn a_forwarded_request_is_answered_in_an_envelope() {
-    let home = Home::new();
+    let home = NodeDir::new();
     let controller = home.start().await;
     let _broker = Broker::started(&controller, 1).await;
     let client = controller.connect().await;
@@ -62,8 +62,8 @@ async fn a_forwarded_request_is_answered_in_an_envelope() {
 }
 
 #[tokio::test]
-async fn what_may_not_be_forwarded_is_refused() {
-    let home = Home::new();
+async fn non_forwardable_request_is_rejected() {
+    let home = NodeDir::new();
     let controller = home.start().await;
     let client = controller.connect().await;
     let error = async |request: &EnvelopeRequest| ErrorCode(client.ask(request).await.error_code);
@@ -91,8 +91,8 @@ async fn what_may_not_be_forwarded_is_refused() {
 }
 
 #[tokio::test]
-async fn the_client_counts_and_not_the_broker() {
-    let mut home = Home::new();
+async fn forwarded_request_is_authorized_as_the_client() {
+    let mut home = NodeDir::new();
     let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     home.set("authorizer.class.name", authorizer);
     home.set("super.users", "User:ANONYMOUS;User:admin");
@@ -108,8 +108,8 @@ async fn the_client_counts_and_not_the_broker() {
 }
 
 #[tokio::test]
-async fn who_may_delete_in_the_cluster_may_delete_every_topic() {
-    let mut home = Home::new();
+async fn cluster_delete_permission_covers_every_topic() {
+    let mut home = NodeDir::new();
     let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     home.set("authorizer.class.name", authorizer);
     home.set("super.users", "User:ANONYMOUS");
@@ -148,7 +148,7 @@ async fn who_may_delete_in_the_cluster_may_delete_every_topic() {
 
 #[tokio::test]
 async fn describe_cluster_requires_alter_on_the_cluster() {
-    let mut home = Home::new();
+    let mut home = NodeDir::new();
     let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     home.set("authorizer.class.name", authorizer);
     home.set("allow.everyone.if.no.acl.found", "true");
@@ -186,8 +186,8 @@ async fn describe_cluster_requires_alter_on_the_cluster() {
 }
 
 #[tokio::test]
-async fn brokers_need_to_be_allowed_too() {
-    let mut home = Home::new();
+async fn brokers_require_authorization() {
+    let mut home = NodeDir::new();
     let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     home.set("authorizer.class.name", authorizer);
     home.set("super.users", "User:admin");
@@ -210,8 +210,8 @@ async fn brokers_need_to_be_allowed_too() {
 }
 
 #[tokio::test]
-async fn a_refusal_names_what_was_asked_for() {
-    let mut home = Home::new();
+async fn rejection_lists_the_requested_resources() {
+    let mut home = NodeDir::new();
     let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     home.set("authorizer.class.name", authorizer);
     let controller = home.start().await;

@@ -1,4 +1,4 @@
-//! What a controller tells of itself, and to whom.
+//! The controller's health and metrics endpoint.
 
 use std::collections::BTreeMap;
 
@@ -11,12 +11,12 @@ use tokio::net::TcpStream;
 
 use crate::forwarding::envelope;
 use crate::support::admin::{preferred, topic};
-use crate::support::{Broker, Controller, Follower, Home, until};
+use crate::support::{Broker, Controller, Follower, NodeDir, until};
 
-fn home() -> Home {
-    let mut home = Home::new();
+fn home() -> NodeDir {
+    let mut home = NodeDir::new();
     home.set("klamm.http.listener", "127.0.0.1:0");
-    // A session that no test sees the end of.
+    // Sessions never expire during a test.
     home.set("broker.session.timeout.ms", "3600000");
     home
 }
@@ -26,7 +26,7 @@ async fn connect(controller: &Controller) -> TcpStream {
     TcpStream::connect(address).await.expect("it listens")
 }
 
-/// The head and the body of the answer to a request that ends its connection.
+/// Sends a request that closes the connection, and returns the response head and body.
 async fn ask(controller: &Controller, method: &str, path: &str) -> (String, String) {
     let mut stream = connect(controller).await;
     let request = format!("{method} {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
@@ -65,13 +65,13 @@ async fn kafka(controller: &Controller, name: &str) -> f64 {
 
 #[tokio::test]
 async fn nothing_listens_unless_it_is_configured() {
-    let home = Home::new();
+    let home = NodeDir::new();
     let controller = home.start().await;
     assert!(controller.node().http_address().is_none());
 }
 
 #[tokio::test]
-async fn a_controller_is_well_and_becomes_ready() {
+async fn controller_is_healthy_and_becomes_ready() {
     let home = home();
     let controller = home.start().await;
     assert_eq!(get(&controller, "/healthz").await, (200, "ok\n".to_owned()));
@@ -79,7 +79,7 @@ async fn a_controller_is_well_and_becomes_ready() {
         get(&controller, "/readyz").await == (200, "active\n".to_owned())
     })
     .await;
-    // What it began with is there for whoever asks now.
+    // The bootstrap metadata is visible once the node is ready.
     let scrape = scrape(&controller).await;
     assert_eq!(
         scrape["kafka_controller_kafkacontroller_activecontrollercount"],
@@ -92,7 +92,7 @@ async fn a_controller_is_well_and_becomes_ready() {
 }
 
 #[tokio::test]
-async fn whoever_asks_for_anything_else_is_told_what_there_is() {
+async fn unknown_path_lists_available_endpoints() {
     let home = home();
     let controller = home.start().await;
     let (status, text) = get(&controller, "/").await;
@@ -109,7 +109,7 @@ async fn whoever_asks_for_anything_else_is_told_what_there_is() {
 }
 
 #[tokio::test]
-async fn a_connection_answers_again_and_again() {
+async fn connection_serves_multiple_requests() {
     let home = home();
     let controller = home.start().await;
     let mut stream = connect(&controller).await;
@@ -168,7 +168,7 @@ async fn brokers_and_partitions_are_counted() {
     assert!(all[&format!("{handled}_sum")] > 0.0);
     assert!(all[&format!("{handled}{{quantile=\"0.99\"}}")] >= 0.0);
 
-    // Broker 1 hands over what it leads.
+    // Broker 1 starts a controlled shutdown.
     let stop = |request: &mut BrokerHeartbeatRequest| request.want_shut_down = true;
     one.heartbeat_with(stop).await;
     assert_eq!(
@@ -251,9 +251,9 @@ async fn connections_are_counted_by_listener() {
     .await;
 }
 
-/// A metric has a sample, unless what it tells of is not there.
+/// Every metric has a sample, unless its subject does not exist.
 #[tokio::test]
-async fn every_metric_is_told() {
+async fn every_metric_is_exported() {
     let home = home();
     let controller = home.start().await;
     let _broker = Broker::started(&controller, 1).await;
@@ -276,7 +276,7 @@ async fn every_metric_is_told() {
 }
 
 #[tokio::test]
-async fn an_end_of_the_node_is_an_end_of_its_endpoint() {
+async fn endpoint_closes_when_the_node_stops() {
     let home = home();
     let controller = home.start().await;
     let address = controller.http_address();

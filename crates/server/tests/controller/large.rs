@@ -1,11 +1,11 @@
-//! Requests about more partitions than a batch of the log may have records.
+//! Requests that produce more records than fit in one batch.
 
 use klamm_metadata::Image;
 use klamm_protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use klamm_protocol::{BrokerId, ErrorCode};
 
 use crate::support::admin::topic;
-use crate::support::{Broker, Follower, Home};
+use crate::support::{Broker, Follower, NodeDir};
 
 /// Twice as many as Apache Kafka elects for a request. `bench/run controller` elects 100,000.
 const TOPICS: [&str; 4] = ["a", "b", "c", "d"];
@@ -13,7 +13,7 @@ const TOPIC_PARTITIONS: i32 = 5_000;
 
 #[tokio::test]
 async fn one_request_elects_20_000_partitions() {
-    let mut home = Home::new();
+    let mut home = NodeDir::new();
     // The brokers of this test send no heartbeats by themselves.
     home.set("broker.session.timeout.ms", "3600000");
     let controller = home.start().await;
@@ -44,7 +44,7 @@ async fn one_request_elects_20_000_partitions() {
     assert_eq!(elected.count(), TOPICS.len() * TOPIC_PARTITIONS as usize);
     controller.stop().await;
 
-    // What was answered is in the log.
+    // The acknowledged elections survive a restart.
     let controller = home.start().await;
     let mut observer = Follower::new(&controller, -1).await;
     let are_led = |image: &Image| {

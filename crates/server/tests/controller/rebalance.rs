@@ -1,11 +1,11 @@
 //! Automatic preferred leader election.
 
 use crate::support::admin::topic;
-use crate::support::{Broker, Follower, Home};
+use crate::support::{Broker, Follower, NodeDir};
 
 #[tokio::test]
 async fn auto_rebalance_elects_preferred_leaders() {
-    let mut home = Home::new();
+    let mut home = NodeDir::new();
     home.set("auto.leader.rebalance.enable", "true");
     home.set("leader.imbalance.check.interval.seconds", "1");
     // The brokers of this test send no heartbeats by themselves.

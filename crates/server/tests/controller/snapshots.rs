@@ -1,26 +1,26 @@
-//! Snapshots are made, served, and take the place of the log.
+//! Snapshot creation, snapshot fetches and log prefix deletion.
 
 use klamm_metadata::Record;
 
 use crate::support::admin::topic;
-use crate::support::{Broker, Follower, Home, until};
+use crate::support::{Broker, Follower, NodeDir, until};
 
-/// A controller that makes a snapshot after every few records, and keeps no more than it must.
-fn home() -> Home {
-    let mut home = Home::new();
+/// A controller with frequent snapshots and minimal retention.
+fn home() -> NodeDir {
+    let mut home = NodeDir::new();
     home.set("metadata.log.max.record.bytes.between.snapshots", "2000");
     home.set("metadata.max.retention.bytes", "0");
     home.set("internal.metadata.log.segment.bytes", "2048");
     home
 }
 
-fn checkpoints(home: &Home) -> Vec<String> {
+fn checkpoints(home: &NodeDir) -> Vec<String> {
     let files = home.files().into_iter();
     files.filter(|name| name.ends_with(".checkpoint")).collect()
 }
 
 #[tokio::test]
-async fn a_follower_without_anything_gets_a_snapshot() {
+async fn empty_follower_fetches_a_snapshot() {
     let home = home();
     let controller = home.start().await;
     let _broker = Broker::started(&controller, 1).await;
@@ -40,7 +40,7 @@ async fn a_follower_without_anything_gets_a_snapshot() {
 }
 
 #[tokio::test]
-async fn the_log_before_a_snapshot_goes() {
+async fn log_before_a_snapshot_is_deleted() {
     let home = home();
     let controller = home.start().await;
     let _broker = Broker::started(&controller, 1).await;
@@ -61,7 +61,7 @@ async fn the_log_before_a_snapshot_goes() {
     let records: Vec<Record> = before.image().snapshot().collect();
     controller.stop().await;
 
-    // The next run begins with the snapshot, and knows the same.
+    // A restart recovers the same state from the snapshot.
     let controller = home.start().await;
     let mut after = Follower::new(&controller, -1).await;
     after
@@ -74,8 +74,8 @@ async fn the_log_before_a_snapshot_goes() {
 }
 
 #[tokio::test]
-async fn a_record_gets_into_a_snapshot_in_time() {
-    let mut home = Home::new();
+async fn snapshot_is_written_after_the_interval() {
+    let mut home = NodeDir::new();
     home.set("metadata.log.max.snapshot.interval.ms", "1");
     let controller = home.start().await;
     until("a snapshot is there", async || checkpoints(&home).len() > 1).await;

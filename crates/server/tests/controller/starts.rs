@@ -1,12 +1,12 @@
-//! Starts that cannot be, and what they say.
+//! Startup failures and their messages.
 
 use std::net::TcpListener;
 
 use expect_test::expect;
 
-use crate::support::{Broker, Follower, Home};
+use crate::support::{Broker, Follower, NodeDir};
 
-async fn problem(home: &Home) -> String {
+async fn problem(home: &NodeDir) -> String {
     let Err(error) = home.try_start().await else {
         panic!("it started");
     };
@@ -16,22 +16,22 @@ async fn problem(home: &Home) -> String {
 }
 
 #[tokio::test]
-async fn a_directory_that_is_not_formatted() {
-    let home = Home::unformatted();
+async fn unformatted_directory_is_rejected() {
+    let home = NodeDir::unformatted();
     expect!["DIR is not formatted: run klamm format first"].assert_eq(&problem(&home).await);
 }
 
 #[tokio::test]
-async fn a_directory_that_is_not_there() {
-    let mut home = Home::unformatted();
+async fn missing_directory_is_rejected() {
+    let mut home = NodeDir::unformatted();
     home.set("metadata.log.dir", "/nowhere/at/all");
     expect!["/nowhere/at/all is not formatted: run klamm format first"]
         .assert_eq(&problem(&home).await);
 }
 
 #[tokio::test]
-async fn a_directory_that_is_a_file() {
-    let mut home = Home::unformatted();
+async fn file_as_directory_is_rejected() {
+    let mut home = NodeDir::unformatted();
     let file = home.data().join("file");
     std::fs::write(&file, "").expect("written");
     home.set("metadata.log.dir", &file.display().to_string());
@@ -40,8 +40,8 @@ async fn a_directory_that_is_a_file() {
 }
 
 #[tokio::test]
-async fn a_directory_of_another_node() {
-    let home = Home::new();
+async fn directory_of_another_node_is_rejected() {
+    let home = NodeDir::new();
     let file = home.data().join("meta.properties");
     let text = std::fs::read_to_string(&file).expect("the file");
     std::fs::write(&file, text.replace("node.id=100", "node.id=7")).expect("written");
@@ -50,8 +50,8 @@ async fn a_directory_of_another_node() {
 }
 
 #[tokio::test]
-async fn a_directory_in_use() {
-    let home = Home::new();
+async fn locked_directory_is_rejected() {
+    let home = NodeDir::new();
     let controller = home.start().await;
     expect!["DIR is in use: another process, or another node in this one, holds .lock; stop it first, or give this node a directory of its own (log.dirs)"]
         .assert_eq(&problem(&home).await);
@@ -60,8 +60,8 @@ async fn a_directory_in_use() {
 }
 
 #[tokio::test]
-async fn a_port_in_use() {
-    let mut home = Home::new();
+async fn port_in_use_fails_startup() {
+    let mut home = NodeDir::new();
     let other = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = other.local_addr().expect("bound").to_string();
     home.set("listeners", &format!("CONTROLLER://{address}"));
@@ -71,8 +71,8 @@ async fn a_port_in_use() {
 }
 
 #[tokio::test]
-async fn a_port_for_http_in_use() {
-    let mut home = Home::new();
+async fn http_port_in_use_fails_startup() {
+    let mut home = NodeDir::new();
     let other = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = other.local_addr().expect("bound").to_string();
     home.set("klamm.http.listener", &address);
@@ -81,8 +81,8 @@ async fn a_port_for_http_in_use() {
 }
 
 #[tokio::test]
-async fn a_quorum_of_several() {
-    let mut home = Home::unformatted();
+async fn multiple_voters_are_rejected() {
+    let mut home = NodeDir::unformatted();
     home.set(
         "controller.quorum.voters",
         "100@127.0.0.1:1,101@127.0.0.1:2",
@@ -93,8 +93,8 @@ async fn a_quorum_of_several() {
 }
 
 #[tokio::test]
-async fn a_torn_end_is_cut_and_damage_before_it_is_not() {
-    let home = Home::new();
+async fn torn_tail_is_truncated_but_earlier_corruption_is_not() {
+    let home = NodeDir::new();
     home.start().await.stop().await;
     let file = home.log_dir().join("00000000000000000000.log");
     let whole = std::fs::read(&file).expect("the log");
@@ -109,10 +109,10 @@ async fn a_torn_end_is_cut_and_damage_before_it_is_not() {
     assert!(problem.contains("offset 0"), "{problem}");
 }
 
-/// It would begin a new cluster, in which the brokers' partitions are unknown.
+/// Starting would bootstrap a new cluster without the brokers' partitions.
 #[tokio::test]
-async fn a_log_that_lost_its_records() {
-    let home = Home::new();
+async fn log_that_lost_its_records_is_rejected() {
+    let home = NodeDir::new();
     home.start().await.stop().await;
     let file = home.log_dir().join("00000000000000000000.log");
     std::fs::write(&file, "").expect("written");
@@ -126,7 +126,7 @@ async fn a_log_that_lost_its_records() {
 
 #[tokio::test]
 async fn static_voters_and_a_restart() {
-    let mut home = Home::unformatted();
+    let mut home = NodeDir::unformatted();
     home.set("controller.quorum.voters", "100@127.0.0.1:1");
     home.format_as_configured();
     for _ in 0..2 {
@@ -141,10 +141,10 @@ async fn static_voters_and_a_restart() {
     );
 }
 
-/// Tools of older releases leave the records that a cluster begins with beside the log.
+/// Older storage tools write the bootstrap records to a file next to the log.
 #[tokio::test]
-async fn an_older_bootstrap_file() {
-    let mut home = Home::unformatted();
+async fn legacy_bootstrap_file_is_loaded() {
+    let mut home = NodeDir::unformatted();
     home.set("controller.quorum.voters", "100@127.0.0.1:1");
     home.format_as_configured();
     let checkpoint = home
@@ -171,7 +171,7 @@ async fn an_older_bootstrap_file() {
 
 #[tokio::test]
 async fn controller_restarts_when_the_bootstrap_records_exceed_one_batch() {
-    let mut home = Home::new();
+    let mut home = NodeDir::new();
     home.set("internal.metadata.max.batch.size.in.bytes", "200");
     home.set("broker.session.timeout.ms", "3600000");
     let controller = home.start().await;

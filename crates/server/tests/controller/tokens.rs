@@ -10,9 +10,9 @@ use klamm_protocol::messages::renew_delegation_token::RenewDelegationTokenReques
 use klamm_protocol::{ErrorCode, Request, frame};
 
 use crate::forwarding::envelope;
-use crate::support::{Client, Follower, Home};
+use crate::support::{Client, Follower, NodeDir};
 
-/// Asks as a client of a broker does.
+/// Sends a request as if forwarded by a broker.
 async fn forwarded<R: Request>(client: &Client, user: &str, request: &R) -> R::Response {
     let response = client.ask(&envelope(user, request)).await;
     assert_eq!(ErrorCode(response.error_code), ErrorCode::NONE);
@@ -43,7 +43,7 @@ fn has_tokens(image: &Image) -> bool {
 
 #[tokio::test]
 async fn tokens_that_have_expired_are_removed() {
-    let mut home = Home::new();
+    let mut home = NodeDir::new();
     home.set("delegation.token.secret.key", "secret");
     home.set("delegation.token.expiry.check.interval.ms", "20");
     let controller = home.start().await;
@@ -82,22 +82,22 @@ async fn tokens_that_have_expired_are_removed() {
 }
 
 #[tokio::test]
-async fn there_are_none_without_a_secret_or_for_the_unknown() {
-    let home = Home::new();
+async fn tokens_require_a_secret_and_authentication() {
+    let home = NodeDir::new();
     let controller = home.start().await;
     let client = controller.connect().await;
     let created = create(&client, "alice", -1).await;
     let code = ErrorCode(created.error_code);
     assert_eq!(code, ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED);
-    // Who asks by itself has not shown who it is.
+    // A direct request is unauthenticated.
     let answer = client.ask(&renewal(&Bytes::from_static(b"any"))).await;
     let code = ErrorCode(answer.error_code);
     assert_eq!(code, ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED);
 }
 
 #[tokio::test]
-async fn a_token_for_somebody_else_takes_a_right() {
-    let mut home = Home::new();
+async fn token_for_another_owner_requires_permission() {
+    let mut home = NodeDir::new();
     let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     home.set("authorizer.class.name", authorizer);
     home.set("super.users", "User:ANONYMOUS;User:admin");

@@ -1,4 +1,4 @@
-//! Voters of the configuration get into the log, and stay there.
+//! Upgrade from a static to a dynamic quorum.
 
 use klamm_protocol::messages::describe_quorum::{
     DescribeQuorumRequest, RequestPartitionData, RequestTopicData,
@@ -7,9 +7,9 @@ use klamm_protocol::messages::remove_raft_voter::RemoveRaftVoterRequest;
 use klamm_protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 use klamm_protocol::{ErrorCode, Uuid};
 
-use crate::support::{Broker, CLUSTER, Client, Home, NODE};
+use crate::support::{Broker, CLUSTER, Client, NODE, NodeDir};
 
-/// The directory of the only voter, as DescribeQuorum tells it.
+/// The only voter's directory ID, from DescribeQuorum.
 async fn directory(client: &Client) -> Uuid {
     let request = DescribeQuorumRequest {
         topics: vec![RequestTopicData {
@@ -57,8 +57,8 @@ async fn raise(client: &Client, validate_only: bool) {
 }
 
 #[tokio::test]
-async fn kraft_version_is_raised_and_outlives_a_start() {
-    let mut home = Home::unformatted();
+async fn kraft_version_upgrade_survives_a_restart() {
+    let mut home = NodeDir::unformatted();
     let voters = format!("{NODE}@127.0.0.1:1");
     home.set("controller.quorum.voters", &voters);
     home.format_as_configured();
@@ -73,7 +73,7 @@ async fn kraft_version_is_raised_and_outlives_a_start() {
     raise(&client, false).await;
     let known = directory(&client).await;
     assert_ne!(known, Uuid::ZERO);
-    // Brokers go on.
+    // Brokers are unaffected.
     assert!(!broker.heartbeat().await.is_fenced);
     controller.stop().await;
 

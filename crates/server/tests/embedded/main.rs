@@ -17,7 +17,7 @@ use klamm_client::{
 };
 use klamm_server::{BrokerFatal, EmbeddedCluster, EmbeddedError, LifecycleError};
 
-/// How long a condition is waited for. It is there after milliseconds, or never.
+/// The timeout for conditions, which normally hold within milliseconds.
 const PATIENCE: Duration = Duration::from_secs(120);
 const TOPIC: &str = "orders";
 
@@ -71,7 +71,7 @@ async fn consume(cluster: &EmbeddedCluster, count: usize) -> Vec<String> {
     values
 }
 
-/// Waits until the partition's leader and ISR are so.
+/// Waits until the partition has the given leader and ISR.
 async fn until(admin: &Admin, what: &str, is_so: impl Fn(BrokerId, usize) -> bool) -> BrokerId {
     let deadline = tokio::time::Instant::now() + PATIENCE;
     loop {
@@ -93,7 +93,7 @@ async fn until(admin: &Admin, what: &str, is_so: impl Fn(BrokerId, usize) -> boo
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_broker_that_leads_is_killed_and_elected_again() {
+async fn killed_leader_is_elected_again() {
     let mut cluster = EmbeddedCluster::builder().start().await.unwrap();
     let admin = Admin::connect(clients(&cluster)).await.unwrap();
     create(&admin).await;
@@ -124,21 +124,21 @@ async fn the_broker_that_leads_is_killed_and_elected_again() {
     cluster.stop().await.unwrap();
 }
 
-/// A broker that has lost its directory ends, the others go on, and the cluster says so.
+/// A broker that loses its directory exits. The cluster reports it and keeps running.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_without_a_directory_ends() {
+async fn broker_exits_when_its_directory_fails() {
     let mut cluster = EmbeddedCluster::builder().start().await.unwrap();
     let admin = Admin::connect(clients(&cluster)).await.unwrap();
     create(&admin).await;
     let leader = until(&admin, "three in sync", |_, isr| isr == 3).await;
     let dir = cluster.dir().join(format!("broker-{leader}"));
     std::fs::rename(&dir, cluster.dir().join("gone")).unwrap();
-    // No log can begin there.
+    // Creating a log now fails.
     let topic = NewTopic {
         placement: Placement::Assigned(vec![vec![leader]]),
         ..NewTopic::new("new", 1, 1)
     };
-    // The one that is to answer may be the one that ends.
+    // The broker may exit before it responds.
     let _ = admin.create_topics(&[topic], Default::default()).await;
     let failed = tokio::time::timeout(PATIENCE, cluster.failed()).await;
     let Ok(EmbeddedError::Broker { id, source }) = failed else {
@@ -153,7 +153,7 @@ async fn a_broker_without_a_directory_ends() {
     cluster.stop().await.unwrap();
 }
 
-/// Polls something so often, and drops it where it is not done by then.
+/// Polls a future up to `times` times, and drops it if it is still pending.
 async fn polled<T>(times: usize, work: impl Future<Output = T>) -> Option<T> {
     let mut work = pin!(work);
     let mut left = times;
@@ -167,10 +167,9 @@ async fn polled<T>(times: usize, work: impl Future<Output = T>) -> Option<T> {
     .await
 }
 
-/// Wherever a start is given up, as by Ctrl-C, all that had begun ends: the same directory can be
-/// started on at once.
+/// Cancelling startup at any point stops all nodes, so the directory is reusable immediately.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_start_that_is_given_up_leaves_nothing_running() {
+async fn cancelled_start_leaves_nothing_running() {
     let dir = tempfile::tempdir().unwrap();
     let builder = EmbeddedCluster::builder().dir(dir.path()).brokers(2);
     for times in 0.. {
@@ -182,11 +181,11 @@ async fn a_start_that_is_given_up_leaves_nothing_running() {
     }
 }
 
-/// A cluster in a directory goes on where it was, also at other ports; not with fewer brokers.
+/// A persistent cluster resumes, even on other ports, but not with fewer brokers.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_that_is_kept_goes_on() {
+async fn persistent_cluster_resumes() {
     let dir = tempfile::tempdir().unwrap();
-    // Whatever characters its name has.
+    // The directory name may contain special characters.
     let dir = dir.path().join("a #cluster: 1");
     let builder = EmbeddedCluster::builder().dir(&dir).brokers(3);
     let cluster = builder.clone().start().await.unwrap();
@@ -213,7 +212,7 @@ async fn a_cluster_that_is_kept_goes_on() {
             "{names:?}"
         );
     }
-    // The controller comes back, too.
+    // The controller can be restarted too.
     cluster.stop_controller().await.unwrap();
     cluster.start_controller().await.unwrap();
     produce(&cluster, &["and more"]).await;
@@ -221,8 +220,7 @@ async fn a_cluster_that_is_kept_goes_on() {
     cluster.stop().await.unwrap();
 }
 
-/// What is left of a node that has ended by itself is cleaned up, whether or not somebody has asked
-/// why it ended, and the others end well.
+/// A failed node is cleaned up whether or not its error was read, and the other nodes stop cleanly.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_can_be_stopped_when_a_node_has_failed() {
     for (name, is_asked) in [
@@ -232,10 +230,10 @@ async fn a_cluster_can_be_stopped_when_a_node_has_failed() {
     ] {
         let builder = EmbeddedCluster::builder()
             .brokers(2)
-            // Metadata logs are written to again and again, and new files are made soon.
+            // Force frequent metadata writes and early segment rolls.
             .property("metadata.max.idle.interval.ms", "1")
             .property("internal.metadata.log.segment.bytes", "1024")
-            // Nobody may wait for a controller that is gone.
+            // Brokers must not wait for the failed controller.
             .property("klamm.controlled.shutdown.timeout.ms", "800000");
         let home = tempfile::tempdir().unwrap();
         let mut cluster = builder.dir(home.path()).start().await.unwrap();
@@ -262,7 +260,7 @@ async fn a_cluster_can_be_stopped_when_a_node_has_failed() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_is_refused() {
+async fn invalid_configuration_is_rejected() {
     let refused = |builder: klamm_server::EmbeddedClusterBuilder| async {
         builder.start().await.map(|_| ()).unwrap_err()
     };
@@ -275,7 +273,7 @@ async fn what_cannot_be_is_refused() {
     assert!(matches!(error, EmbeddedError::OwnProperty(_)), "{error}");
     let error = refused(builder().property("num.partitions", "no")).await;
     assert!(matches!(error, EmbeddedError::Config { .. }), "{error}");
-    // No file has them, and no node is more to blame than others.
+    // The error names no file and no particular node.
     assert!(
         error.to_string().starts_with("num.partitions=no: "),
         "{error}"

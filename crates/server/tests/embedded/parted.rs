@@ -1,4 +1,4 @@
-//! Brokers that are paused, and nodes that are parted.
+//! Paused brokers and network partitions.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -20,7 +20,8 @@ const CONTROLLER: BrokerId = EmbeddedCluster::CONTROLLER;
 /// The last version of Produce in which topics are named.
 const NAMED: i16 = 12;
 
-/// Three brokers that miss each other soon, a client of theirs, and who leads the partition.
+/// Starts three brokers with short timeouts; returns the cluster, a client and the partition
+/// leader.
 async fn start() -> (EmbeddedCluster, Admin, BrokerId) {
     let cluster = EmbeddedCluster::builder()
         .property("replica.lag.time.max.ms", "2000")
@@ -62,13 +63,13 @@ async fn connect(cluster: &EmbeddedCluster, id: BrokerId) -> Connection {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_parted_follower_leaves_the_isr_and_returns() {
+async fn partitioned_follower_leaves_and_rejoins_the_isr() {
     let (mut cluster, admin, leader) = start().await;
     let (follower, _) = others(&cluster, leader)[0];
     produce(&cluster, &["before"]).await;
     cluster.part(follower, leader).unwrap();
-    // A follower that has everything is in sync, however long it is not heard of. This record it has
-    // not, and it is acknowledged when the ISR is smaller.
+    // A caught-up follower stays in sync even if unreachable. It misses this record, which is
+    // acknowledged once the ISR shrinks.
     produce(&cluster, &["during"]).await;
     until(&admin, "a smaller ISR", |_, isr| isr == 2).await;
     cluster.heal(leader, follower).unwrap();
@@ -78,7 +79,7 @@ async fn a_parted_follower_leaves_the_isr_and_returns() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_paused_broker_answers_nothing_until_it_is_resumed() {
+async fn paused_broker_does_not_respond_until_resumed() {
     let (mut cluster, _, leader) = start().await;
     let (follower, _) = others(&cluster, leader)[0];
     let rest = others(&cluster, follower);
@@ -99,7 +100,7 @@ async fn a_paused_broker_answers_nothing_until_it_is_resumed() {
     cluster.resume_broker(follower).unwrap();
     asked.await.unwrap().unwrap();
     until(&admin, "three in sync", |_, isr| isr == 3).await;
-    // A broker that is paused can be killed, and comes back as any other.
+    // A paused broker can be killed and restarted.
     cluster.pause_broker(follower).unwrap();
     cluster.kill_broker(follower).await.unwrap();
     cluster.start_broker(follower).await.unwrap();
@@ -107,7 +108,7 @@ async fn a_paused_broker_answers_nothing_until_it_is_resumed() {
     cluster.stop().await.unwrap();
 }
 
-/// What a leader that others have replaced answers to a record for all replicas in sync.
+/// A deposed leader must not acknowledge an acks=all write.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stale_leader_acknowledges_nothing() {
     let (mut cluster, _, leader) = start().await;
@@ -152,7 +153,7 @@ async fn a_stale_leader_acknowledges_nothing() {
     producer.send(record).await.unwrap().await.unwrap();
     producer.close().await;
     cluster.heal_all();
-    // It learns that others lead.
+    // The stale leader learns of its successor.
     assert_ne!(stale.await.unwrap(), ErrorCode::NONE);
     until(&admin, "three in sync", |_, isr| isr == 3).await;
     assert_eq!(consume(&cluster, 2).await, ["before", "after"]);
@@ -160,7 +161,7 @@ async fn a_stale_leader_acknowledges_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_is_not_there_is_neither_paused_nor_parted() {
+async fn absent_node_cannot_be_paused_or_partitioned() {
     let builder = EmbeddedCluster::builder().brokers(1);
     let mut cluster = builder.start().await.unwrap();
     let (one, two) = (BrokerId(1), BrokerId(2));

@@ -95,7 +95,7 @@ impl Client {
         assert_eq!(ErrorCode(result.error_code), ErrorCode::NONE, "{result:?}");
     }
 
-    /// Asks for an election of one partition, and says what came of it.
+    /// Requests an election for one partition and returns the result.
     pub(crate) async fn elect(&self, request: &ElectLeadersRequest) -> ErrorCode {
         let response = self.ask(request).await;
         assert_eq!(response.error_code, 0);

@@ -7,7 +7,7 @@ use klamm_protocol::{ErrorCode, Uuid};
 
 use super::{CLUSTER, Client, Controller, Follower};
 
-/// A broker that does what a test says.
+/// A scripted broker.
 pub(crate) struct Broker {
     pub(crate) id: i32,
     pub(crate) epoch: i64,
@@ -19,7 +19,7 @@ pub(crate) struct Broker {
 }
 
 impl Broker {
-    /// A broker that has just begun to run, and is not registered.
+    /// Creates an unregistered broker.
     pub(crate) async fn new(controller: &Controller, id: i32, run: u8) -> Self {
         let mut incarnation = [run; 16];
         incarnation[0] = id as u8;
@@ -32,7 +32,7 @@ impl Broker {
         }
     }
 
-    /// A broker in service.
+    /// Creates a registered, unfenced broker.
     pub(crate) async fn started(controller: &Controller, id: i32) -> Self {
         let mut broker = Self::new(controller, id, 1).await;
         broker.register().await;
@@ -40,13 +40,13 @@ impl Broker {
         broker
     }
 
-    /// Goes on with other connections, to the controller that runs now.
+    /// Reconnects to the given controller.
     pub(crate) async fn reconnect(&mut self, controller: &Controller) {
         self.heartbeats = controller.connect().await;
         self.follower.reconnect(controller).await;
     }
 
-    /// Its replica of the log alone: the connection for heartbeats is closed.
+    /// Closes the heartbeat connection and returns the metadata follower.
     pub(crate) fn into_follower(self) -> Follower {
         self.follower
     }
@@ -113,7 +113,7 @@ impl Broker {
         response
     }
 
-    /// Follows the log and sends heartbeats until it is in service.
+    /// Fetches metadata and sends heartbeats until the broker is unfenced.
     pub(crate) async fn unfence(&mut self) {
         while self.heartbeat().await.is_fenced {
             self.follower.fetch(100).await;

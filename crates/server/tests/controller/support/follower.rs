@@ -11,7 +11,7 @@ use klamm_raft::METADATA_TOPIC_ID;
 
 use super::{Client, Controller};
 
-/// What follows the metadata log, as brokers do.
+/// Follows the metadata log as a broker does.
 pub(crate) struct Follower {
     client: Client,
     replica: i32,
@@ -22,12 +22,12 @@ pub(crate) struct Follower {
     committed: Offset,
     unapplied: Vec<RecordBatch>,
     loader: Loader,
-    /// Whether it has taken a snapshot.
+    /// Whether it has fetched a snapshot.
     pub(crate) took_snapshot: bool,
 }
 
 impl Follower {
-    /// A replica with nothing, or a client that only looks where the id is -1.
+    /// Creates an empty replica, or a non-replica client if the ID is -1.
     pub(crate) async fn new(controller: &Controller, replica: i32) -> Self {
         Self {
             client: controller.connect().await,
@@ -43,12 +43,12 @@ impl Follower {
         }
     }
 
-    /// Goes on with another connection, to the controller that runs now.
+    /// Reconnects to the given controller.
     pub(crate) async fn reconnect(&mut self, controller: &Controller) {
         self.client = controller.connect().await;
     }
 
-    /// The cluster as far as it is committed and known here.
+    /// The committed metadata fetched so far.
     pub(crate) fn image(&self) -> &Image {
         self.loader.image()
     }
@@ -65,7 +65,7 @@ impl Follower {
         self.committed.0.min(self.end.0) - 1
     }
 
-    /// Fetches once, for at most so long.
+    /// Fetches once with the given maximum wait.
     pub(crate) async fn fetch(&mut self, max_wait_ms: i32) {
         let request = FetchRequest {
             cluster_id: None,
@@ -158,7 +158,7 @@ impl Follower {
             assert_eq!(response.error_code, 0);
             let part = &response.topics[0].partitions[0];
             if ErrorCode(part.error_code) == ErrorCode::SNAPSHOT_NOT_FOUND {
-                // A newer one has taken its place; the next Fetch tells which.
+                // A newer snapshot replaced this one; the next Fetch returns its ID.
                 return;
             }
             assert_eq!(part.error_code, 0);
@@ -177,7 +177,7 @@ impl Follower {
         self.took_snapshot = true;
     }
 
-    /// Follows until the cluster is as wanted.
+    /// Fetches until the image satisfies a condition.
     pub(crate) async fn until(&mut self, what: &str, holds: impl Fn(&Image) -> bool) {
         let deadline = super::deadline();
         while !holds(self.image()) {
@@ -207,8 +207,7 @@ impl Follower {
         broker.expect("registered").fenced
     }
 
-    /// Follows the log for so many records. A controller whose idle interval is short writes one
-    /// after another.
+    /// Fetches the given number of records. A short idle interval keeps the controller writing.
     pub(crate) async fn fetch_records(&mut self, count: i64) {
         let end = self.end.0 + count;
         while self.end.0 < end {

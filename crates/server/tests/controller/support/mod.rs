@@ -1,4 +1,4 @@
-//! A controller to test, and what is needed around it.
+//! Controller test fixtures.
 
 pub(crate) mod admin;
 mod broker;
@@ -19,7 +19,7 @@ use tokio::time::Instant;
 pub(crate) use broker::Broker;
 pub(crate) use follower::Follower;
 
-/// How long a condition is waited for. It is there after milliseconds, or never.
+/// The timeout for conditions, which normally hold within milliseconds.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The id of the controller.
@@ -28,13 +28,13 @@ pub(crate) const NODE: i32 = 100;
 /// The cluster's id.
 pub(crate) const CLUSTER: &str = "AAAAAAAAAAAAAAAAAAAAAQ";
 
-/// A directory that a controller is started on, again and again.
-pub(crate) struct Home {
+/// A controller's directory and configuration, reused across restarts.
+pub(crate) struct NodeDir {
     dir: tempfile::TempDir,
     properties: Vec<(String, String)>,
 }
 
-impl Home {
+impl NodeDir {
     /// A formatted directory.
     pub(crate) fn new() -> Self {
         let home = Self::unformatted();
@@ -95,7 +95,7 @@ impl Home {
     }
 
     fn format(&self, quorum: InitialQuorum) {
-        // The first voters are known by an address, which is not yet known.
+        // Initial voters need an address, but the port is not known yet.
         let mut node = self.settings().node;
         node.controller_listeners[0].port = 1;
         node.controller_listeners[0].advertised_port = 1;
@@ -156,7 +156,7 @@ impl Controller {
         &self.node
     }
 
-    /// Where it tells of itself.
+    /// The address of the HTTP endpoint.
     pub(crate) fn http_address(&self) -> SocketAddr {
         self.node
             .http_address()
@@ -167,13 +167,13 @@ impl Controller {
         Client::connect(&self.address).await
     }
 
-    /// Waits until it stops by itself, and says why.
+    /// Waits for the controller to fail and returns its error.
     pub(crate) async fn failed(mut self) -> String {
         let failed = self.node.failed().await;
         failed.expect_err("nothing else stops it").to_string()
     }
 
-    /// Stops it, as a signal does.
+    /// Shuts the controller down gracefully.
     pub(crate) async fn stop(self) {
         let stopped = tokio::task::spawn_blocking(|| self.node.stop());
         stopped
@@ -199,7 +199,7 @@ impl Client {
         }
     }
 
-    /// Sends a request in its latest version, and waits for the answer.
+    /// Sends a request in its latest version and waits for the response.
     pub(crate) async fn ask<R: Request>(&self, request: &R) -> R::Response {
         self.ask_in(R::STABLE.max, request).await
     }
@@ -213,7 +213,7 @@ impl Client {
             .unwrap_or_else(|error| panic!("{}: {error}", R::NAME))
     }
 
-    /// Sends a request that gets no answer, since the connection is closed.
+    /// Sends a request that should close the connection without a response.
     pub(crate) async fn is_refused<R: Request>(&self, version: i16, request: &R) -> bool {
         let answer = self
             .connection
