@@ -23,12 +23,12 @@ pub(crate) struct Broker {
     /// The generation of the current connections.
     pub(crate) connection: u64,
     /// The state of the current incarnation.
-    pub(crate) run: Run,
+    pub(crate) run: Incarnation,
 }
 
 /// The in-memory state of one broker incarnation.
 #[derive(Debug, Default)]
-pub(crate) struct Run {
+pub(crate) struct Incarnation {
     pub(crate) incarnation: Uuid,
     /// The previous broker epoch, if the shutdown was clean.
     pub(crate) previous_epoch: i64,

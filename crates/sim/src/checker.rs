@@ -100,7 +100,7 @@ impl Checker {
             state.epoch.0 == asked.replica_epoch && voted == Some(BrokerId(asked.replica_id))
         });
         match given.vote_granted && !asked.pre_vote && !is_written {
-            true => Err(format!("{node} gives a vote that it has not written down")),
+            true => Err(format!("{node} grants a vote that it has not persisted")),
             false => Ok(()),
         }
     }
@@ -156,7 +156,7 @@ impl Checker {
         match self.committed.get(..count) {
             Some(committed) if disk.entries(0, disk.end()).eq(committed.iter().copied()) => Ok(()),
             _ => Err(format!(
-                "{node} installs a snapshot of what is not committed"
+                "{node} installs a snapshot with uncommitted records"
             )),
         }
     }
@@ -179,7 +179,7 @@ impl Checker {
         match count > voters.len() / 2 {
             true => Ok(()),
             false => Err(format!(
-                "{node} removes records, and {count} of {} voters have what is committed",
+                "{node} removes records, and {count} of {} voters have the committed log",
                 voters.len()
             )),
         }

@@ -130,7 +130,7 @@ impl Report {
 /// A violation found by a checker.
 #[derive(Clone, Debug, Error)]
 #[error(
-    "seed {seed}, at {at:?}: {what}; `cargo run -p klamm-sim -- {}--seed {seed}` shows it",
+    "seed {seed}, at {at:?}: {what}; `cargo run -p klamm-sim -- {}--seed {seed}` replays it",
     if *controller { "--controller " } else { "" }
 )]
 pub struct Failure {

@@ -39,7 +39,7 @@ impl Answers {
             .find(|(id, name)| !model.topics.contains_key(id) && !may_be_deleted(name));
         if let Some((id, name)) = missing {
             return Err(format!(
-                "topic {name} ({id}) was acknowledged and is not there"
+                "topic {name} ({id}) was acknowledged but is missing"
             ));
         }
         match self
@@ -47,7 +47,7 @@ impl Answers {
             .iter()
             .find(|(id, _)| model.topics.contains_key(id))
         {
-            Some((id, name)) => Err(format!("topic {name} ({id}) was deleted and is there")),
+            Some((id, name)) => Err(format!("topic {name} ({id}) was deleted but exists")),
             None => Ok(()),
         }
     }
@@ -134,7 +134,7 @@ impl Answers {
         match holds {
             true => Ok(()),
             false => Err(format!(
-                "an answer of what is not committed: {reply:?} to {ask:?}"
+                "response reflects uncommitted state: {reply:?} to {ask:?}"
             )),
         }
     }

@@ -179,7 +179,7 @@ impl Data {
         match refused {
             None if end >= told => Ok(()),
             refused => Err(format!(
-                "{place}: what clients can read ends at {end} with {broker} in epoch {epoch}, and \
+                "{place}: the readable log ends at {end} with {broker} in epoch {epoch}, and \
                  ended at {told} in {told_in}: {refused:?}"
             )),
         }
@@ -227,7 +227,7 @@ impl Data {
         match must.find(|entry| has(entry.end) != Some(*entry)) {
             None => Ok(()),
             Some(entry) => Err(format!(
-                "{place}: who is in sync in epoch {epoch} has no acknowledged {entry:?}"
+                "{place}: an ISR member in epoch {epoch} has no acknowledged {entry:?}"
             )),
         }
     }

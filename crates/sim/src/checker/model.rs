@@ -121,7 +121,7 @@ impl Model {
             Record::BrokerRegistrationChange(r) => {
                 let broker = self.brokers.get_mut(&r.broker_id);
                 let broker = broker.filter(|broker| broker.epoch == r.broker_epoch);
-                let broker = broker.ok_or_else(|| format!("{r:?} of no registration"))?;
+                let broker = broker.ok_or_else(|| format!("{r:?} has no registration"))?;
                 broker.fenced = r.fenced == 1 || r.fenced == 0 && broker.fenced;
                 broker.stopping |= r.in_controlled_shutdown == 1;
                 if !r.log_dirs.is_empty() {
@@ -140,7 +140,7 @@ impl Model {
                     && !self.deleted.contains(&r.topic_id)
                     && self.topics.values().all(|name| **name != *r.name);
                 if !is_new {
-                    return Err(format!("topic {} is made twice", r.name));
+                    return Err(format!("topic {} is created twice", r.name));
                 }
                 self.topics.insert(r.topic_id, r.name.to_string());
             }
@@ -203,14 +203,14 @@ impl Model {
         let place = place(r.topic_id, r.partition_id);
         match self.topics.contains_key(&place.topic) && !self.partitions.contains_key(&place) {
             true => Ok(self.became(place, None, state, at)),
-            false => Err(format!("{place} is made twice, or of no topic")),
+            false => Err(format!("{place} is a duplicate or has no topic")),
         }
     }
 
     fn changed(&mut self, r: &PartitionChangeRecord, at: Offset) -> Result<Changed, String> {
         let place = place(r.topic_id, r.partition_id);
         let before = self.partitions.get(&place).cloned();
-        let before = before.ok_or_else(|| format!("{place} changes, which does not exist"))?;
+        let before = before.ok_or_else(|| format!("change to unknown partition {place}"))?;
         let mut state = before.clone();
         let lists = [
             (r.replicas.as_deref(), &mut state.replicas),

@@ -87,7 +87,7 @@ impl Model {
             _ if after.isr == [leader] && (asked.was_unclean() || self.allows_unclean(place)) => {
                 Election::Unclean
             }
-            _ => return fail("a leader outside of the rules"),
+            _ => return fail("leader violates the election rules"),
         };
         if election == Election::Clean && before.isr.iter().any(|id| self.is_live(after, *id)) {
             // ISR members take precedence over ELR members.
@@ -119,7 +119,7 @@ impl Model {
         }
         let grows = after.isr.iter().any(|id| !before.isr.contains(id));
         if grows && !is_unclean && !after.isr.iter().all(has_all) && !wanted(&after.isr) {
-            return fail("an ISR that grows, and no leader has asked for it");
+            return fail("the ISR expanded without a leader's request");
         }
         Ok(election)
     }
@@ -180,7 +180,7 @@ impl Model {
             .iter()
             .all(|list| is_set(list) && within(list, &state.replicas))
         {
-            return Err("a list with others than replicas, or one twice");
+            return Err("a broker list has a non-replica or a duplicate");
         }
         if state.isr.iter().any(|id| state.elr.contains(id)) {
             return Err("in the ISR and in the ELR");
@@ -204,7 +204,7 @@ impl Model {
             .iter()
             .all(|id| self.is_live(state, *id) || is_last(id))
         {
-            return Err("who is not live is in sync");
+            return Err("offline replica in the ISR");
         }
         if state.leader != -1 && !(state.isr.contains(&state.leader)) {
             return Err("the leader is not in sync");
@@ -215,7 +215,7 @@ impl Model {
         };
         let is_to_lead = |id: &i32| self.is_to_lead(place, state, *id);
         if state.leader == -1 && clean.iter().any(is_to_lead) {
-            return Err("no leader although a replica that has everything is live");
+            return Err("no leader although a complete replica is live");
         }
         Ok(())
     }

@@ -41,7 +41,7 @@ impl Truth {
         let mut effective = Vec::new();
         for record in records_of(batch)? {
             let applied = self.loader.apply(record.clone());
-            applied.map_err(|error| format!("a committed record does not fit: {error}"))?;
+            applied.map_err(|error| format!("a committed record fails to apply: {error}"))?;
             match (&record, &mut self.open) {
                 (Record::BeginTransaction(_), _) => self.open = Some(Vec::new()),
                 (Record::EndTransaction(_), open) => {
@@ -121,7 +121,7 @@ impl Truth {
         let mut recreated = Image::new();
         for record in image.snapshot() {
             let applied = recreated.apply(&record);
-            applied.map_err(|error| format!("a snapshot does not fit: {error}"))?;
+            applied.map_err(|error| format!("a snapshot fails to apply: {error}"))?;
         }
         match recreated == *image {
             true => Ok(()),

@@ -13,7 +13,7 @@ use klamm_protocol::{BrokerId, Offset, Uuid};
 
 use super::Cluster;
 use super::events::{Alarm, Event};
-use crate::broker::{Broker, RequestKind, Run};
+use crate::broker::{Broker, Incarnation, RequestKind};
 use crate::records::replay;
 
 /// The interval between broker ticks.
@@ -42,10 +42,10 @@ impl Cluster {
                 .retain(|_, replica| dirs.contains(&replica.dir));
             broker.failed.clear();
         }
-        broker.run = Run {
+        broker.run = Incarnation {
             incarnation,
             previous_epoch: clean.unwrap_or(-1),
-            ..Run::default()
+            ..Incarnation::default()
         };
         let at = self.now + TICK;
         self.queue.push(
@@ -137,7 +137,7 @@ impl Broker {
 
     /// Discards the in-memory state when the process exits.
     fn end(&mut self) {
-        self.run = Run::default();
+        self.run = Incarnation::default();
         for hosted in self.replicas.values_mut() {
             hosted.running = None;
         }

@@ -127,7 +127,7 @@ impl Cluster {
             }
         }
         let frame = encode_response(&response, &asked.frame)
-            .map_err(|error| format!("{from} gives an answer that does not fit: {error}"))?;
+            .map_err(|error| format!("{from} failed to encode a response: {error}"))?;
         let delivery = Delivery::Response {
             to: asked.by,
             generation: asked.generation,

@@ -160,7 +160,7 @@ impl Cluster {
                 }
                 if losses == producer.losses {
                     let what =
-                        format!("{place}: epoch {epoch} refuses what comes next: {producer:?}");
+                        format!("{place}: epoch {epoch} rejects the next batch: {producer:?}");
                     return self.fail_with(Err(what));
                 }
                 self.producers.by_place.remove(&place);

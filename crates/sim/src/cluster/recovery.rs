@@ -98,7 +98,7 @@ impl Cluster {
             raft.and_then(|raft| raft.high_watermark()) != Some(end)
         });
         if let Some((id, _)) = behind {
-            return Some(format!("{id} does not know what is committed"));
+            return Some(format!("{id} has a stale high watermark"));
         }
         for (id, broker) in &self.brokers {
             if !broker.run.unfenced || !self.truth.model.is_active(id.0) || broker.run.stopping {
@@ -123,7 +123,7 @@ impl Cluster {
         };
         let leader = state.isr.iter().find(|id| **id == state.leader)?;
         let Some(leader) = replica(leader) else {
-            return Some("does not run where it is led");
+            return Some("is not running on its leader");
         };
         let end = leader.replica.log().end();
         let needed = leader
@@ -138,7 +138,7 @@ impl Cluster {
             })
         };
         let is_behind = state.isr.iter().any(is_behind);
-        is_behind.then_some("has replicas in sync that lack something")
+        is_behind.then_some("has replicas in sync that lack records")
     }
 
     fn incomplete(&self, place: Place, state: &State) -> Option<&'static str> {
@@ -157,7 +157,7 @@ impl Cluster {
         }
         let is_left = !state.adding.is_empty() || !state.removing.is_empty();
         let can_end = state.replicas.iter().all(|id| model.is_live(state, *id));
-        (is_left && can_end).then_some("is still reassigned")
+        (is_left && can_end).then_some("is still being reassigned")
     }
 
     /// Describes a partition that is not on its preferred leader.

@@ -113,7 +113,7 @@ fn skipped_persist_is_caught() {
 fn a_response_before_its_commit_is_caught() {
     assert_caught(
         Flaw::AnswersEarly,
-        "an answer of what is not committed",
+        "response reflects uncommitted state",
         |_| {},
     );
 }
@@ -122,7 +122,7 @@ fn a_response_before_its_commit_is_caught() {
 fn a_leader_that_is_not_in_sync_is_caught() {
     assert_caught(
         Flaw::ElectsOutOfSync,
-        "a leader outside of the rules",
+        "leader violates the election rules",
         |plan| {
             plan.unclean = false;
         },
@@ -131,7 +131,7 @@ fn a_leader_that_is_not_in_sync_is_caught() {
 
 #[test]
 fn a_fence_that_leaves_partitions_alone_is_caught() {
-    assert_caught(Flaw::ForgetsFence, "who is not live is in sync", |_| {});
+    assert_caught(Flaw::ForgetsFence, "offline replica in the ISR", |_| {});
 }
 
 #[test]
@@ -171,11 +171,7 @@ fn a_replica_that_truncates_committed_records_is_caught() {
 
 #[test]
 fn a_high_watermark_that_moves_back_for_clients_is_caught() {
-    assert_caught(
-        Flaw::TellsOffsetsEarly,
-        "what clients can read ends",
-        |_| {},
-    );
+    assert_caught(Flaw::TellsOffsetsEarly, "the readable log ends", |_| {});
 }
 
 #[test]
@@ -190,7 +186,7 @@ fn a_follower_that_fetches_no_more_is_caught() {
 
 #[test]
 fn a_replica_in_sync_that_lacks_records_is_caught() {
-    assert_caught(Flaw::StopsFetching, "in sync that lack something", |plan| {
+    assert_caught(Flaw::StopsFetching, "in sync that lack records", |plan| {
         plan.lag = Duration::from_secs(1_000);
     });
 }

@@ -13,7 +13,7 @@ use crate::cluster::Cluster;
 use crate::plan::Flaw;
 
 /// A partition whose metadata has changed.
-struct News {
+struct PartitionUpdate {
     place: Place,
     partition: Partition,
     settings: Settings,
@@ -46,7 +46,7 @@ impl Cluster {
                 });
                 if !is_known {
                     let partition = partition.clone();
-                    news.push(News {
+                    news.push(PartitionUpdate {
                         place,
                         partition,
                         settings,
@@ -65,8 +65,8 @@ impl Cluster {
         }
     }
 
-    fn publish_partition(&mut self, id: BrokerId, news: News) {
-        let News {
+    fn publish_partition(&mut self, id: BrokerId, news: PartitionUpdate) {
+        let PartitionUpdate {
             place,
             partition,
             settings,
