@@ -133,8 +133,11 @@ impl ClientSecurity {
 
 fn config_error(properties: &Properties, key: &str, what: String) -> ConfigError {
     let entry = properties.get(key);
-    // Inline PEM is too long to show, and may contain a private key.
-    let is_shown = |entry: &&Property| !is_secret(key) && !entry.value.contains("-----");
+    // Inline PEM is too long to show, and may contain a private key. A value with '=' may have
+    // absorbed a secret property through a stray backslash or a missing line break.
+    let is_shown = |entry: &&Property| {
+        !is_secret(key) && !entry.value.contains("-----") && !entry.value.contains('=')
+    };
     let as_written = |entry: &Property| properties.template(key).unwrap_or(&entry.value).to_owned();
     ConfigError::Problems(vec![Problem {
         file: properties.file().to_owned(),

@@ -68,6 +68,8 @@ fn set_protocols(context: &mut SslContextBuilder, options: &Options) -> Result<(
         for suite in list(suites) {
             match (!suite.contains('\0')).then(|| cipher_name(suite)) {
                 None | Some("(NONE)") => {
+                    // The text after '=' belongs to another property, and may be secret.
+                    let suite = suite.split_once('=').map_or(suite, |(name, _)| name);
                     return Err(Invalid::new(
                         CIPHER_SUITES,
                         format!("unsupported cipher suite {suite:?}"),

@@ -88,6 +88,21 @@ fn host_name_is_verified_and_sent_as_sni() -> TestResult {
 }
 
 #[test]
+fn joined_lines_do_not_reveal_a_secret() {
+    for key in [
+        "security.protocol",
+        "ssl.truststore.location",
+        "ssl.cipher.suites",
+    ] {
+        for joint in [" ", "\\\n", "\\n"] {
+            let text = format!("security.protocol=SSL\n{key}=x{joint}ssl.key.password=hunter2");
+            let error = load(&text).expect_err(key);
+            assert!(error.contains(key) && !error.contains("hunter2"), "{error}");
+        }
+    }
+}
+
+#[test]
 fn invalid_tls_settings_are_rejected_by_name() {
     for (key, value) in [
         ("ssl.endpoint.identification.algorithm", "none"),
