@@ -106,6 +106,16 @@ impl ClientSecurity {
             .ends_with("SSL")
             .then(|| TlsClient::new(options, env))
             .transpose()?;
+        // As in Kafka. Otherwise a misspelled location key would select the system's roots.
+        if tls.is_some()
+            && options.get("ssl.truststore.location").is_none()
+            && options.get("ssl.truststore.certificates").is_none()
+        {
+            options.reject(
+                &["ssl.truststore.password"],
+                "ssl.truststore.location must be set too",
+            )?;
+        }
         if !protocol.starts_with("SASL") {
             return Ok((Self { tls, sasl: None }, Vec::new()));
         }

@@ -111,6 +111,7 @@ fn invalid_tls_settings_are_rejected_by_name() {
         ("ssl.cipher.suites", "TLS_NO_SUCH_SUITE"),
         ("ssl.cipher.suites", "a\\u0000b"),
         ("ssl.truststore.type", "PKCS11"),
+        ("ssl.truststore.password", "hunter2"),
         ("ssl.truststore.location", "/dev/zero"),
         ("ssl.truststore.location", "/dev/null"),
         (
