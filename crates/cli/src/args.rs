@@ -10,6 +10,7 @@ use crate::drill::DrillArgs;
 use crate::duration;
 use crate::elect::ElectArgs;
 use crate::explain::ExplainArgs;
+use crate::history::HistoryArgs;
 use crate::leaders::LeadersArgs;
 use crate::leadership::{ApplyArgs, BalanceArgs, DrainArgs, RestoreArgs, TransferArgs};
 use crate::server::ServerArgs;
@@ -58,6 +59,7 @@ pub(crate) enum Command {
     Server(ServerArgs),
     Up(UpArgs),
     Drill(DrillArgs),
+    History(HistoryArgs),
     Completions(CompletionsArgs),
     Man(ManArgs),
 }

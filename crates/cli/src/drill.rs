@@ -12,7 +12,7 @@ mod history;
 mod live;
 mod load;
 mod messages;
-mod page;
+pub(crate) mod page;
 mod progress;
 mod read_back;
 mod report;

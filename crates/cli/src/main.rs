@@ -17,6 +17,7 @@ mod escape;
 mod execution;
 mod exit;
 mod explain;
+mod history;
 mod input;
 mod interrupt;
 mod leaders;
@@ -78,6 +79,7 @@ fn main() -> ExitCode {
         Command::Server(args) => server::run(args, &out),
         Command::Up(args) => up::run(args, &out),
         Command::Drill(args) => drill::run(args, &out),
+        Command::History(args) => history::run(args, &out),
         Command::Completions(args) => pages::completions(args, &out),
         Command::Man(args) => pages::man(args, &out),
     };

@@ -11,6 +11,7 @@ mod explain_inputs;
 mod explain_logs;
 mod explain_serve;
 mod full_disk;
+mod history;
 mod inputs;
 mod interrupts;
 mod leaders;

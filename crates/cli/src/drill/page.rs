@@ -2,10 +2,10 @@
 //! resources. The HTML builder of `klamm-explain` escapes all text.
 
 mod file;
-mod picture;
+pub(crate) mod picture;
 mod plot;
 
-pub(super) use file::PageFile;
+pub(crate) use file::PageFile;
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ use picture::picture;
 
 const STYLE: &str = include_str!("page/drill.css");
 /// Maximum number of partitions shown.
-const MAX_PARTITIONS: usize = 48;
+pub(crate) const MAX_PARTITIONS: usize = 48;
 /// Maximum number of leaders listed in a partition's row.
 const MAX_LEADERS: usize = 8;
 
@@ -74,7 +74,7 @@ pub(super) fn page(data: PageData<'_>) -> String {
     let mut html = Html::new();
     html.void("!DOCTYPE", &[("html", "")]);
     html.element("html", &[("lang", "en")], |html| {
-        html.element("head", &[], head);
+        html.element("head", &[], |html| head("Failover drill", html));
         html.element("body", &[], |html| {
             html.element("main", &[], |html| content(&scene, html));
             html.element("footer", &[], footer);
@@ -83,7 +83,7 @@ pub(super) fn page(data: PageData<'_>) -> String {
     html.into_string() + "\n"
 }
 
-fn head(html: &mut Html) {
+pub(crate) fn head(title: &str, html: &mut Html) {
     html.void("meta", &[("charset", "utf-8")]);
     let viewport = "width=device-width, initial-scale=1";
     html.void("meta", &[("name", "viewport"), ("content", viewport)]);
@@ -91,7 +91,7 @@ fn head(html: &mut Html) {
         "meta",
         &[("name", "color-scheme"), ("content", "light dark")],
     );
-    html.leaf("title", &[], "Failover drill");
+    html.leaf("title", &[], title);
     html.element("style", &[], |html| {
         html.asset(BASE_STYLE);
         html.asset(STYLE);

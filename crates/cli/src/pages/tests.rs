@@ -38,6 +38,7 @@ fn help_texts() {
     expect_file!["../../tests/snapshots/help-server.txt"].assert_eq(&help(&["server"]));
     expect_file!["../../tests/snapshots/help-up.txt"].assert_eq(&help(&["up"]));
     expect_file!["../../tests/snapshots/help-drill.txt"].assert_eq(&help(&["drill"]));
+    expect_file!["../../tests/snapshots/help-history.txt"].assert_eq(&help(&["history"]));
     expect_file!["../../tests/snapshots/help-completions.txt"].assert_eq(&help(&["completions"]));
     expect_file!["../../tests/snapshots/help-man.txt"].assert_eq(&help(&["man"]));
 }
@@ -65,6 +66,7 @@ fn man_pages() {
         "klamm-server",
         "klamm-up",
         "klamm-drill",
+        "klamm-history",
         "klamm-completions",
         "klamm-man",
     ];

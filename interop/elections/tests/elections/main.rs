@@ -12,6 +12,7 @@ mod connections;
 mod controllers;
 mod eligible;
 mod failover;
+mod history;
 mod klamm;
 mod leaderless;
 mod limit;
@@ -294,6 +295,10 @@ const TESTS: &[(For, Test<Context>)] = &[
         ),
     ),
     (Klamm, Test("limit::there_is_none", limit::none)),
+    (
+        All,
+        Test("history::matches_the_script", history::matches_the_script),
+    ),
     (
         All,
         Test(

@@ -9,14 +9,14 @@ use crate::errors::Problem;
 /// The output file, opened early so that a bad path does not waste a drill. Existing content is
 /// kept until the page is written; a newly created file is removed if no page is written.
 #[derive(Debug)]
-pub(in crate::drill) struct PageFile {
+pub(crate) struct PageFile {
     path: PathBuf,
     file: File,
     remove_on_drop: bool,
 }
 
 impl PageFile {
-    pub(in crate::drill) fn open(path: &Path) -> Result<Self, Problem> {
+    pub(crate) fn open(path: &Path) -> Result<Self, Problem> {
         let mut options = OpenOptions::new();
         options.write(true);
         // Only a file created here may be removed on drop.
@@ -39,7 +39,7 @@ impl PageFile {
         })
     }
 
-    pub(in crate::drill) fn write(mut self, page: &str) -> Result<(), Problem> {
+    pub(crate) fn write(mut self, page: &str) -> Result<(), Problem> {
         self.remove_on_drop = false;
         let written = self.file.write_all(page.as_bytes()).and_then(|()| {
             // Devices cannot be truncated.

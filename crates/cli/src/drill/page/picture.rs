@@ -16,7 +16,7 @@ const MIN_WIDTH: f64 = 2.0;
 /// Events closer than this, in SVG units, share a marker.
 const MARK: f64 = 60.0;
 /// Lane height in SVG units.
-const LANE: f64 = 10.0;
+pub(crate) const LANE: f64 = 10.0;
 
 pub(super) fn picture(scene: &Scene<'_>, html: &mut Html) {
     let about = format!(
@@ -38,25 +38,30 @@ pub(super) fn picture(scene: &Scene<'_>, html: &mut Html) {
 }
 
 /// Renders a row with a label on the left and a graphic on the right.
-fn row(class: &'static str, name: &str, html: &mut Html, content: impl FnOnce(&mut Html)) {
+pub(crate) fn row(
+    class: &'static str,
+    name: &str,
+    html: &mut Html,
+    content: impl FnOnce(&mut Html),
+) {
     html.element("div", &[("class", "row")], |html| {
         html.leaf("span", &[("class", "name")], name);
         html.element("div", &[("class", class)], content);
     });
 }
 
-fn heading(text: &str, html: &mut Html) {
+pub(crate) fn heading(text: &str, html: &mut Html) {
     html.leaf("div", &[("class", "heading")], text);
 }
 
-fn svg(height: f64, html: &mut Html, content: impl FnOnce(&mut Html)) {
+pub(crate) fn svg(height: f64, html: &mut Html, content: impl FnOnce(&mut Html)) {
     let size = format!("0 0 {WIDTH} {height}");
     let attributes = [("viewBox", &*size), ("preserveAspectRatio", "none")];
     html.element("svg", &attributes, content);
 }
 
 /// Renders a lane segment with a tooltip.
-fn segment(class: &str, (from, to): (f64, f64), about: &str, html: &mut Html) {
+pub(crate) fn segment(class: &str, (from, to): (f64, f64), about: &str, html: &mut Html) {
     let (x, width, height) = (short(from), short(to - from), short(LANE));
     let attributes = [
         ("class", class),
@@ -68,7 +73,7 @@ fn segment(class: &str, (from, to): (f64, f64), about: &str, html: &mut Html) {
 }
 
 /// Widens a segment to the minimum visible width.
-fn widen(from: f64, to: f64) -> (f64, f64) {
+pub(crate) fn widen(from: f64, to: f64) -> (f64, f64) {
     let from = from.min(WIDTH - MIN_WIDTH);
     (from, to.max(from + MIN_WIDTH))
 }
@@ -85,7 +90,7 @@ fn brokers(scene: &Scene<'_>, html: &mut Html) {
                     let when = format!("{} to {}", seconds(from), seconds(until));
                     if is_online {
                         let about = format!("broker {id} online, {when}");
-                        segment(colour(scene, *id), (x, to), &about, html);
+                        segment(colour(&scene.brokers, *id), (x, to), &about, html);
                     } else {
                         let about = format!("broker {id} offline, {when}");
                         segment("away", widen(x, to), &about, html);
@@ -118,7 +123,7 @@ fn leaders(scene: &Scene<'_>, partition: usize, html: &mut Html) {
         match leader {
             Some(id) => {
                 let about = format!("partition {partition} led by broker {id}, {when}");
-                segment(colour(scene, id), (x, to), &about, html);
+                segment(colour(&scene.brokers, id), (x, to), &about, html);
             }
             None => {
                 let about = format!("partition {partition} without a leader, {when}");
@@ -253,7 +258,7 @@ fn legend(scene: &Scene<'_>, html: &mut Html) {
         });
     };
     for id in &scene.brokers {
-        item(colour(scene, *id), &format!("broker {id}"));
+        item(colour(&scene.brokers, *id), &format!("broker {id}"));
     }
     item("away", "offline");
     item("gap", "no leader");
@@ -262,12 +267,12 @@ fn legend(scene: &Scene<'_>, html: &mut Html) {
 }
 
 /// The CSS class of a broker's colour. Colours repeat in large clusters.
-fn colour(scene: &Scene<'_>, id: BrokerId) -> &'static str {
+pub(crate) fn colour(brokers: &[BrokerId], id: BrokerId) -> &'static str {
     const CLASSES: [&str; COLOURS] = ["b0", "b1", "b2", "b3", "b4", "b5", "b6", "b7"];
-    let index = scene.brokers.iter().position(|broker| *broker == id);
+    let index = brokers.iter().position(|broker| *broker == id);
     CLASSES[index.unwrap_or(0) % COLOURS]
 }
 
-fn places(from: Duration, until: Duration, end: Duration) -> (f64, f64) {
+pub(crate) fn places(from: Duration, until: Duration, end: Duration) -> (f64, f64) {
     (place(from, end), place(until, end))
 }

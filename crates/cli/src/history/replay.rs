@@ -1,0 +1,300 @@
+//! Replays record batches and collects the leader changes. Performs no I/O.
+
+use std::collections::VecDeque;
+use std::mem;
+
+use jiff::Timestamp;
+use klamm_metadata::{ApplyError, Image, Loader, Partition, Record, RecordError, Topic};
+use klamm_protocol::records::{DecompressLimit, RecordBatch, RecordsError};
+use klamm_protocol::{BrokerId, PartitionIndex};
+use serde::Serialize;
+
+use super::args::Filter;
+use super::cause::{BrokerEvent, Cause, Transition};
+
+/// The matching leader changes, in log order.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct History {
+    pub(super) log: LogRange,
+    /// The number of earlier matching changes that exceeded the limit.
+    pub(super) omitted: usize,
+    pub(super) changes: VecDeque<Change>,
+}
+
+/// The part of the log that was replayed.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct LogRange {
+    pub(super) start_offset: i64,
+    pub(super) start_time: Option<Timestamp>,
+    /// The offset after the last record.
+    pub(super) end_offset: i64,
+    pub(super) end_time: Option<Timestamp>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Change {
+    pub(super) time: Timestamp,
+    pub(super) offset: i64,
+    pub(super) topic: String,
+    pub(super) topic_id: String,
+    pub(super) partition: i32,
+    pub(super) previous_leader: Option<i32>,
+    pub(super) leader: Option<i32>,
+    pub(super) leader_epoch: i32,
+    pub(super) isr: Vec<i32>,
+    pub(super) cause: Cause,
+    pub(super) unclean: bool,
+    /// Whether the next broker event may still supply the cause.
+    #[serde(skip)]
+    awaits_cause: bool,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ReplayError {
+    #[error(transparent)]
+    Batch(#[from] RecordsError),
+    #[error(transparent)]
+    Record(#[from] RecordError),
+    #[error(transparent)]
+    Apply(#[from] ApplyError),
+    #[error("invalid record timestamp {0}")]
+    Timestamp(i64),
+    #[error("expected a batch at offset {expected}, found offset {found}")]
+    Gap { expected: i64, found: i64 },
+    #[error("the snapshot is incomplete: it does not end with a footer")]
+    IncompleteSnapshot,
+}
+
+/// A metadata record and its position in the log.
+struct Entry {
+    offset: i64,
+    time: Timestamp,
+    record: Record,
+}
+
+pub(super) struct Replay<'a> {
+    image: Image,
+    /// Receives only the transaction markers, to validate them. A loader applies a transaction in
+    /// one step, whereas inference needs the image before each record.
+    markers: Loader,
+    transaction: Vec<Entry>,
+    collector: Collector<'a>,
+}
+
+impl<'a> Replay<'a> {
+    /// `image` is the state before `start_offset`.
+    pub(super) fn new(image: Image, start_offset: i64, filter: &'a Filter) -> Self {
+        let log = LogRange {
+            start_offset,
+            end_offset: start_offset,
+            ..LogRange::default()
+        };
+        Self {
+            image,
+            markers: Loader::default(),
+            transaction: Vec::new(),
+            collector: Collector {
+                filter,
+                history: History {
+                    log,
+                    ..History::default()
+                },
+                preceding: None,
+                run_len: 0,
+            },
+        }
+    }
+
+    pub(super) fn next_offset(&self) -> i64 {
+        self.collector.history.log.end_offset
+    }
+
+    /// Replays the next batch, unless the initial image already covers it.
+    pub(super) fn batch(&mut self, batch: &RecordBatch) -> Result<(), ReplayError> {
+        let header = batch.header();
+        let (expected, found) = (self.next_offset(), header.base_offset.0);
+        let is_first = self.collector.history.log.start_time.is_none();
+        if is_first && header.last_offset().0 < expected {
+            return Ok(());
+        }
+        batch.verify_crc()?;
+        // The first batch may straddle the snapshot, and a live read skips offset 0.
+        if found != expected && !(is_first && found <= expected.max(1)) {
+            return Err(ReplayError::Gap { expected, found });
+        }
+        for record in batch.records(DecompressLimit::DEFAULT)?.iter() {
+            let record = record?;
+            let (offset, millis) = (record.offset().0, record.timestamp());
+            if offset < expected {
+                continue;
+            }
+            let time =
+                Timestamp::from_millisecond(millis).map_err(|_| ReplayError::Timestamp(millis))?;
+            if header.attributes.is_control() {
+                self.collector.end_run(None);
+            } else {
+                let record = Record::decode(&record.value_bytes().unwrap_or_default())?;
+                self.push(Entry {
+                    offset,
+                    time,
+                    record,
+                })?;
+            }
+            let log = &mut self.collector.history.log;
+            log.start_time.get_or_insert(time);
+            log.end_time = Some(time);
+            log.end_offset = offset.saturating_add(1);
+        }
+        Ok(())
+    }
+
+    /// Returns the history, without the records of an open transaction.
+    pub(super) fn finish(self) -> History {
+        self.collector.history
+    }
+
+    fn push(&mut self, entry: Entry) -> Result<(), ApplyError> {
+        match entry.record {
+            Record::BeginTransaction(_) | Record::EndTransaction(_) => {
+                self.markers.apply(entry.record)?
+            }
+            Record::AbortTransaction(_) => {
+                self.markers.apply(entry.record)?;
+                self.transaction.clear();
+            }
+            _ => self.transaction.push(entry),
+        }
+        if !self.markers.in_transaction() {
+            for entry in self.transaction.drain(..) {
+                self.collector.observe(&self.image, &entry)?;
+                self.image.apply(&entry.record)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Turns records into leader changes. A run is a sequence of consecutive partition change records.
+/// It ignores batch boundaries, because a controller both splits and merges operations.
+struct Collector<'a> {
+    filter: &'a Filter,
+    history: History,
+    /// The broker event directly before the current run.
+    preceding: Option<BrokerEvent>,
+    /// The number of changes collected in the current run.
+    run_len: usize,
+}
+
+impl Collector<'_> {
+    /// `image` is the state before the entry. Applying the entry reports an unknown partition.
+    fn observe(&mut self, image: &Image, entry: &Entry) -> Result<(), ApplyError> {
+        if !matches!(entry.record, Record::PartitionChange(_)) {
+            self.end_run(BrokerEvent::of(&entry.record));
+        }
+        let topics = image.topics();
+        match &entry.record {
+            Record::Partition(record) => {
+                if let Some(topic) = topics.by_id(record.topic_id) {
+                    let after = Partition::from_record(record)?;
+                    self.compare(image, entry, topic, record.partition_id, &after);
+                }
+            }
+            Record::PartitionChange(record) => {
+                if let Some(topic) = topics.by_id(record.topic_id)
+                    && let Some(before) = topic.partition(PartitionIndex(record.partition_id))
+                {
+                    let after = before.changed_by(record)?;
+                    self.compare(image, entry, topic, record.partition_id, &after);
+                }
+            }
+            Record::RemoveTopic(record) => {
+                if let Some(topic) = topics.by_id(record.topic_id) {
+                    for (index, before) in topic.partitions() {
+                        let mut change = Change::new(entry, topic, index.0, before, Cause::Deleted);
+                        change.previous_leader = change.leader.take();
+                        change.isr.clear();
+                        self.add(change);
+                    }
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Adds a change if the partition is new or has a different leader.
+    fn compare(
+        &mut self,
+        image: &Image,
+        entry: &Entry,
+        topic: &Topic,
+        index: i32,
+        after: &Partition,
+    ) {
+        match topic.partition(PartitionIndex(index)) {
+            None => self.add(Change::new(entry, topic, index, after, Cause::Created)),
+            Some(before) if before.leader() != after.leader() => {
+                let transition = Transition { before, after };
+                let cause = transition.cause(image.cluster(), self.preceding);
+                self.add(Change {
+                    previous_leader: leader_id(before),
+                    unclean: transition.is_unclean(),
+                    awaits_cause: cause.is_none(),
+                    ..Change::new(entry, topic, index, after, cause.unwrap_or(Cause::Unknown))
+                });
+            }
+            Some(_) => {}
+        }
+    }
+
+    fn add(&mut self, change: Change) {
+        if !self.filter.matches(&change) {
+            return;
+        }
+        if self.history.changes.len() == self.filter.limit.get() {
+            self.history.changes.pop_front();
+            self.history.omitted += 1;
+        }
+        self.history.changes.push_back(change);
+        self.run_len += 1;
+    }
+
+    /// Attributes the run's unexplained changes to `following`, if it took their leader offline.
+    fn end_run(&mut self, following: Option<BrokerEvent>) {
+        let run_len = mem::take(&mut self.run_len);
+        if let Some(event) = following.filter(|event| event.cause != Cause::BrokerUnfenced) {
+            for change in self.history.changes.iter_mut().rev().take(run_len) {
+                if change.awaits_cause && change.previous_leader == Some(event.broker) {
+                    change.cause = event.cause;
+                }
+            }
+        }
+        self.preceding = following;
+    }
+}
+
+impl Change {
+    fn new(entry: &Entry, topic: &Topic, partition: i32, state: &Partition, cause: Cause) -> Self {
+        Self {
+            time: entry.time,
+            offset: entry.offset,
+            topic: topic.name().to_owned(),
+            topic_id: topic.id().to_string(),
+            partition,
+            previous_leader: None,
+            leader: leader_id(state),
+            leader_epoch: state.leader_epoch().0,
+            isr: state.isr().to_wire().into_vec(),
+            cause,
+            unclean: false,
+            awaits_cause: false,
+        }
+    }
+}
+
+fn leader_id(partition: &Partition) -> Option<i32> {
+    partition.leader().known().map(|BrokerId(id)| id)
+}
+
+#[cfg(test)]
+mod tests;

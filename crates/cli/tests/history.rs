@@ -1,0 +1,169 @@
+//! `klamm history` against an embedded cluster.
+
+use std::fs;
+use std::time::Duration;
+
+use klamm_client::{Admin, Bootstrap, BrokerId, ClientConfig, NewTopic, Placement, ServerAddress};
+use klamm_server::EmbeddedCluster;
+use serde_json::{Value, json};
+
+use crate::support::klamm;
+
+async fn create_topic(cluster: &EmbeddedCluster, name: &str, replicas: &[i32]) {
+    let servers = ServerAddress::parse_list(&cluster.bootstrap_servers()).expect("addresses");
+    let config = ClientConfig::new(Bootstrap::Brokers(servers));
+    let admin = Admin::connect(config).await.expect("a connection");
+    let mut topic = NewTopic::new(name, 1, 1);
+    topic.placement = Placement::Assigned(vec![replicas.iter().copied().map(BrokerId).collect()]);
+    let results = admin.create_topics(&[topic], Default::default()).await;
+    for (_, result) in results.expect("a response") {
+        result.expect("a new topic");
+    }
+}
+
+/// The flags that select the live controller and its directory.
+fn sources(cluster: &EmbeddedCluster) -> [String; 2] {
+    let address = cluster.controller_address().expect("a running controller");
+    [
+        format!("--bootstrap-controller {address}"),
+        format!("--dir {}/controller", cluster.dir().display()),
+    ]
+}
+
+async fn history(flags: &str) -> Value {
+    let run = klamm(&format!("history --output json {flags}")).await;
+    assert_eq!(run.code, Some(0), "{}", run.stderr);
+    serde_json::from_str(&run.stdout).expect("JSON")
+}
+
+fn outline(history: &Value) -> Value {
+    let changes = history["changes"].as_array().expect("changes").iter();
+    changes
+        .map(|c| json!([c["previous_leader"], c["leader"], c["cause"]]))
+        .collect()
+}
+
+async fn until(mut condition: impl AsyncFnMut() -> bool) {
+    let poll = async {
+        while !condition().await {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    let result = tokio::time::timeout(Duration::from_secs(120), poll).await;
+    result.expect("the condition holds");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failover_is_reported_from_before_the_latest_snapshot() {
+    let mut cluster = EmbeddedCluster::builder()
+        .brokers(2)
+        .property("metadata.log.max.record.bytes.between.snapshots", "1")
+        .start()
+        .await
+        .unwrap();
+    let [live, dir] = sources(&cluster);
+    create_topic(&cluster, "orders", &[1, 2]).await;
+    cluster.stop_broker(BrokerId(1)).await.unwrap();
+    cluster.kill_broker(BrokerId(2)).await.unwrap();
+    until(async || history(&live).await["changes"][2].is_object()).await;
+
+    let fetched = history(&live).await;
+    let expected = json!([
+        [null, 1, "created"],
+        [1, 2, "controlled_shutdown"],
+        [2, null, "broker_fenced"]
+    ]);
+    assert_eq!(outline(&fetched), expected);
+    assert_eq!(history(&dir).await["changes"], fetched["changes"]);
+
+    let page = cluster.dir().join("history.html");
+    let table = klamm(&format!("history {dir} --html {}", page.display())).await;
+    let page = fs::read_to_string(page).unwrap();
+    for text in ["orders-0", "controlled shutdown", "log begins at offset 0"] {
+        assert!(table.stdout.contains(text) && page.contains(text), "{text}");
+    }
+    assert_eq!(page.matches("<rect").count(), 3);
+    let plain = klamm(&format!("history {dir} --output plain --limit 1"))
+        .await
+        .stdout;
+    assert!(plain.contains(" previous_leader=2 leader=none "), "{plain}");
+    assert!(plain.ends_with(" omitted=2\n"), "{plain}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn trimmed_log_starts_at_its_oldest_snapshot() {
+    let mut cluster = EmbeddedCluster::builder()
+        .brokers(1)
+        .property("metadata.log.max.record.bytes.between.snapshots", "2000")
+        .property("internal.metadata.log.segment.bytes", "2048")
+        .property("metadata.max.retention.bytes", "50000")
+        .property("metadata.max.idle.interval.ms", "0")
+        .start()
+        .await
+        .unwrap();
+    create_topic(&cluster, "orders", &[1]).await;
+    let [live, dir] = sources(&cluster).map(|source| source + " --topic orders");
+    let mut count = 0;
+    until(async || {
+        count += 1;
+        create_topic(&cluster, &format!("{count:0240}"), &[1]).await;
+        outline(&history(&live).await) == json!([])
+    })
+    .await;
+    cluster.stop_broker(BrokerId(1)).await.unwrap();
+
+    let fetched = history(&live).await;
+    cluster.stop_controller().await.unwrap();
+    for history in [fetched, history(&dir).await] {
+        assert_eq!(outline(&history), json!([[1, null, "controlled_shutdown"]]));
+        assert!(history["log"]["start_offset"].as_i64() > Some(0));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn damaged_tail_keeps_the_earlier_history() {
+    let mut cluster = EmbeddedCluster::builder().brokers(1).start().await.unwrap();
+    let [_, dir] = sources(&cluster);
+    create_topic(&cluster, "orders", &[1]).await;
+    cluster.stop_broker(BrokerId(1)).await.unwrap();
+    cluster.stop_controller().await.unwrap();
+    let segment = cluster
+        .dir()
+        .join("controller/__cluster_metadata-0/00000000000000000000.log");
+    let log = fs::read(&segment).unwrap();
+    let torn = &log[..log.len() - 1];
+    for (bytes, code, message) in [
+        ([&log[..], &[0; 100]].concat(), 0, ""),
+        (torn.to_vec(), 0, "ignoring an incomplete batch"),
+        ([torn, &[0xff]].concat(), 1, "failed to replay"),
+        ([&log[..], &[0xff; 100]].concat(), 1, "invalid magic"),
+        (log.repeat(2), 1, "found offset 0"),
+    ] {
+        fs::write(&segment, &bytes).unwrap();
+        let run = klamm(&format!("history {dir}")).await;
+        assert_eq!(run.code, Some(code), "{}", run.stderr);
+        assert!(run.stderr.contains(message), "{}", run.stderr);
+        assert!(run.stdout.contains("created"), "{}", run.stdout);
+        assert_eq!(fs::read(&segment).unwrap(), bytes);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wrong_source_or_range_is_rejected() {
+    let cluster = EmbeddedCluster::builder().brokers(1).start().await.unwrap();
+    let [live, dir] = sources(&cluster);
+    let broker = cluster.bootstrap_servers();
+    for (flags, code, message) in [
+        (String::new(), 2, "--dir"),
+        (format!("{dir} {live}"), 2, "cannot be used with"),
+        (format!("{dir}/missing"), 2, "failed to list"),
+        (format!("{dir}/.."), 2, "no metadata log segments"),
+        (format!("{dir} --since 1h --until 2h"), 2, "must be earlier"),
+        (format!("--bootstrap-server {broker}"), 2, "do not serve"),
+        (format!("--bootstrap-controller {broker}"), 1, "not a KRaft"),
+    ] {
+        let run = klamm(&format!("history {flags}")).await;
+        assert_eq!(run.code, Some(code), "{flags}: {}", run.stderr);
+        assert!(run.stderr.contains(message), "{flags}: {}", run.stderr);
+    }
+}
