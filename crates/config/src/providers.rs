@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use regex_lite::Regex;
 
 use crate::properties::Properties;
+use crate::table::split_joined_secret;
 
 const PROVIDERS: &str = "config.providers";
 const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
@@ -88,12 +89,17 @@ impl Properties {
     /// Hides provider-supplied text in a message about `key`.
     ///
     /// This works word by word, because a parser may quote part of a value or change its case.
+    ///
+    /// A secret property that was accidentally joined to the value is hidden too.
     pub fn redact(&self, key: &str, message: &str) -> String {
-        let Some(entry) = self.template(key).and_then(|_| self.get(key)) else {
-            return message.to_owned();
+        let value = self.get(key).map_or("", |entry| &entry.value);
+        let secret = match (self.template(key), split_joined_secret(value)) {
+            (Some(_), _) => value,
+            (None, Some((_, secret))) => secret,
+            (None, None) => return message.to_owned(),
         };
         let is_separator = |c: char| !c.is_alphanumeric();
-        let secret = format!("{0} {0:?}", entry.value).to_lowercase();
+        let secret = format!("{secret} {secret:?}").to_lowercase();
         let words: BTreeSet<_> = secret.split(is_separator).collect();
         let mut redacted = String::new();
         for piece in message.split_inclusive(is_separator) {

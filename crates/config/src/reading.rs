@@ -2,7 +2,8 @@ use std::collections::BTreeMap;
 
 use crate::error::{ConfigError, Problem, Warning};
 use crate::properties::{Properties, Property};
-use crate::table::{Key, Kind, Value, is_secret};
+use crate::providers::Resolution;
+use crate::table::{Key, Kind, Value, is_secret, split_joined_secret};
 use crate::values::Values;
 
 /// A validation in progress. It collects values, errors and warnings, so that all errors are
@@ -48,7 +49,11 @@ impl<'a> Reading<'a> {
 
     fn as_written(&self, entry: &Property) -> String {
         let template = self.properties.template(&entry.key);
-        template.unwrap_or(&entry.value).to_owned()
+        let value = template.unwrap_or(&entry.value);
+        match split_joined_secret(value) {
+            Some((shown, _)) => format!("{shown}=[hidden]"),
+            None => value.to_owned(),
+        }
     }
 
     /// The values so far. A key with an invalid value reads as unset, and makes [`Reading::finish`]
@@ -61,12 +66,17 @@ impl<'a> Reading<'a> {
     pub fn wrong(&mut self, key: &str, what: impl Into<String>) {
         let entry = self.properties.get(key);
         let shown = entry.filter(|_| !is_secret(key));
+        let what = match self.properties.resolutions.get(key) {
+            // The unresolved reference is the cause of whatever else is wrong with the value.
+            Some(Resolution::Failed(cause)) => format!("cannot be resolved: {cause}"),
+            _ => what.into(),
+        };
         self.problems.push(Problem {
             file: self.properties.file().to_owned(),
             line: entry.map(|entry| entry.line),
             key: key.to_owned(),
             value: shown.map(|entry| self.as_written(entry)),
-            what: self.properties.redact(key, &what.into()),
+            what: self.properties.redact(key, &what),
         });
     }
 

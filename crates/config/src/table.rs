@@ -130,6 +130,19 @@ pub fn is_secret(key: &str) -> bool {
     PARTS.iter().any(|part| key.contains(part)) || NAMES.contains(&key.as_str())
 }
 
+/// Splits a value at the `=` of a secret property that a stray backslash or a missing line break
+/// has joined to it.
+pub(crate) fn split_joined_secret(value: &str) -> Option<(&str, &str)> {
+    let mut start = 0;
+    for (at, _) in value.match_indices('=') {
+        if is_secret(&value[start..at]) {
+            return Some((&value[..at], &value[at + 1..]));
+        }
+        start = at;
+    }
+    None
+}
+
 /// The keys that a program reads.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyTable {
@@ -191,6 +204,10 @@ impl KeyTable {
             return "has no effect here: ignored".to_owned();
         }
         match self.nearest(typed) {
+            // Renaming `log.retention.days=30` without converting it would delete records.
+            Some(name) if name.ends_with(".ms") && !typed.ends_with("ms") => {
+                format!("is not a known key: ignored (did you mean {name}, in milliseconds?)")
+            }
             Some(name) => format!("is not a known key: ignored (did you mean {name}?)"),
             None => "is not a known key: ignored".to_owned(),
         }

@@ -156,7 +156,10 @@ impl Quorum {
         match effect {
             Effect::Respond(response) => self.respond(response),
             Effect::Incident(incident) => {
-                if let Some(untold) = self.incidents.admit(incident.to_string(), (), now.elapsed) {
+                if let Some(suppressed) =
+                    self.incidents.admit(incident.to_string(), (), now.elapsed)
+                {
+                    let untold = (suppressed > 0).then_some(suppressed);
                     tracing::warn!(%incident, untold, "metadata quorum error");
                 }
             }

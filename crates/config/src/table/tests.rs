@@ -140,3 +140,47 @@ fn quotes_and_trailing_comments_get_a_hint() {
         assert!(error.to_string().contains(hint), "{error}");
     }
 }
+
+const RETENTION: KeyTable = KeyTable {
+    keys: &[],
+    unused: &[],
+    silent: &["log.retention.ms"],
+};
+
+#[test]
+fn suggestion_names_a_different_unit() {
+    let warning = RETENTION.no_such_key("log.retention.days");
+    assert!(
+        warning.contains("log.retention.ms, in milliseconds"),
+        "{warning}"
+    );
+}
+
+#[test]
+fn error_hides_a_secret_that_was_joined_to_the_value() {
+    for joint in [" ", "\\\n", " a=b "] {
+        let text = format!("log.retention.ms=5{joint}ssl.key.password=hunter2");
+        let properties = Properties::parse("file", &text).unwrap();
+        let value = &properties.get("log.retention.ms").unwrap().value;
+        let mut reading = RETENTION.begin(&properties);
+        reading.wrong("log.retention.ms", format!("{value:?} is not a number"));
+        let error = reading.finish().unwrap_err().to_string();
+        assert!(
+            error.contains("password=[hidden]") && !error.contains("hunter2"),
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn error_names_an_unresolved_reference_as_its_cause() {
+    let mut properties = Properties::parse("file", "log.retention.ms=${env:X}").unwrap();
+    let failed = Resolution::Failed("X is not set".into());
+    properties
+        .resolutions
+        .insert("log.retention.ms".into(), failed);
+    let mut reading = RETENTION.begin(&properties);
+    reading.wrong("log.retention.ms", "not a number");
+    let error = reading.finish().unwrap_err().to_string();
+    assert!(error.contains("X is not set"), "{error}");
+}

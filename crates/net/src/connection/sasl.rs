@@ -122,7 +122,6 @@ impl Writer<'_> {
         let mechanism = authenticator.sasl.mechanism();
         let request = SaslHandshakeRequest {
             mechanism: mechanism.into(),
-            ..Default::default()
         };
         self.call(HANDSHAKE_VERSION, &request, deadline, move |response| {
             check_handshake(mechanism, response)

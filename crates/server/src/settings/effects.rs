@@ -88,12 +88,25 @@ pub(super) fn check_file(node: &NodeSettings, table: &KeyTable, reading: &mut Re
             reading.warn(entry, NOT_ON_CONTROLLER);
         } else if !node.is_controller() && CONTROLLER_KEYS.contains(&key) {
             reading.warn(entry, NOT_ON_BROKER);
+        } else if let Some(default) = broker_key_of_topic_key(key) {
+            reading.warn(
+                entry,
+                &format!("is a topic key: the broker key is {default}"),
+            );
         } else if !has_authorizer && AUTHORIZER_KEYS.contains(&key) {
             reading.warn(entry, "has no effect without authorizer.class.name");
         } else if enables_compaction(key, &entry.value) {
             reading.warn(entry, NO_COMPACTION);
         }
     }
+}
+
+/// The broker key that sets the default for `name`, if `name` is only a topic key.
+fn broker_key_of_topic_key(name: &str) -> Option<&'static str> {
+    let synonym = config_key(ConfigResourceKind::TOPIC, name)?
+        .synonyms
+        .first()?;
+    broker_key(name).is_none().then_some(synonym.name)
 }
 
 fn check_topic_default(entry: &Property, reading: &mut Reading<'_>) {

@@ -35,7 +35,8 @@ impl ActiveHandler for BrokerRegistrationRequest {
             Err(error) => {
                 let code = ErrorCode::from(&error);
                 if let Some(suppressed) = rejected.admit(id, (self.incarnation_id, code), now) {
-                    tracing::warn!(broker = id.0, %error, untold = suppressed, "registration refused");
+                    let untold = (suppressed > 0).then_some(suppressed);
+                    tracing::warn!(broker = id.0, %error, untold, "registration refused");
                 }
                 self.error_response(call.version, code, None)
             }

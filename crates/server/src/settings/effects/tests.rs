@@ -85,6 +85,13 @@ fn every_static_key_is_honoured_refused_or_reported() {
 }
 
 #[test]
+fn topic_key_in_the_file_names_its_broker_key() {
+    let (_, warnings) = read(BROKER, "retention.ms=-1").unwrap();
+    let names_key = |it: &Warning| it.what.contains("log.retention.ms");
+    assert!(warnings.iter().any(names_key), "{warnings:?}");
+}
+
+#[test]
 fn invalid_topic_defaults_stop_every_role() {
     let synonyms = TOPIC_KEYS.iter().flat_map(|key| key.synonyms);
     let mistyped = synonyms.map(|it| format!("{}=72h", it.name));
