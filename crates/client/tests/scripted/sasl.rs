@@ -27,7 +27,6 @@ fn cluster(mut logins: i32) -> Cluster {
         Reply::Answer(SaslHandshakeResponse {
             error_code: code.0,
             mechanisms: vec!["PLAIN".into()],
-            ..Default::default()
         })
     });
     cluster

@@ -107,7 +107,8 @@ fn declare_module(module: &str, file: &str, about: &str, code: &mut Code) {
     code.line(format!("pub mod {} {{", identifier(module)));
     code.line(format!("//! {about}."));
     // All messages use one template, parts of which may be unused.
-    code.line("#![allow(unused_imports, unused_variables, clippy::all, clippy::pedantic)]");
+    code.line("#![allow(unused_imports, unused_variables, reason = \"generated\")]");
+    code.line("#![allow(clippy::all, clippy::pedantic, reason = \"generated\")]");
     code.line(format!(
         "include!(concat!(env!(\"OUT_DIR\"), \"/{file}\"));"
     ));
