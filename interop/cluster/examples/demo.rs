@@ -7,7 +7,7 @@ use std::ffi::OsStr;
 use std::process::{Command, ExitCode};
 use std::time::Instant;
 
-use klamm_cluster::{Cluster, Spec};
+use klamm_cluster::Spec;
 
 const TOPIC: &str = "orders";
 /// The broker that fails.
