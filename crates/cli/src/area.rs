@@ -12,7 +12,7 @@ pub(crate) struct Area {
 }
 
 impl Area {
-    /// Returns the sequence that replaces the region with `lines`.
+    /// Returns the terminal output that replaces the previously drawn lines with `lines`.
     pub(crate) fn anew(&self, lines: &[String]) -> String {
         let mut text = self.top();
         for line in lines {
@@ -23,7 +23,8 @@ impl Area {
         text
     }
 
-    /// Returns the sequence that prints a permanent line and redraws the region below it.
+    /// Returns the terminal output that prints a permanent line and redraws the status lines below
+    /// it.
     pub(crate) fn above(&self, stays: &str, lines: &[String]) -> String {
         let mut text = self.top();
         text.extend([stays, CLEAR_LINE_REST, "\r\n"]);
@@ -31,7 +32,7 @@ impl Area {
         text + &self.anew(lines)
     }
 
-    /// Returns the sequence that moves the cursor to the top of the region.
+    /// Returns the escape sequence that moves the cursor to the first of the redrawable lines.
     fn top(&self) -> String {
         match self.drawn.get() {
             0 => "\r".to_owned(),

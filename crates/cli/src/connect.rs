@@ -14,10 +14,11 @@ use crate::properties;
 const BOOTSTRAP_VARIABLE: &str = "KLAMM_BOOTSTRAP_SERVER";
 const CONFIG_VARIABLE: &str = "KLAMM_COMMAND_CONFIG";
 
-/// The default timeout of Apache's tool.
+/// The default call timeout, as in `kafka-leader-election.sh`.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The default request timeout of Apache's tool, which leaves time to retry a lost request.
+/// The default request timeout, as in `kafka-leader-election.sh`. It leaves time to retry a lost
+/// request.
 const DEFAULT_REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The cluster that a command operates on, before connecting.
@@ -62,7 +63,7 @@ impl Target {
         Ok(target)
     }
 
-    /// Flags take precedence over the file.
+    /// Combines the connection flags with the client properties file. Flags take precedence.
     fn merge(
         args: &ConnectionArgs,
         properties: &Properties,

@@ -1,7 +1,7 @@
 use std::fmt;
 use std::time::Duration;
 
-/// Units, smallest first.
+/// The supported duration units, smallest first.
 const UNITS: [(&str, u64); 4] = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000)];
 
 /// The largest timeout in Kafka's protocol: an int32 of milliseconds.

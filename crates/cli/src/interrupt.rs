@@ -8,7 +8,8 @@ use crate::exit::Signal;
 ///
 /// SIGHUP stays ignored under `nohup`.
 pub(crate) struct Interrupt {
-    /// One future for the whole command, so that no signal between two waits is lost.
+    /// Completes when a signal arrives. It lasts for the whole command, so that no signal between
+    /// two waits is lost.
     signal: Pin<Box<dyn Future<Output = Signal>>>,
     received: Option<Signal>,
 }

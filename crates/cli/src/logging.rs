@@ -15,7 +15,7 @@ use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use crate::errors::Problem;
 use crate::escape::printable;
 
-/// Large enough for the burst of leader changes when a large broker fails.
+/// The log queue's capacity: enough for the burst of leader changes when a large broker fails.
 const QUEUE_BYTES: usize = 16 << 20;
 
 /// How long an exiting process waits for the queued lines, and then again for its final error.
@@ -160,7 +160,7 @@ impl LogQueue {
     }
 }
 
-/// The subscriber passes each formatted event in a single call.
+/// Queues each write as one log line. The `tracing` subscriber writes each event in a single call.
 impl Write for &LogQueue {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
         self.push(&String::from_utf8_lossy(event));
@@ -172,7 +172,8 @@ impl Write for &LogQueue {
     }
 }
 
-/// Bypasses the subscriber, whose queue may be full and whose level may exclude warnings.
+/// Formats the warning about dropped log lines. It bypasses the `tracing` subscriber, whose queue
+/// may be full and whose level may exclude warnings.
 fn drop_report(dropped: u64) -> String {
     let mut time = String::new();
     let _ = SystemTime.format_time(&mut Writer::new(&mut time));

@@ -28,7 +28,7 @@ pub(crate) struct Output {
 pub(crate) enum WriteError {
     /// The reader closed the pipe, as `head` does. This is not reported.
     Closed,
-    /// Anything else, such as a full disk.
+    /// A write error other than a closed pipe, such as a full disk.
     Problem(Problem),
 }
 

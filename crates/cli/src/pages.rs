@@ -50,12 +50,12 @@ fn print(text: &str, out: &Output) -> Result<Exit, Problem> {
 
 /// A man page of section 1.
 struct Page {
-    /// `klamm`, or `klamm-` and a command.
+    /// The man page's name: `klamm` or `klamm-<command>`.
     name: String,
     text: String,
 }
 
-/// The pages of klamm and of each command.
+/// Generates the man pages of klamm and of each command.
 fn pages() -> Vec<Page> {
     let mut root = Cli::command().disable_help_subcommand(true);
     root.build();
@@ -76,7 +76,7 @@ fn page(command: clap::Command) -> Page {
     let mut text = Vec::new();
     // The date is omitted to keep the page reproducible.
     let man = clap_mangen::Man::new(command).date("");
-    man.render(&mut text).expect("a vector takes all bytes");
+    man.render(&mut text).expect("writing to a Vec cannot fail");
     Page {
         name,
         text: String::from_utf8_lossy(&text).into_owned(),

@@ -6,7 +6,7 @@ use klamm_explain::text::table::{display_width, wrap};
 
 pub(crate) use crate::escape::{printable, word};
 
-/// `1 topic`, `2 topics`.
+/// Formats a count with its singular or plural noun: `1 topic`, `2 topics`.
 pub(crate) fn plural(count: usize, noun: &str) -> String {
     if count == 1 {
         format!("1 {noun}")

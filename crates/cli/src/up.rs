@@ -117,7 +117,7 @@ async fn serve(args: &UpArgs, out: &Output) -> Result<Exit, Problem> {
     Ok(Exit::Done)
 }
 
-/// Renders the ready line.
+/// Formats the line that announces that the cluster is ready and lists its bootstrap servers.
 fn ready(cluster: &EmbeddedCluster, took: Duration, form: Form) -> String {
     let servers = cluster.bootstrap_servers();
     let count = cluster.brokers().count();

@@ -20,7 +20,7 @@ const fn millis(name: &'static str, default: &'static str, doc: &'static str) ->
     }
 }
 
-/// Kafka's protocol names. [`ClientSettings`] can express only the first.
+/// The values of `security.protocol`. [`ClientSettings`] can express only `PLAINTEXT`.
 const SECURITY_PROTOCOLS: &[&str] = &["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
 
 static CLIENT_KEYS: KeyTable = KeyTable {
@@ -172,7 +172,7 @@ impl ClientSettings {
         let duration = |name| {
             values
                 .duration(name)
-                .expect("the table has a default for it")
+                .expect("every client duration key has a default")
         };
         let client_id = values.string("client.id").filter(|id| !id.is_empty());
         let api_timeout_is_given = values.is_given("default.api.timeout.ms");
@@ -207,7 +207,7 @@ fn is_security_key(key: &str) -> bool {
     key.starts_with("ssl.") || key.starts_with("sasl.")
 }
 
-/// The properties for the key table. SSL and SASL keys are handled separately.
+/// Returns the properties without the SSL and SASL keys, which are validated separately.
 fn without_security_keys(properties: &Properties) -> Properties {
     properties.filtered(|entry| !is_security_key(&entry.key))
 }

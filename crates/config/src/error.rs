@@ -16,7 +16,7 @@ pub enum ConfigError {
 /// An invalid or missing entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// The file, as the caller named it.
+    /// The name of the properties file, for messages.
     pub file: String,
     /// The line of the entry; the first line is 1. `None` where the file lacks the key.
     pub line: Option<u32>,
@@ -48,7 +48,7 @@ impl fmt::Display for Problem {
 /// A non-fatal finding about an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Warning {
-    /// The file, as the caller named it.
+    /// The name of the properties file, for messages.
     pub file: String,
     /// The line of the entry; the first line is 1.
     pub line: u32,

@@ -62,7 +62,7 @@ impl fmt::Debug for Property {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{file}:{line}: {kind}")]
 pub struct PropertiesError {
-    /// The file, as the caller named it.
+    /// The name of the properties file, for messages.
     pub file: String,
     /// The line that the entry begins on; the first line is 1.
     pub line: u32,
@@ -107,7 +107,7 @@ impl Properties {
         })
     }
 
-    /// No entries, for a client that was given no file.
+    /// Creates an empty set of properties, for a client without a properties file.
     pub fn empty() -> Self {
         Self {
             file: String::new(),
@@ -255,7 +255,7 @@ fn is_blank(c: char) -> bool {
     matches!(c, ' ' | '\t' | '\x0C')
 }
 
-/// Key and value, both still escaped.
+/// Splits a line into its key and value, both still escaped.
 fn split(line: &str) -> (&str, &str) {
     let mut escaped = false;
     let end = line.find(|c| {
@@ -295,8 +295,8 @@ fn unescape(text: &str) -> Result<String, PropertiesErrorKind> {
     Ok(out)
 }
 
-/// The character of `\uXXXX`, or of two of them that are a surrogate pair, and how many bytes it
-/// took.
+/// Decodes a `\uXXXX` escape, or two that form a surrogate pair. Returns the character and the
+/// number of bytes consumed.
 fn unicode(text: &str) -> Result<(char, usize), PropertiesErrorKind> {
     let first = unit(text).ok_or(PropertiesErrorKind::UnicodeEscape)?;
     if let Some(c) = char::from_u32(u32::from(first)) {

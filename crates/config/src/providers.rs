@@ -120,7 +120,8 @@ struct Resolver<'a> {
 }
 
 impl Resolver<'_> {
-    /// Whether the resolver consumes this key. A misspelled parameter stays, and gets a warning.
+    /// Whether `key` declares or configures a config provider. A misspelled provider parameter does
+    /// not count, so that it gets a warning.
     fn is_declaration(&self, key: &str) -> bool {
         let Some(rest) = key.strip_prefix("config.providers.") else {
             return key == PROVIDERS;

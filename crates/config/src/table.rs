@@ -59,19 +59,19 @@ pub enum Kind {
 /// A parsed value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value {
-    /// Of [`Kind::Int`].
+    /// A [`Kind::Int`] value.
     Int(i32),
-    /// Of [`Kind::Long`].
+    /// A [`Kind::Long`] value.
     Long(i64),
-    /// Of [`Kind::Millis`].
+    /// A [`Kind::Millis`] value.
     Duration(Duration),
-    /// Of [`Kind::String`] and [`Kind::Password`], trimmed as in Kafka.
+    /// A [`Kind::String`] or [`Kind::Password`] value, trimmed as in Kafka.
     String(String),
-    /// Of [`Kind::List`].
+    /// A [`Kind::List`] value.
     List(Vec<String>),
-    /// Of [`Kind::Bool`].
+    /// A [`Kind::Bool`] value.
     Bool(bool),
-    /// Of [`Kind::Enum`]: the word as the table has it.
+    /// A [`Kind::Enum`] value, spelled as in the key's definition.
     Word(&'static str),
 }
 
@@ -156,7 +156,7 @@ pub struct KeyTable {
 }
 
 impl KeyTable {
-    /// The key of this name.
+    /// Looks up a key's definition by name.
     pub fn key(&self, name: &str) -> Option<&'static Key> {
         self.keys.iter().find(|key| key.name == name)
     }
@@ -194,7 +194,7 @@ impl KeyTable {
             .filter_map(with_default)
             .map(|(key, default)| {
                 let value = key.kind.parse(default);
-                (key.name, value.expect("a default is an allowed value"))
+                (key.name, value.expect("every key's default is valid"))
             })
             .collect()
     }

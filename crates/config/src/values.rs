@@ -6,7 +6,7 @@ use crate::error::Warning;
 use crate::table::Kind;
 use crate::table::Value;
 
-/// The values of a file, with the table's defaults.
+/// The parsed values of a properties file, with defaults for the keys that it omits.
 #[derive(Clone, Debug)]
 pub struct Values {
     pub(crate) values: BTreeMap<&'static str, Value>,

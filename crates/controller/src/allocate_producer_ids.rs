@@ -11,7 +11,7 @@ use crate::{Decision, View};
 #[cfg(test)]
 mod tests;
 
-/// The number of producer ids in a block.
+/// The number of producer ids that one AllocateProducerIds request allocates.
 const BLOCK_LEN: i32 = 1000;
 
 /// Allocates the next block of producer ids to a broker. Blocks are never reused.

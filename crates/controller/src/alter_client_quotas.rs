@@ -81,7 +81,7 @@ pub fn alter_client_quotas(
     decision
 }
 
-/// The entry's entity. If an entity type is repeated, the last name wins.
+/// The quota entity that a request entry names. If an entity type is repeated, the last name wins.
 fn entity(entry: &RequestEntryData) -> QuotaEntity {
     let parts = entry.entity.iter().map(|part| {
         let name = part.entity_name.as_ref().map(|name| Box::from(&**name));

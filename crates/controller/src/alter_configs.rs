@@ -24,7 +24,7 @@ pub struct AlterConfigs<'a> {
 }
 
 impl AlterConfigs<'_> {
-    /// Processes each resource independently. Results are in request order.
+    /// Replaces the configs of each resource independently. Results are in request order.
     pub fn decide(&self, view: &View<'_>) -> Decision<AlterConfigsResponse> {
         let request = Request {
             resources: &self.request.resources,

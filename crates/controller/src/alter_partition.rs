@@ -42,7 +42,8 @@ impl NewIsr {
 }
 
 impl AlterPartition<'_> {
-    /// Processes each partition independently.
+    /// Validates each partition's ISR change independently, and builds the records and the
+    /// response.
     pub fn decide(&self, view: &View<'_>) -> Decision<AlterPartitionResponse> {
         let request = self.request;
         let broker = view.image().cluster().broker(BrokerId(request.broker_id));

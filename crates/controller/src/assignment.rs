@@ -18,7 +18,7 @@ const MAX_RECORDS: usize = 100_000;
 /// The maximum without metadata transactions, equal to Apache Kafka's limit.
 const MAX_RECORDS_IN_ONE_BATCH: usize = 10_000;
 
-/// Rejects an item that would take the request over the record limit.
+/// Rejects a part of a request that would exceed the limit on metadata records per request.
 pub(crate) fn check_size(view: &View<'_>, records: usize, more: usize) -> Result<(), Refusal> {
     let limit = match view.metadata_version().allows_transactions() {
         true => MAX_RECORDS,
@@ -76,7 +76,7 @@ pub(crate) fn placed(
     })
 }
 
-/// Validates a manual assignment, including its size if `replication_factor` is given.
+/// Validates a client-supplied replica list, including its size if `replication_factor` is given.
 pub(crate) fn chosen(
     view: &View<'_>,
     replicas: &[i32],

@@ -34,7 +34,7 @@ impl ConfigSource {
 }
 
 impl<'a> View<'a> {
-    /// Looks up a node key in one source.
+    /// Looks up a broker or controller config in one source, such as the cluster defaults.
     pub(crate) fn node_value_of(&self, source: ConfigSource, name: &str) -> Option<&'a str> {
         let configs = self.image().configs();
         match source {

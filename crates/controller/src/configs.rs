@@ -98,7 +98,7 @@ pub(crate) enum Origin {
     Direct,
     /// A broker that validated and forwarded the request.
     Forwarded,
-    /// The creation of the resource.
+    /// The config is set as part of creating its resource, such as a topic.
     Creation,
 }
 

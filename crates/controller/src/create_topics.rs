@@ -185,7 +185,7 @@ fn configs(view: &View<'_>, topic: &CreatableTopic) -> Result<Vec<Record>, Refus
     Ok(changes.into_records())
 }
 
-/// Every config of a new topic, in the order of the names.
+/// The configs of a new topic for the CreateTopics response, sorted by name.
 fn described(view: &View<'_>, topic: &CreatableTopic) -> Vec<CreatableTopicConfigs> {
     let mut listed: Vec<_> = TOPIC_KEYS.iter().filter(|key| !key.internal).collect();
     listed.sort_unstable_by_key(|key| key.name);
@@ -316,7 +316,7 @@ fn collision(name: &str, other: &str) -> Refusal {
     Refusal::new(ErrorCode::INVALID_TOPIC_EXCEPTION, text)
 }
 
-/// Normalizes a topic name as in metric names.
+/// Replaces '.' with '_', as Kafka does when it uses a topic name in a metric name.
 fn unified(name: &str) -> String {
     name.replace('.', "_")
 }

@@ -76,7 +76,7 @@ pub enum Why {
 }
 
 impl Why {
-    /// Every reason.
+    /// All leader change reasons.
     pub const ALL: [Self; 17] = [
         Self::PreferredRequested,
         Self::UncleanRequested,

@@ -88,7 +88,7 @@ impl DeleteAcls<'_> {
     }
 }
 
-/// The error for a filter with an unknown code.
+/// The error for an ACL filter with an unknown resource, pattern, operation or permission type.
 pub(crate) fn unknown(part: UnknownFilter) -> Refusal {
     let text = match part {
         UnknownFilter::Pattern => "Unknown patternFilter.",

@@ -16,7 +16,7 @@ use crate::refusal::Refusal;
 #[cfg(test)]
 mod tests;
 
-/// How a name of an entity is compared.
+/// How a DescribeClientQuotas filter matches the name of a quota entity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Match<'a> {
     /// Matches this exact name.

@@ -42,7 +42,7 @@ struct Described {
 }
 
 impl DescribeConfigs<'_> {
-    /// Processes each resource independently. Results are in request order.
+    /// Describes the configs of each resource independently. Results are in request order.
     pub fn answer(&self, view: &View<'_>) -> DescribeConfigsResponse {
         let results = self.request.resources.iter().map(|requested| {
             let described = self.describe(view, requested);
@@ -338,7 +338,8 @@ fn node_value<'a>(view: &View<'a>, source: ConfigSource, name: &str) -> Option<&
     (!is_dynamic || is_valid_dynamic(name, value)).then_some(value)
 }
 
-/// As in Apache Kafka, listener-prefixed keys are reported as read-only.
+/// Whether DescribeConfigs reports a broker config as read-only. As in Apache Kafka, this includes
+/// listener-prefixed keys.
 fn is_read_only(name: &str) -> bool {
     broker_key(name).is_none_or(|key| !key.dynamic || key.name != name)
 }

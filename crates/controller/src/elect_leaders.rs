@@ -35,7 +35,8 @@ enum Wanted {
 }
 
 impl ElectLeaders<'_> {
-    /// Processes each partition independently, so a failed election does not block the others.
+    /// Elects a leader for each partition independently, so a failed election does not block the
+    /// others.
     pub fn decide(&self, view: &View<'_>, now: Now) -> Decision<ElectLeadersResponse> {
         if !self.authorized {
             let text = "not authorized to ALTER the cluster";

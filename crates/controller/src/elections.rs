@@ -59,7 +59,7 @@ pub struct Candidates<'a> {
     pub last_known_elr: &'a [BrokerId],
     /// The current leader, or [`BrokerId::NONE`].
     pub leader: BrokerId,
-    /// The recovery state.
+    /// Whether the partition's leader is still recovering from an unclean election.
     pub recovery: LeaderRecoveryState,
     /// Whether the cluster has eligible leader replicas.
     pub elr_enabled: bool,
@@ -76,7 +76,7 @@ pub struct Election {
     pub elr: Replicas,
     /// The last known leader, if the partition is leaderless.
     pub last_known_elr: Replicas,
-    /// The recovery state.
+    /// Whether the partition's leader is still recovering from an unclean election.
     pub recovery: LeaderRecoveryState,
     /// The rule by which the leader was selected.
     pub how: How,

@@ -112,7 +112,7 @@ impl<R> Decision<R> {
     ) {
         for (place, partition) in places {
             let topic = view.image().topics().by_id(place.topic);
-            let topic = topic.expect("indexed topics exist");
+            let topic = topic.expect("indexed partitions belong to known topics");
             let election = match why {
                 Why::ConnectionLost => ElectionKind::CleanOnly,
                 _ => view.automatic(topic, partition),

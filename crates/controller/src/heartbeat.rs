@@ -158,7 +158,8 @@ fn leave_failed_dirs(
     }
 }
 
-/// The record that updates the cordoned directories, if they changed.
+/// The record that updates a broker's cordoned log directories (those closed to new replicas), if
+/// they changed.
 fn cordoned(
     view: &View<'_>,
     broker: &Broker,

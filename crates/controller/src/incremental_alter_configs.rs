@@ -28,7 +28,7 @@ pub struct IncrementalAlterConfigs<'a> {
 }
 
 impl IncrementalAlterConfigs<'_> {
-    /// Processes each resource independently. Results are in request order.
+    /// Applies the config changes of each resource independently. Results are in request order.
     pub fn decide(&self, view: &View<'_>) -> Decision<IncrementalAlterConfigsResponse> {
         let request = Request {
             resources: &self.request.resources,

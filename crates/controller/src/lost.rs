@@ -1,4 +1,4 @@
-//! Deferral of unclean elections after early fencing.
+//! Defers unclean elections for brokers that were fenced on connection loss, before session expiry.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,12 +31,12 @@ impl Lost {
         lost
     }
 
-    /// Records an early-fenced broker and its session expiry time.
+    /// Records a broker that was fenced before its session expired, and the session's expiry time.
     pub fn add(&mut self, id: BrokerId, session_end: Now) {
         self.brokers.insert(id, session_end);
     }
 
-    /// Extends every session by the length of a controller stall.
+    /// Extends every broker session by the time for which the controller was stalled.
     pub(crate) fn extend(&mut self, stall: Duration) {
         for session_end in self.brokers.values_mut() {
             *session_end = session_end.after(stall);

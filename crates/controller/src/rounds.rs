@@ -55,7 +55,7 @@ fn elect<'a>(
             break;
         }
         let topic = view.image().topics().by_id(place.topic);
-        let topic = topic.expect("indexed topics exist");
+        let topic = topic.expect("indexed partitions belong to known topics");
         let change = WantedChange::new(place, partition, view.rules(topic, kind)).build(
             |broker| view.is_live(partition, broker),
             |broker| view.default_dir(broker),

@@ -55,9 +55,10 @@ use active::ActiveState;
 use output::{Deferred, Outbox};
 use replay::Replay;
 
-/// Bytes appended between checkpoints. This bounds the replay after a step-down.
+/// The log bytes appended between in-memory checkpoints of the metadata image. This bounds the
+/// replay after the active controller steps down.
 const CHECKPOINT_BYTES: usize = 1 << 20;
-/// The shortest stall that is reported.
+/// The minimum duration of a controller stall (a period in which it did not run) that is reported.
 const REPORTED_STALL: Duration = Duration::from_secs(1);
 
 /// A failure after which the controller must stop.
@@ -79,7 +80,8 @@ pub enum Error<E> {
 #[derive(Debug)]
 pub struct Runtime<T> {
     config: Config,
-    /// The standby's state, or the active controller's checkpoint.
+    /// Committed metadata: a standby's current state, or the checkpoint from which an active
+    /// controller resumes replay if it steps down.
     committed: Replay,
     active: Option<ActiveState>,
     snapshots: SnapshotPolicy,
@@ -87,7 +89,7 @@ pub struct Runtime<T> {
 }
 
 impl<T> Runtime<T> {
-    /// Creates a standby. The first poll loads its state.
+    /// Creates a standby controller. The first call to `poll` loads its metadata from storage.
     pub fn new(config: Config, snapshots: SnapshotPolicy) -> Self {
         Self {
             config,
@@ -230,7 +232,7 @@ impl<T> Runtime<T> {
         }
     }
 
-    /// Access to the active controller for one input; `None` on a standby.
+    /// Borrows the active controller to handle one request or event; `None` on a standby.
     pub fn active<'a>(&'a mut self, raft: &'a mut DurableRaft, now: Now) -> Option<Active<'a, T>> {
         let state = self
             .active

@@ -80,7 +80,7 @@ impl Sessions {
         known
     }
 
-    /// Extends every session by the length of a controller stall.
+    /// Extends every broker session by the time for which the controller was stalled.
     pub(crate) fn extend(&mut self, stall: Duration) {
         for session in self.brokers.values_mut() {
             session.expires_at = session.expires_at.after(stall);

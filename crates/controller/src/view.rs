@@ -43,7 +43,7 @@ impl ElectionConfig {
     /// All election configs.
     pub const ALL: [Self; 2] = [Self::MinInsyncReplicas, Self::UncleanLeaderElection];
 
-    /// Its key, which is the same for topics and for nodes.
+    /// The config's name, which is the same for topics and for nodes.
     pub fn key(self) -> &'static str {
         match self {
             Self::MinInsyncReplicas => "min.insync.replicas",
@@ -93,7 +93,8 @@ impl<'a> View<'a> {
         })
     }
 
-    /// Defers unclean elections for the partitions of these early-fenced brokers.
+    /// Defers unclean elections for the partitions of brokers that were fenced before session
+    /// expiry.
     pub fn awaiting(self, lost: &'a Lost) -> Self {
         let lost = Some(lost);
         Self { lost, ..self }
@@ -214,7 +215,7 @@ impl<'a> View<'a> {
         dynamic.or_else(|| self.config.properties.get(key).map(|value| &**value))
     }
 
-    /// Whether a node is a controller, as far as it is known.
+    /// Whether `id` is this node, a static voter or a registered controller.
     pub(crate) fn is_controller(&self, id: BrokerId) -> bool {
         let config = self.config;
         id == config.node_id
@@ -222,8 +223,8 @@ impl<'a> View<'a> {
             || self.image.cluster().controller(id).is_some()
     }
 
-    /// The dynamic value for a topic. Node configs are stored without validation, so an invalid one
-    /// falls back to the cluster default.
+    /// A topic's dynamic value of `config`, set directly or inherited. Node configs are stored
+    /// without validation, so an invalid value falls back to the cluster default.
     fn topic_value<T>(
         &self,
         topic: &Topic,

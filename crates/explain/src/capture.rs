@@ -124,7 +124,8 @@ impl Capture {
         self.take(bytes, &mut sink)
     }
 
-    /// Not generic, so that the hot path is compiled with this crate's optimisation level.
+    /// Parses the next chunk of the capture file. Unlike `push`, this is not generic, so the hot
+    /// path is compiled with this crate's optimisation level.
     fn take(&mut self, bytes: &[u8], sink: &mut dyn FnMut(Event)) -> Result<(), FileError> {
         let rest = &mut self.rest;
         self.file

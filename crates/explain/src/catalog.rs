@@ -33,7 +33,7 @@ impl Direction {
             Self::Request => "RequestHeader",
             Self::Response => "ResponseHeader",
         };
-        schema(name).expect("headers have schemas")
+        schema(name).expect("the request and response header schemas are built in")
     }
 
     /// The header version used by a message version.

@@ -15,11 +15,11 @@ pub struct Changes {
     pub message: &'static str,
     /// The two versions being compared.
     pub versions: (i16, i16),
-    /// The header version of each.
+    /// The header versions that the two message versions use.
     pub header_versions: (i16, i16),
     /// Whether lengths are compact and structs end with tagged fields.
     pub flexible: (bool, bool),
-    /// The sizes of their smallest instances, in bytes.
+    /// The size in bytes of a minimal example message in each of the two versions.
     pub sizes: (usize, usize),
     /// The added, removed and changed fields, in schema order.
     pub fields: Vec<FieldChange>,
@@ -43,7 +43,7 @@ pub struct FieldChange {
 pub struct Traits {
     /// Whether the field is nullable.
     pub nullable: bool,
-    /// Its tag, if it is a tagged field.
+    /// The field's tag, if it is a tagged field.
     pub tag: Option<u32>,
 }
 

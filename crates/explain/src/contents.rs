@@ -76,11 +76,11 @@ pub struct RecordType {
     pub contents: Contents,
     /// The type code within that topic.
     pub code: i16,
-    /// Its name, such as `TopicRecord` or `OffsetCommit`.
+    /// The record type's name, such as `TopicRecord` or `OffsetCommit`.
     pub name: &'static str,
     /// The key schema, if records of this type have a key.
     pub key: Option<&'static Schema>,
-    /// The schema of its value.
+    /// The schema of the record's value.
     pub value: &'static Schema,
 }
 

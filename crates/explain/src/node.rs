@@ -137,7 +137,7 @@ pub struct Node {
     pub value: Value,
     /// How the value, or its length, is encoded.
     pub encoding: &'static str,
-    /// The byte offset within the region.
+    /// The byte offset within the input, or within the enclosing decompressed data.
     pub offset: usize,
     /// The length in bytes, including any prefix.
     pub len: usize,
@@ -159,7 +159,7 @@ impl Node {
         self.place.and_then(about::find).unwrap_or_default()
     }
 
-    /// The exclusive end offset within the region.
+    /// The offset after the node's last byte, within the input or the enclosing decompressed data.
     pub fn end(&self) -> usize {
         self.offset + self.len
     }
@@ -225,7 +225,7 @@ impl Severity {
 pub struct Problem {
     /// The severity.
     pub severity: Severity,
-    /// The byte offset within the region.
+    /// The byte offset within the input, or within the enclosing decompressed data.
     pub offset: usize,
     /// The label of the decompressed region; `None` for the frame itself.
     pub region: Option<String>,

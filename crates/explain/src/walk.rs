@@ -31,7 +31,7 @@ pub(crate) use opened::{Embedded, coordinator_type, key_format, value_format};
 /// The nesting limit for embedded data: Envelope contents, record values and decompressed records.
 const MAX_NESTING: usize = 3;
 
-/// An error that aborts the current window.
+/// A decoding error that aborts the innermost length-delimited byte range.
 #[derive(Debug)]
 pub(crate) struct Halt {
     offset: usize,
@@ -70,7 +70,7 @@ pub(crate) struct Walk {
     bytes: Bytes,
     /// The read position.
     at: usize,
-    /// Where the innermost window ends.
+    /// The end offset of the innermost length-delimited byte range being decoded.
     end: usize,
     /// The label of the current decompressed region, if any.
     region: Option<String>,
@@ -123,7 +123,7 @@ impl Walk {
         self.at
     }
 
-    /// How many bytes are left in the window.
+    /// The number of bytes left in the length-delimited range being decoded.
     pub(crate) fn left(&self) -> usize {
         self.end - self.at
     }
@@ -226,7 +226,7 @@ impl Walk {
         format!("{} {}", bytes(left), are(left))
     }
 
-    /// Appends a node, or halts at the node limit.
+    /// Appends a node to the field tree, or aborts decoding if the tree has reached its node limit.
     pub(crate) fn push(&mut self, out: &mut Vec<Node>, node: Node) -> Result<(), Halt> {
         self.spend_node(node.offset)?;
         out.push(node);
@@ -253,7 +253,7 @@ impl Walk {
         })
     }
 
-    /// Appends a node that spans the children decoded by `body`, even if `body` halts.
+    /// Appends a tree node that spans the children decoded by `body`, even if `body` fails.
     pub(crate) fn group(
         &mut self,
         out: &mut Vec<Node>,
@@ -314,7 +314,7 @@ impl Walk {
         may_hold && !self.options.show_secrets
     }
 
-    /// Adds an unread node for the rest of the window.
+    /// Adds a tree node that marks the rest of the current length-delimited range as undecoded.
     pub(crate) fn rest(&mut self, out: &mut Vec<Node>) {
         let left = self.left();
         if left == 0 {

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-/// `1 byte`, `2 bytes`; `1 batch`, `2 batches`; `1 entry`, `2 entries`.
+/// Formats a count with its singular or plural noun: `1 byte`, `2 batches`, `2 entries`.
 pub(crate) fn count<N: Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
     if count == N::from(1) {
         return format!("1 {noun}");
@@ -14,7 +14,7 @@ pub(crate) fn count<N: Display + PartialEq + From<u8>>(count: N, noun: &str) -> 
     }
 }
 
-/// `1 byte`, `2 bytes`.
+/// Formats a byte count: `1 byte`, `2 bytes`.
 pub(crate) fn bytes<N: Display + PartialEq + From<u8>>(len: N) -> String {
     count(len, "byte")
 }

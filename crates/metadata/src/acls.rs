@@ -113,7 +113,7 @@ codes! {
     Permission {
         /// Denies access, overriding any ACL that allows it.
         Deny = 2,
-        /// Allows.
+        /// Allows access, unless another ACL denies it.
         Allow = 3,
     }
 }
@@ -131,7 +131,7 @@ pub struct Acl {
     pub resource_type: ResourceType,
     /// The resource's name, a prefix of it, or `*`.
     pub resource_name: Box<str>,
-    /// How the name is compared.
+    /// Whether the resource name is matched literally or as a prefix.
     pub pattern: PatternType,
     /// The principal, such as `User:alice`. `User:*` matches all users.
     pub principal: Box<str>,
@@ -139,7 +139,7 @@ pub struct Acl {
     pub host: Box<str>,
     /// The operation that is allowed or denied.
     pub operation: Operation,
-    /// Whether it allows or denies.
+    /// Whether the ACL allows or denies the operation.
     pub permission: Permission,
 }
 

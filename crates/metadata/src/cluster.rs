@@ -27,17 +27,17 @@ pub struct Endpoint {
 /// A registered broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broker {
-    /// Its id.
+    /// The broker id.
     pub id: BrokerId,
     /// The broker epoch: the offset of the first record that this registration produced.
     pub epoch: BrokerEpoch,
     /// The incarnation id, which changes on every process start.
     pub incarnation: Uuid,
-    /// Its listeners by name.
+    /// The broker's endpoints, by listener name.
     pub listeners: BTreeMap<Box<str>, Endpoint>,
-    /// The feature levels that it supports.
+    /// The range of levels that the broker supports for each feature.
     pub features: BTreeMap<Box<str>, VersionRange>,
-    /// Its rack.
+    /// The broker's rack, if it has one.
     pub rack: Option<Box<str>>,
     /// Whether the broker is fenced, and so cannot become a leader or join an ISR.
     pub fenced: bool,
@@ -52,7 +52,8 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// Whether it may be elected and be in sync: neither fenced nor in controlled shutdown.
+    /// Whether the broker may be a leader or join an ISR: neither fenced nor in controlled
+    /// shutdown.
     pub fn is_active(&self) -> bool {
         !self.fenced && !self.in_controlled_shutdown
     }
@@ -147,15 +148,15 @@ impl Broker {
 /// A registered controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Controller {
-    /// Its id.
+    /// The controller's node id.
     pub id: BrokerId,
     /// The incarnation id, which changes on every process start.
     pub incarnation: Uuid,
-    /// Whether it was ready for a migration from ZooKeeper.
+    /// Whether the controller registered as ready for a migration from ZooKeeper.
     pub zk_migration_ready: bool,
-    /// Its listeners by name.
+    /// The controller's endpoints, by listener name.
     pub listeners: BTreeMap<Box<str>, Endpoint>,
-    /// The feature levels that it supports.
+    /// The range of levels that the controller supports for each feature.
     pub features: BTreeMap<Box<str>, VersionRange>,
 }
 

@@ -96,7 +96,7 @@ impl ConfigType {
 /// The definition of a topic, group or client metrics config.
 #[derive(Clone, Copy, Debug)]
 pub struct ConfigKey {
-    /// Its name.
+    /// The config name.
     pub name: &'static str,
     /// The value type.
     pub kind: ConfigType,
@@ -109,10 +109,10 @@ pub struct ConfigKey {
     check: Check,
 }
 
-/// A node key from which a topic or group key inherits its value.
+/// A broker config from which a topic or group config inherits its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Synonym {
-    /// Its name.
+    /// The name of the broker config.
     pub name: &'static str,
     /// The multiplier that converts to the unit of the inheriting key.
     pub factor: i64,
@@ -161,7 +161,7 @@ pub enum ConfigError {
     /// A subscription of client metrics has no name.
     #[error("Subscription name can't be empty")]
     NoSubscription,
-    /// The interval of client metrics is too short or too long.
+    /// The client metrics push interval is out of range.
     #[error("Invalid value {0} for interval.ms, interval must be between 100 and 3600000 (1 hour)")]
     Interval(i64),
     /// A client metrics `match` pattern is invalid.
@@ -170,7 +170,7 @@ pub enum ConfigError {
     /// Individually valid values conflict with each other or with the node's configuration.
     #[error("{0}")]
     Conflict(String),
-    /// A broker key can be set only in the node's file.
+    /// The broker config is not dynamic: it can be set only in the node's properties file.
     #[error("Cannot update these configs dynamically: [{0}]")]
     NotDynamic(&'static str),
     /// A key store or trust store key lacks its listener prefix.

@@ -34,18 +34,18 @@ impl ConfigResourceKind {
 }
 
 impl ConfigResource {
-    /// A resource.
+    /// Creates a config resource from its type and name.
     pub fn new(kind: ConfigResourceKind, name: &str) -> Self {
         let name = name.into();
         Self { kind, name }
     }
 
-    /// A topic.
+    /// The config resource of a topic.
     pub fn topic(name: &str) -> Self {
         Self::new(ConfigResourceKind::TOPIC, name)
     }
 
-    /// One broker or controller.
+    /// The config resource of one broker or controller.
     pub fn node(id: BrokerId) -> Self {
         Self::new(ConfigResourceKind::BROKER, &id.to_string())
     }
@@ -59,7 +59,8 @@ impl ConfigResource {
 /// The dynamic configs of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Configs {
-    /// Nested by type and name, so that a lookup need not allocate a `ConfigResource`.
+    /// Each resource's configs, nested by resource type and name so that a lookup need not allocate
+    /// a `ConfigResource`.
     resources: BTreeMap<ConfigResourceKind, BTreeMap<Box<str>, Values>>,
 }
 

@@ -32,7 +32,7 @@ pub enum ApplyError {
     Directories {
         /// The partition.
         place: Place,
-        /// How many replicas it has.
+        /// The partition's replica count.
         replicas: usize,
         /// How many directories the record names.
         directories: usize,
@@ -58,7 +58,7 @@ pub enum ApplyError {
         id: BrokerId,
         /// The epoch in the record.
         epoch: BrokerEpoch,
-        /// The epoch of its registration.
+        /// The epoch of the broker's current registration.
         known: BrokerEpoch,
     },
     /// A registration change record contains an unknown value.

@@ -9,7 +9,7 @@ use crate::{ApplyError, MetadataVersion, Record};
 /// A Kafka 4.4.0 cluster feature other than `metadata.version`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Feature {
-    /// Its name.
+    /// The feature name, such as `group.version`.
     pub name: &'static str,
     /// For each level, the first `metadata.version` at which it is the default.
     defaults: &'static [i16],
@@ -143,7 +143,8 @@ impl Features {
         Ok(())
     }
 
-    /// `metadata.version` comes first: how the others are read depends on it.
+    /// The records that recreate the finalized features. `metadata.version` comes first, because it
+    /// determines how the other records are read.
     pub(crate) fn records(&self) -> impl Iterator<Item = Record> {
         let version = self
             .metadata_version

@@ -66,7 +66,7 @@ pub const NO_RECOVERY_CHANGE: i8 = -1;
 pub struct Partition {
     replicas: Replicas,
     isr: Replicas,
-    /// One per replica; empty if all are [`directory::MIGRATING`].
+    /// The log directory id of each replica; empty if all are [`directory::MIGRATING`].
     directories: Box<[Uuid]>,
     rare: Option<Box<RareState>>,
     leader: BrokerId,
@@ -109,12 +109,12 @@ impl Partition {
             .map_or(&NONE, |rare| &rare.last_known_elr)
     }
 
-    /// The replicas that its reassignment removes.
+    /// The replicas that an ongoing reassignment is removing.
     pub fn removing(&self) -> &Replicas {
         self.rare.as_ref().map_or(&NONE, |rare| &rare.removing)
     }
 
-    /// The replicas that its reassignment adds.
+    /// The replicas that an ongoing reassignment is adding.
     pub fn adding(&self) -> &Replicas {
         self.rare.as_ref().map_or(&NONE, |rare| &rare.adding)
     }
@@ -124,17 +124,17 @@ impl Partition {
         self.leader
     }
 
-    /// Its recovery state.
+    /// Whether the partition's leader is still recovering from an unclean election.
     pub fn recovery(&self) -> LeaderRecoveryState {
         self.recovery
     }
 
-    /// Its leader epoch.
+    /// The partition's leader epoch.
     pub fn leader_epoch(&self) -> LeaderEpoch {
         self.leader_epoch
     }
 
-    /// Its partition epoch.
+    /// The partition epoch, which is bumped on every change to the partition.
     pub fn partition_epoch(&self) -> PartitionEpoch {
         self.partition_epoch
     }

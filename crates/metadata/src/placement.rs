@@ -18,9 +18,9 @@ mod tests;
 /// A broker that may get replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UsableBroker {
-    /// Its id.
+    /// The broker id.
     pub id: BrokerId,
-    /// Its rack.
+    /// The broker's rack, if it has one.
     pub rack: Option<Box<str>>,
     /// Whether the broker is fenced. Fenced brokers are used last, and never as the first replica.
     pub fenced: bool,

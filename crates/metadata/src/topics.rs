@@ -38,29 +38,29 @@ pub struct Topic {
 }
 
 impl Topic {
-    /// Its id.
+    /// The topic id.
     pub fn id(&self) -> Uuid {
         self.id
     }
 
-    /// Its name.
+    /// The topic name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// A partition.
+    /// Looks up one of the topic's partitions by index.
     pub fn partition(&self, index: PartitionIndex) -> Option<&Partition> {
         let index = usize::try_from(index.0).ok()?;
         self.chunks.get(index / CHUNK)?.get(index % CHUNK)
     }
 
-    /// How many partitions it has.
+    /// The number of partitions in the topic.
     pub fn partition_count(&self) -> usize {
         let last = self.chunks.last();
         last.map_or(0, |last| (self.chunks.len() - 1) * CHUNK + last.len())
     }
 
-    /// Its partitions in the order of their numbers.
+    /// The topic's partitions, in index order.
     pub fn partitions(&self) -> impl Iterator<Item = (PartitionIndex, &Partition)> {
         let partitions = self.chunks.iter().flat_map(|chunk| chunk.iter());
         (0..).map(PartitionIndex).zip(partitions)
@@ -101,7 +101,7 @@ impl Topics {
         self.by_id(*self.by_name.get(name)?)
     }
 
-    /// A partition.
+    /// Looks up a partition by topic id and partition index.
     pub fn partition(&self, place: Place) -> Option<&Partition> {
         self.by_id(place.topic)?.partition(place.index)
     }
@@ -304,7 +304,7 @@ impl Topics {
     /// Replaces a partition that exists.
     fn replace(&mut self, place: Place, changed: Partition) {
         let topic = self.by_id.get_mut(&place.topic);
-        let topic = topic.expect("the partition was just read");
+        let topic = topic.expect("the partition being replaced exists");
         let partition = Arc::make_mut(topic).partition_mut(place.index.0 as usize);
         self.indexes.replace(place, Some(partition), Some(&changed));
         *partition = changed;

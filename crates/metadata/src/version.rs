@@ -74,7 +74,7 @@ impl MetadataVersion {
         self.0
     }
 
-    /// Whether it may be used in production.
+    /// Whether this metadata version is stable enough for production use.
     pub fn is_production(self) -> bool {
         self <= Self::LATEST_PRODUCTION
     }
@@ -147,9 +147,11 @@ impl MetadataVersion {
 }
 
 impl fmt::Display for MetadataVersion {
-    /// Its name, such as `4.4-IV2`.
+    /// Formats the version's name, such as `4.4-IV2`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (name, _) = self.row().expect("every version is a row of the table");
+        let (name, _) = self
+            .row()
+            .expect("every metadata version has a row in TABLE");
         f.pad(name)
     }
 }

@@ -18,7 +18,7 @@ pub struct ElectionState {
 }
 
 impl ElectionState {
-    /// Reads the content of the file, of either version.
+    /// Converts the content of a `quorum-state` file, in either format version.
     pub fn from_data(data: &QuorumStateData) -> Self {
         Self {
             epoch: LeaderEpoch(data.leader_epoch.max(0)),

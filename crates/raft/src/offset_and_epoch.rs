@@ -11,7 +11,7 @@ use klamm_protocol::{LeaderEpoch, Offset};
 pub struct OffsetAndEpoch {
     /// The epoch of the last record before the offset; 0 for an empty log.
     pub epoch: LeaderEpoch,
-    /// The offset after that record.
+    /// The offset after the last record.
     pub offset: Offset,
 }
 

@@ -131,7 +131,7 @@ pub enum SnapshotError {
 pub struct Leadership {
     /// The epoch.
     pub epoch: LeaderEpoch,
-    /// Its leader, if it is known.
+    /// The epoch's leader, if known.
     pub leader: Option<BrokerId>,
     /// The epoch start offset, if this node is the leader. Once the high watermark exceeds it, the
     /// node has seen all committed records.
@@ -162,7 +162,7 @@ pub enum Incident {
     CommittedRecordsDiverge {
         /// The leader.
         leader: BrokerId,
-        /// Its epoch.
+        /// The leader's epoch.
         epoch: LeaderEpoch,
         /// The diverging epoch and its end offset.
         to: OffsetAndEpoch,
@@ -239,7 +239,7 @@ pub enum AppendError {
     Epoch {
         /// The batch's first offset.
         base: Offset,
-        /// Its epoch.
+        /// The batch's leader epoch.
         epoch: LeaderEpoch,
     },
     /// A batch has a magic value that the metadata log does not support.

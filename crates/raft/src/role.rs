@@ -12,7 +12,7 @@ pub(crate) use self::leader::{Fetch, Leader, Parked, Replica};
 pub(crate) use self::votes::Votes;
 use crate::{Endpoints, OffsetAndEpoch, ReplicaKey};
 
-/// The states of KIP-595, with those of KIP-996.
+/// A node's Raft role, as defined by KIP-595 and extended for pre-vote by KIP-996.
 #[derive(Debug)]
 pub(crate) enum Role {
     Unattached(Unattached),
@@ -48,7 +48,7 @@ pub(crate) struct Prospective {
 pub(crate) struct Candidate {
     pub(crate) votes: Votes,
     pub(crate) election_at: Duration,
-    /// How many elections it has tried in a row, this one included.
+    /// The number of consecutive elections that the candidate has started, including this one.
     pub(crate) retries: u32,
     /// The retry time after a lost election.
     pub(crate) backoff_until: Option<Duration>,

@@ -15,7 +15,7 @@ pub struct Voter {
     pub key: ReplicaKey,
     /// The voter's controller listener endpoints.
     pub endpoints: Endpoints,
-    /// The levels of `kraft.version` that it supports.
+    /// The `kraft.version` levels that the voter supports.
     pub kraft_versions: VersionRange,
 }
 
@@ -26,7 +26,7 @@ pub struct VoterSet {
 }
 
 impl VoterSet {
-    /// The set that a record in the log describes.
+    /// Builds the voter set from a `VotersRecord`.
     pub fn from_record(record: &VotersRecord) -> Self {
         let voter = |voter: &wire::Voter| Voter {
             key: ReplicaKey::new(BrokerId(voter.voter_id), voter.voter_directory_id),
@@ -47,7 +47,7 @@ impl VoterSet {
         record.voters.iter().map(voter).collect()
     }
 
-    /// The record that describes the set.
+    /// Converts the voter set to a `VotersRecord`.
     pub fn to_record(&self) -> VotersRecord {
         let endpoint = |(name, endpoint): (&str, &Endpoint)| wire::Endpoint {
             name: name.into(),

@@ -19,7 +19,8 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// Looks up the key ID, the secret and the session token under a source's names for them.
+    /// Reads credentials by calling `lookup` with the given names of the key ID, the secret and the
+    /// session token. Returns `None` if the key ID or the secret is missing.
     fn read<'a>(
         [key_id, secret, token]: [&str; 3],
         lookup: impl Fn(&str) -> Option<&'a str>,

@@ -98,7 +98,8 @@ impl ClientSecurity {
         Ok((security, warnings))
     }
 
-    /// Also returns the names of the JAAS options that were not read.
+    /// Builds the TLS and SASL settings, and returns them with the names of any unused JAAS
+    /// options.
     fn build(options: &Options, env: &Environment) -> Result<(Self, Vec<String>), Invalid> {
         let protocols = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
         let protocol = options.one_of(PROTOCOL, &protocols)?.unwrap_or("PLAINTEXT");

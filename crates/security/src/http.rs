@@ -35,7 +35,7 @@ pub struct Response {
 }
 
 impl Endpoint {
-    /// `tls_options` holds the `ssl.*` settings for an `https` URL.
+    /// Creates an HTTP client for a URL. `tls_options` holds the `ssl.*` settings for `https`.
     pub(crate) fn new(url: &str, tls_options: &Options, env: &Environment) -> Result<Self, String> {
         let malformed = || "the URL must have the form http[s]://host[:port][/path]".to_owned();
         let Some((scheme @ ("http" | "https"), rest)) = url.split_once("://") else {
@@ -74,7 +74,7 @@ impl Endpoint {
         })
     }
 
-    /// Reads the timeouts from two options, which are multiples of `unit`.
+    /// Sets the connect and read timeouts from the two named options, whose values are in `unit`.
     pub(crate) fn set_timeouts(
         &mut self,
         options: &Options,

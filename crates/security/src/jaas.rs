@@ -19,7 +19,7 @@ const FILE_PROPERTY: &str = "java.security.auth.login.config";
 pub struct LoginModule {
     pub(crate) class: String,
     pub(crate) options: Options,
-    /// The setting to blame in errors.
+    /// The setting that supplied the login module, for error messages.
     origin: &'static str,
 }
 

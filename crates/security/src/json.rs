@@ -8,7 +8,7 @@ use miniserde::json::{Number, Object, Value};
 pub(crate) struct Fields(Object);
 
 impl Fields {
-    /// Anything other than a JSON object has no fields.
+    /// Parses a JSON object. Any other input yields an object without fields.
     pub(crate) fn parse(bytes: &[u8]) -> Self {
         match str::from_utf8(bytes).map(miniserde::json::from_str) {
             Ok(Ok(Value::Object(object))) => Self(object),

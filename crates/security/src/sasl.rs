@@ -176,6 +176,7 @@ impl<T: Clone> Cache<T> {
         Self(Mutex::new(None))
     }
 
+    /// Returns the cached credential, or calls `fetch` if it is missing or due for a refresh.
     /// `fetch` returns a value and how long to reuse it. Concurrent callers wait for one fetch.
     fn fresh(
         &self,

@@ -15,7 +15,7 @@ pub(super) struct Audit {
     pub(super) out_of_order: u64,
     /// Records that are in the log although they were not acknowledged.
     pub(super) unacked_written: u64,
-    /// Acknowledged, in partitions that could not be read back.
+    /// Acknowledged records in partitions that could not be read back.
     pub(super) unread: u64,
 }
 

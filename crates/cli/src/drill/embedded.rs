@@ -32,7 +32,7 @@ const TOPIC: &str = "drill";
 const REPLICATION: i16 = 3;
 /// Timeout of each step.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// The phases after which leaders are counted.
+/// The names of the drill phases for which the report shows leader counts per broker.
 const PHASES: [&str; 4] = ["before", "failover", "restart", "election"];
 
 /// Runs the drill until it completes or a signal interrupts it.

@@ -37,7 +37,7 @@ pub(super) struct PageData<'a> {
 /// The brokers, partitions and time range selected for display.
 struct Scene<'a> {
     data: PageData<'a>,
-    /// A broker's position determines its colour.
+    /// The brokers shown. A broker's position in the list determines its colour.
     brokers: Vec<BrokerId>,
     /// Index and maximum latency of each partition shown; the slowest ones if there are too many.
     partitions: Vec<(usize, Option<Duration>)>,

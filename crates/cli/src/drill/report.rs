@@ -29,7 +29,7 @@ pub(super) struct Report {
     pub(super) unavailability: Option<Spread>,
     /// Summary of the leaderless intervals.
     pub(super) leaderless: Option<Spread>,
-    /// Number of affected partitions.
+    /// The number of partitions that the failover affected.
     pub(super) affected: usize,
     /// Distinct delivery errors.
     pub(super) failures: Vec<String>,

@@ -19,7 +19,7 @@ pub(super) struct PartitionState {
 /// The cluster state in one Metadata response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Snapshot {
-    /// Request time, relative to the start of the drill; `at` is the response time.
+    /// When the Metadata request was sent, relative to the start of the drill.
     pub(super) asked: Duration,
     pub(super) at: Duration,
     /// The live brokers.

@@ -12,7 +12,7 @@ use crate::table::plural;
 
 /// The replication factor if there are enough brokers, as for Kafka's internal topics.
 const MAX_REPLICAS: usize = 3;
-/// A failover needs a second replica.
+/// The minimum replication factor: a failover needs a second replica.
 const MIN_REPLICAS: usize = 2;
 /// Timeout for deleting the topic.
 const DELETION: Duration = Duration::from_secs(15);

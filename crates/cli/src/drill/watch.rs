@@ -100,7 +100,7 @@ impl Watch {
         self.state.killed(id, at);
     }
 
-    /// The broker that was killed is about to start.
+    /// Stops treating the killed broker as offline, because it is about to restart.
     pub(super) fn starts(&self) {
         self.state.now.send_modify(|now| now.killed = None);
     }

@@ -77,7 +77,8 @@ impl Failure {
         }
     }
 
-    /// Whether a dry run had no metadata to forecast from. The election itself may still succeed.
+    /// Whether a dry run lacked the metadata to predict the result. The election itself may still
+    /// succeed.
     pub(crate) fn prevents_forecast(&self) -> bool {
         self.code == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED.0)
     }

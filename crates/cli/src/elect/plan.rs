@@ -134,7 +134,8 @@ pub(crate) fn candidates(election: ElectionType, cluster: &Cluster) -> Vec<Topic
         .collect()
 }
 
-/// The listed partitions, or the candidates of a cluster-wide election as far as they are known.
+/// The partitions that the request covers. For a cluster-wide election, these are the partitions
+/// that need one according to `cluster`, or none without metadata.
 pub(crate) fn resolve(
     request: &Request,
     cluster: Option<&Cluster>,

@@ -143,7 +143,7 @@ pub(crate) fn failures(report: &Report, look: Look) -> String {
         .collect()
 }
 
-/// The grouping key. Server errors sort before missing responses.
+/// The key by which failed partitions are grouped. Server errors sort before missing responses.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Reason<'a> {
     no_response: bool,

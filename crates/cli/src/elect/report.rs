@@ -21,10 +21,10 @@ pub(crate) struct Report {
     pub(crate) interrupted: bool,
     /// Whether the scope was the whole cluster.
     pub(crate) is_all: bool,
-    /// Whether "all" was limited to the topics that the user may describe.
+    /// Whether a cluster-wide election was limited to the topics that the user may describe.
     pub(crate) visible_only: bool,
     pub(crate) rows: Vec<Row>,
-    /// The leaders of each broker; `None` without metadata.
+    /// Each broker's leader count before and after the election; `None` without metadata.
     pub(crate) brokers: Option<Vec<BrokerRow>>,
 }
 

@@ -35,7 +35,7 @@ pub(crate) enum Scope {
     File(Option<PathBuf>),
 }
 
-/// A selection that needs metadata to resolve.
+/// Topic and partition criteria that need cluster metadata to resolve to a list of partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Selection {
     pub(crate) topics: Vec<TopicArg>,

@@ -1,4 +1,4 @@
-//! Shows the progress of waves on standard error.
+//! Shows on standard error the progress of leadership changes, which run in batches called waves.
 
 use klamm_client::leadership::Event;
 
@@ -11,8 +11,8 @@ use crate::table::plural;
 const WIDTH_WITH_BAR: usize = 70;
 const BAR_WIDTH: usize = 20;
 
-/// A bar on a terminal, and one line per wave elsewhere. A single wave is not shown. Dropping the
-/// value erases the bar.
+/// A progress bar on a terminal, and elsewhere one line per wave (batch of leadership changes). A
+/// single wave is not shown. Dropping the value erases the bar.
 pub(crate) struct Progress<'a> {
     out: &'a Output,
     /// The terminal line, once something has been drawn.

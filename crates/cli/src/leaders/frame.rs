@@ -10,7 +10,7 @@ use crate::errors::Problem;
 use crate::output::{Output, WriteError};
 use crate::table::{Style, reflowed};
 
-/// How often the displayed age is updated.
+/// How often `--watch` updates the displayed age of its report.
 pub(super) const TICK: Duration = Duration::from_secs(1);
 
 const CLEAR_SCREEN: &str = "\x1b[2J";
@@ -80,7 +80,7 @@ impl<'a> Frame<'a> {
         self.redraw()
     }
 
-    /// Updates the age, and marks the report as stale once a refresh is overdue.
+    /// Updates the report's displayed age, and marks the report as stale once a refresh is overdue.
     pub(super) fn tick(&mut self) -> Result<(), WriteError> {
         let age = self.updated_at.elapsed();
         if matches!(self.status, Status::Fresh) && age > self.interval + self.interval.max(TICK) {

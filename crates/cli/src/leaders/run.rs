@@ -63,7 +63,7 @@ async fn leaders(args: &LeadersArgs, target: &Target, out: &Output) -> Result<Ex
     }
 }
 
-/// What to show, and how.
+/// The selection and output settings of a `klamm leaders` report.
 struct View<'a> {
     admin: &'a Admin,
     filter: Filter,

@@ -27,9 +27,10 @@ pub(crate) struct BrokerRow {
     pub(crate) leads: usize,
     /// The number of partitions whose preferred replica is on this broker.
     pub(crate) preferred: usize,
-    /// `leads - preferred`.
+    /// The broker's leader count minus the number of partitions for which it is the preferred
+    /// leader.
     pub(crate) difference: i64,
-    /// Its replicas that are not in the ISR.
+    /// The number of the broker's replicas that are not in the ISR.
     pub(crate) out_of_sync: usize,
 }
 

@@ -51,8 +51,8 @@ impl<'a, T> Request<'a, T> {
     }
 }
 
-/// Processes each resource independently, in request order. A duplicate whose type satisfies
-/// `is_single` is rejected with a single result.
+/// Calls `decide` for each config resource, in request order. If `is_single` holds for its type, a
+/// resource that is listed more than once gets one "duplicate" error instead.
 fn each<'a, T>(
     resources: &'a [T],
     named: impl Fn(&'a T) -> (i8, &'a str),

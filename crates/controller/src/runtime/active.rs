@@ -24,7 +24,7 @@ use crate::{
     unregister,
 };
 
-/// A decision was not appended to the log.
+/// The reason why a handler's records could not be appended to the metadata log.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum WriteError {
@@ -67,7 +67,7 @@ impl From<&WriteError> for ErrorCode {
 pub struct Pending<R> {
     /// The response.
     pub response: R,
-    /// The high watermark that releases it.
+    /// The offset that the high watermark must reach before the response is sent.
     pub at: Offset,
 }
 
@@ -153,7 +153,7 @@ impl<T> Active<'_, T> {
         &self.state.image
     }
 
-    /// The input of a request handler.
+    /// The read-only metadata and configuration that request handlers take.
     pub fn view(&self) -> Result<View<'_>, WriteError> {
         let view = View::new(self.image(), &self.config.controller);
         let view = view.ok_or(WriteError::NoMetadataVersion)?;
@@ -170,7 +170,8 @@ impl<T> Active<'_, T> {
         self.raft
     }
 
-    /// Wraps a response that was computed from the current image.
+    /// Wraps the response to a read-only request, so that it is not sent until the metadata that it
+    /// reflects is committed.
     pub fn read<R>(&self, response: R) -> Pending<R> {
         let at = self.raft.log().end();
         Pending { response, at }
@@ -396,7 +397,7 @@ impl<T> Active<'_, T> {
         Ok(())
     }
 
-    /// Runs one round of a task, and returns whether it has more to do.
+    /// Runs a periodic task once, and returns whether the task has work left.
     fn run_task(&mut self, task: Task) -> Result<bool, WriteError> {
         let view = self.view()?;
         let decision = match task {

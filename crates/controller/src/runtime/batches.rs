@@ -16,13 +16,13 @@ const MAX_BATCH_RECORDS: usize = 10_000;
 pub(super) struct Target {
     /// The first record's offset.
     pub(super) base: Offset,
-    /// The epoch of the leader that appends them.
+    /// The epoch of the quorum leader that appends the records.
     pub(super) epoch: LeaderEpoch,
     /// The finalized `metadata.version`; `None` before bootstrap.
     pub(super) version: Option<MetadataVersion>,
-    /// Milliseconds since 1970.
+    /// The records' timestamp, in Unix milliseconds.
     pub(super) timestamp_ms: i64,
-    /// See [`Config`](super::Config). A record that exceeds a limit gets its own batch.
+    /// The batch size limit for non-atomic writes. A larger record gets its own batch.
     pub(super) batch_bytes: usize,
     pub(super) atomic_batch_bytes: usize,
 }

@@ -35,7 +35,7 @@ pub struct Config {
     pub batch_bytes: usize,
     /// An atomic write that exceeds this size becomes a transaction of several batches.
     pub atomic_batch_bytes: usize,
-    /// The bug to inject.
+    /// A fault to inject for testing, if any.
     #[cfg(feature = "testing")]
     pub fault: Option<super::testing::Fault>,
 }

@@ -29,7 +29,8 @@ struct BrokerConnections {
     open: BTreeMap<ConnectionId, Option<BrokerEpoch>>,
     /// When the last connection closed, unless the broker has reconnected.
     disconnected_at: Option<Now>,
-    /// What a connection without an epoch implies about the registered incarnation.
+    /// The connection state to assume for the registered broker incarnation when a connection names
+    /// the broker but has not presented a broker epoch.
     without_epoch: EarlierRun,
 }
 

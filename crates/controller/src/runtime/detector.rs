@@ -22,8 +22,8 @@ mod tests;
 
 /// How often the detector runs while any broker is registered, so that it can notice stalls.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// The part of a gap between two checks that exceeds this is a stall. The rest still counts, so an
-/// overloaded controller fences a dead broker eventually.
+/// The longest normal interval between two broker liveness checks. Only the excess is treated as a
+/// controller stall, so an overloaded controller still fences a dead broker eventually.
 const MAX_CHECK_GAP: Duration = Duration::from_millis(150);
 /// The longest reconnect backoff of Apache Kafka's Raft client: 500 ms plus 20% jitter.
 const RECONNECT_BACKOFF: Duration = Duration::from_millis(600);
@@ -41,7 +41,7 @@ pub(super) struct FailureDetector {
     local_broker: Option<BrokerId>,
     last_check: Now,
     majority_disconnected: bool,
-    /// Early fencing resumes at this time after a majority was disconnected.
+    /// When fencing on connection loss resumes, after a majority of brokers was disconnected.
     suspended_until: Now,
 }
 
@@ -82,7 +82,8 @@ impl FailureDetector {
         stall
     }
 
-    /// Applies the majority rule. Returns true if this call suspends early fencing.
+    /// Suspends fencing on connection loss while more than half of the unfenced brokers are
+    /// disconnected. Returns true if this call starts the suspension.
     pub(super) fn check_majority(&mut self, cluster: &Cluster, now: Now) -> bool {
         self.connections.prune(cluster);
         let unfenced = cluster.brokers().filter(|broker| !broker.fenced).count();

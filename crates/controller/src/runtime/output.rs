@@ -11,7 +11,7 @@ use super::replay::Replay;
 use super::{Snapshot, WriteError};
 use crate::{LeaderChange, Why};
 
-/// An action for the driver, or an event to log or count.
+/// An action for the runtime's caller to perform, or an event to log or count.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Output<T> {
@@ -44,7 +44,7 @@ pub enum Output<T> {
 #[derive(Debug)]
 pub struct LeaderChanges {
     changes: Vec<LeaderChange>,
-    /// Copied from the image, because a topic can be deleted before the changes commit.
+    /// Topic names by id. They are copied because a topic can be deleted before the changes commit.
     topics: BTreeMap<Uuid, String>,
     principal: Option<String>,
 }
@@ -91,7 +91,7 @@ pub(super) enum Deferred<T> {
 #[derive(Debug)]
 pub(super) struct Outbox<T> {
     ready: VecDeque<Output<T>>,
-    /// Sorted by the high watermark that releases each entry.
+    /// The results that are waiting for a commit, sorted by the high watermark that each one needs.
     deferred: VecDeque<(Offset, Deferred<T>)>,
 }
 

@@ -51,7 +51,8 @@ impl Schedule {
         Some((timer.task, timer.due))
     }
 
-    /// Makes a task due after its interval, or at once if it has more to do.
+    /// Schedules a periodic task's next run: after its interval, or immediately if it has work
+    /// left.
     pub(super) fn reschedule(&mut self, task: Task, has_more: bool, now: Now) {
         if let Some(timer) = self.0.iter_mut().find(|timer| timer.task == task) {
             timer.due = if has_more {

@@ -42,13 +42,13 @@ pub struct SnapshotPolicy {
     max_interval: Option<Duration>,
     /// Log bytes since the last snapshot.
     bytes: u64,
-    /// When the first of those bytes was added.
+    /// When the first log bytes since the last snapshot were applied.
     since: Option<Duration>,
     in_progress: bool,
 }
 
 impl SnapshotPolicy {
-    /// Takes `metadata.log.max.record.bytes.between.snapshots` and
+    /// Creates the policy from `metadata.log.max.record.bytes.between.snapshots` and
     /// `metadata.log.max.snapshot.interval.ms`.
     pub fn new(max_bytes: u64, max_interval: Option<Duration>) -> Self {
         Self {
@@ -68,7 +68,7 @@ impl SnapshotPolicy {
         }
     }
 
-    /// Returns true if the caller must now take a snapshot of all counted bytes.
+    /// Marks a snapshot as in progress if one is due. Returns true if the caller must now take it.
     pub fn start_if_due(&mut self, now: Duration) -> bool {
         let is_due = self.deadline().is_some_and(|at| at <= now);
         if is_due {

@@ -113,7 +113,7 @@ struct InFlight {
 }
 
 impl Frame {
-    /// Records a gap of `len` bytes in this frame.
+    /// Records that `len` bytes of this frame are missing from the capture.
     fn missing(&mut self, len: u64) {
         self.message.missing += len;
         self.left -= len;
@@ -182,7 +182,7 @@ impl Conversation {
         }
     }
 
-    /// Handles a gap in one side's stream.
+    /// Handles bytes of one side's TCP stream that are missing from the capture.
     pub(super) fn missing(
         &mut self,
         from: Side,

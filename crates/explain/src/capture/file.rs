@@ -67,7 +67,7 @@ enum Format {
     Pcapng(Pcapng),
 }
 
-/// The content of a parsed block.
+/// The content of one parsed unit of a capture file, such as a header or a packet.
 enum Block<'a> {
     Packet(Packet<'a>),
     Dropped(u64),
@@ -127,8 +127,8 @@ impl File {
         }
     }
 
-    /// A lower bound for the length of the next block. It is exact once that many bytes are
-    /// available.
+    /// A lower bound for the length of the file's next header, packet or pcapng block. It is exact
+    /// once that many bytes are available.
     fn needed(&self, bytes: &[u8]) -> Result<usize, FileError> {
         let needed = match &self.format {
             Some(Format::Pcap(pcap)) => pcap.needed(bytes),
@@ -149,7 +149,7 @@ impl File {
         }
     }
 
-    /// Parses one complete block.
+    /// Parses one complete pcap header, pcap packet or pcapng block.
     fn block(
         &mut self,
         block: &[u8],

@@ -48,7 +48,8 @@ impl RequestHead {
         }
     }
 
-    /// A lenient check for known frame boundaries, which also accepts future APIs and versions.
+    /// Whether this could be a request header, possibly of a future API or version. This lenient
+    /// check is for positions that are known to be frame boundaries.
     pub(super) fn is_possible(&self) -> bool {
         const MAX_KEY: i16 = 1000;
         const MAX_VERSION: i16 = 100;
@@ -57,7 +58,8 @@ impl RequestHead {
             && (0..=MAX_VERSION).contains(&self.api.version)
     }
 
-    /// A strict check for protocol detection, which requires a known API and version.
+    /// Whether this is a plausible request header with a known API and version. This strict check
+    /// is for protocol detection.
     pub(crate) fn is_likely(&self) -> bool {
         let ApiVersion { key, version } = self.api;
         // Newer clients open the connection with a newer ApiVersions version.

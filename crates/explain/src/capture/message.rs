@@ -40,7 +40,8 @@ pub struct Message {
     pub missing: u64,
     /// The schema violation, if any.
     pub fault: Option<Fault>,
-    /// The raw bytes up to the first gap; `None` unless `keeps_bytes` is set.
+    /// The message's raw bytes, up to the first one missing from the capture; `None` unless
+    /// `keeps_bytes` is set.
     pub bytes: Option<Bytes>,
 }
 
@@ -153,14 +154,14 @@ pub enum What {
     },
     /// A response whose request is not in the capture.
     Unmatched {
-        /// Its correlation id.
+        /// The response's correlation ID.
         correlation_id: i32,
     },
     /// A request whose response is not in the capture.
     Unanswered {
         /// The request's API.
         api: ApiVersion,
-        /// Its correlation id.
+        /// The request's correlation ID.
         correlation_id: i32,
     },
     /// A message that does not match its schema.

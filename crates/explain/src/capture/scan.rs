@@ -49,7 +49,7 @@ pub(super) enum Progress {
     Within,
     /// All fields were read; `left_over` counts trailing bytes.
     Done { left_over: u64 },
-    /// Scanning was abandoned because of a gap or an unknown version.
+    /// Scanning was abandoned because bytes are missing from the capture or the version is unknown.
     Lost,
     /// A length or varint is invalid.
     Broken,
@@ -123,7 +123,7 @@ impl Scan {
         }
     }
 
-    /// Handles a gap of `len` bytes.
+    /// Handles `len` bytes of the message that are missing from the capture.
     pub(super) fn missing(&mut self, len: u64) {
         match &mut self.progress {
             // A gap inside skipped data is harmless.
@@ -133,7 +133,7 @@ impl Scan {
         }
     }
 
-    /// Executes plan operations. Returns `false` if more input is needed.
+    /// Advances the scan through the message's fields. Returns `false` if more input is needed.
     fn step(&mut self, plan: &Plan, input: &mut &[u8]) -> bool {
         if self.tags > 0 {
             return self.tag(input);
@@ -243,8 +243,8 @@ impl Scan {
         Some(u64::try_from(len).unwrap_or(0))
     }
 
-    /// Reads from the carry buffer followed by the input. If that is too short, moves the input to
-    /// the carry buffer.
+    /// Applies `read` to the bytes left over from the previous chunk followed by `input`. If they
+    /// are too short, saves `input` for the next call and returns `None`.
     fn peek<T>(&mut self, input: &mut &[u8], read: impl Fn(&[u8]) -> Option<T>) -> Option<T> {
         if self.carried == 0 {
             if let Some(value) = read(input) {

@@ -72,7 +72,7 @@ impl Shared {
         kept.bytes
     }
 
-    /// Discards the buffer of a rejected candidate.
+    /// Discards the bytes buffered for data that turned out not to be a response.
     pub(super) fn forget(&mut self, kept: Option<MessageBuffer>) {
         kept.map(|kept| self.release(kept));
     }
@@ -88,11 +88,12 @@ impl Shared {
 #[derive(Debug, Default)]
 pub(super) struct MessageBuffer {
     bytes: Vec<u8>,
-    /// Set after a gap or at the size limit; no more bytes are appended.
+    /// Whether appending has stopped, because bytes are missing from the capture or the size limit
+    /// was reached.
     pub(super) is_closed: bool,
 }
 
-/// A cache of lazily compiled scan plans.
+/// A cache of the scanner operations for each message version, compiled on first use.
 #[derive(Debug, Default)]
 pub(super) struct Plans {
     plans: Vec<Plan>,

@@ -59,7 +59,7 @@ pub struct Latency {
     bounds: Option<(u64, u64)>,
 }
 
-/// Buckets for each power of two.
+/// The number of histogram buckets per power of two.
 const STEPS: u32 = 64;
 
 impl Latency {

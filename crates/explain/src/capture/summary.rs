@@ -64,7 +64,7 @@ pub struct ConnectionSummary {
     pub first: Time,
     /// The timestamp of the last packet.
     pub last: Time,
-    /// The client ids in its requests, up to 16.
+    /// Up to 16 distinct client IDs from the connection's requests.
     pub client_ids: Vec<SmallString>,
     /// The name and version of the client's software, from ApiVersions.
     pub software: Option<(SmallString, SmallString)>,
@@ -76,7 +76,7 @@ pub struct ConnectionSummary {
     pub repeated_segments: u64,
     /// The number of segments with out-of-range sequence numbers.
     pub stray_segments: u64,
-    /// The first 20 findings.
+    /// The connection's first 20 anomalies, such as missing or malformed data.
     pub findings: Vec<Finding>,
     /// The number of findings omitted from `findings`.
     pub more_findings: u64,

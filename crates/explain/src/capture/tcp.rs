@@ -37,7 +37,7 @@ impl Side {
     }
 }
 
-/// The cause of a gap in a stream.
+/// The reason why bytes of a TCP stream are missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Missing {
     /// The packets are missing from the capture.
@@ -50,7 +50,7 @@ pub(super) enum Missing {
 pub(super) trait Receive {
     /// Receives the next in-order bytes from one side.
     fn bytes(&mut self, from: Side, data: &[u8], time: Time);
-    /// Receives a gap in one side's stream.
+    /// Handles bytes of one side's TCP stream that are missing from the capture.
     fn missing(&mut self, from: Side, len: u64, why: Missing, time: Time);
 }
 
@@ -302,7 +302,8 @@ impl Flow {
         }
     }
 
-    /// Declares one gap lost so that reassembly can continue.
+    /// Stops waiting for one range of missing bytes and reports it as lost, so that reassembly
+    /// continues.
     fn skip_gap(&mut self, receiver: &mut impl Receive) {
         if !self.begin() {
             self.skip(receiver);

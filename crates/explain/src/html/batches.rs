@@ -12,7 +12,7 @@ use crate::{Contents, EMPTY_BATCH, Options};
 
 pub(super) const PATH: &str = "batches.html";
 
-/// 2026-11-29T20:15:00Z.
+/// The fixed timestamp of the example batches: 2026-11-30T20:15:00Z.
 const TIMESTAMP: i64 = 1_796_069_700_000;
 
 /// Renders the page on record batch formats, with an example of each.
@@ -128,7 +128,9 @@ fn built(
 ) -> Bytes {
     let mut builder = BatchBuilder::new(options);
     let batch = append(&mut builder).and_then(|()| builder.finish());
-    batch.expect("a small record fits").into_bytes()
+    batch
+        .expect("the example record fits in a batch")
+        .into_bytes()
 }
 
 fn legacy(magic: u8) -> Bytes {

@@ -58,7 +58,7 @@ pub(super) fn script() -> String {
         let what = "feature".to_owned();
         names.pages.push((feature.name.to_owned(), what, path));
     }
-    let json = serde_json::to_string(&names).expect("all keys are strings");
+    let json = serde_json::to_string(&names).expect("the search index has only string keys");
     format!("const KLAMM_NAMES = {json};\n")
 }
 

@@ -13,7 +13,7 @@ pub(super) struct Rows {
     left: usize,
     /// The number of rows omitted because of the limit.
     dropped: usize,
-    /// Numbers the byte regions, in the order of their hex tables.
+    /// A counter that numbers the decompressed byte regions, in the order of their hex tables.
     regions: usize,
 }
 

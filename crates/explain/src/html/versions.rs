@@ -16,7 +16,8 @@ pub(super) struct Versions {
 }
 
 impl Versions {
-    /// Renders the version picker, the initial panel, the change history and the packed panels.
+    /// Renders the version picker, the initially shown version and the change history, and embeds
+    /// the compressed HTML of all versions for the page's script.
     pub(super) fn add(&self, panels: &[Html], changes: &Html, html: &mut Html) {
         self.picker(html);
         html.element("div", &[("id", "version")], |html| {

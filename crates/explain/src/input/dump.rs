@@ -12,17 +12,17 @@ const MAX_ROW_LEN: usize = 2048;
 /// The offset width of `od` (octal or decimal) and of plain `hexdump` (hexadecimal).
 const OD_OFFSET_WIDTH: usize = 7;
 
-/// Consecutive rows. A new block starts wherever the offset returns to 0.
+/// Consecutive rows of a hex dump. A new block starts wherever the offset returns to 0.
 pub(super) struct Block<'a> {
     /// The line number of the first row.
     pub(super) line: usize,
-    /// The last unindented line before the block, such as tcpdump's packet summary.
+    /// The last unindented line before these hex dump rows, such as tcpdump's packet summary.
     pub(super) heading: &'a str,
     pub(super) bytes: Vec<u8>,
     first_offset: usize,
 }
 
-/// A line that starts with a possible offset.
+/// A line of a hex dump that starts with what may be a byte offset.
 struct Row<'a> {
     offset: &'a str,
     /// Whether `:` or `|` follows the offset.

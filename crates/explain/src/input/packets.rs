@@ -6,8 +6,8 @@ use super::dump::Block;
 use super::{ParseError, Parsed};
 use crate::capture::sniff_tcp;
 
-/// Returns the TCP payload of a single packet, a pcap file for several packets, and otherwise the
-/// bytes of the only block.
+/// Converts parsed hex dumps to decoder input: the TCP payload of a single packet, a pcap file for
+/// several packets, or the unchanged bytes of a single dump that is not a packet.
 pub(super) fn extract(mut blocks: Vec<Block<'_>>) -> Result<Parsed, ParseError> {
     let tcp = blocks.iter().find_map(|block| sniff_tcp(&block.bytes));
     match (blocks.get(1), tcp) {

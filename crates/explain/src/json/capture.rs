@@ -49,7 +49,7 @@ struct Captured<'a> {
     decoded: Decoded<'a>,
 }
 
-/// A finding, as one JSON object on one line.
+/// Formats a capture anomaly, such as missing data, as one JSON line.
 pub fn finding(finding: &Finding) -> String {
     let kind = match finding.what {
         What::Lost { .. } => "lost",

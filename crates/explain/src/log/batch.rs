@@ -50,7 +50,7 @@ impl Batch {
             .map_or(self.batch.last_offset().0, |header| header.base_offset.0)
     }
 
-    /// The epoch of the leader that appended it.
+    /// The epoch of the leader that appended the batch.
     pub fn epoch(&self) -> Option<i32> {
         self.header().map(|header| header.partition_leader_epoch.0)
     }
@@ -165,7 +165,7 @@ pub struct Entry {
     pub kind: String,
     /// The schema version of the value.
     pub version: Option<i16>,
-    /// Whether it is a control record.
+    /// Whether the record is a control record.
     pub is_control: bool,
     /// The key.
     pub key: Content,

@@ -143,7 +143,8 @@ impl Cutter {
     }
 }
 
-/// Compares whole blocks, because a preallocated segment can end in a gigabyte of zeros.
+/// Whether all bytes are zero. Compares many at a time, because a preallocated segment can end in a
+/// gigabyte of zeros.
 fn is_zeroed(bytes: &[u8]) -> bool {
     static ZEROS: [u8; 4096] = [0; 4096];
     bytes

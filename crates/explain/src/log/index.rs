@@ -45,11 +45,11 @@ pub enum IndexEntry {
         version: i16,
         /// The transaction's producer ID.
         producer_id: i64,
-        /// The offset of its first record.
+        /// The offset of the transaction's first record.
         first_offset: i64,
         /// The offset of the abort marker.
         last_offset: i64,
-        /// The last stable offset when it was aborted.
+        /// The last stable offset at the time the transaction was aborted.
         last_stable_offset: i64,
     },
 }

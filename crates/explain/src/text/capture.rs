@@ -77,7 +77,7 @@ fn line_of(
     )
 }
 
-/// Formats a finding on one line, with its time relative to `start`.
+/// Formats a capture anomaly on one line, with its time relative to `start`.
 pub fn finding_line(finding: &Finding, start: Time, look: Look) -> String {
     let text = finding.to_string();
     format!(

@@ -74,7 +74,7 @@ fn rows(bytes: &[u8], nodes: &[Node], hidden: &[Range<usize>], look: Look) -> St
     out
 }
 
-/// Merges adjacent leaves of the same part into byte ranges.
+/// Merges adjacent fields of the same message section, such as the header, into byte ranges.
 pub(crate) fn runs(nodes: &[Node]) -> Vec<(Range<usize>, Part)> {
     let mut runs: Vec<(Range<usize>, Part)> = Vec::new();
     for node in nodes {

@@ -8,7 +8,7 @@ use crate::{Node, Value};
 /// The maximum number of characters shown per value.
 const MAX_CHARS: usize = 60;
 
-/// Formats a node's value followed by its note.
+/// Formats a decoded value followed by its interpretation, such as an error name or a date.
 pub(crate) fn shown(node: &Node) -> String {
     let value = plain(node);
     match &node.note {
@@ -18,7 +18,7 @@ pub(crate) fn shown(node: &Node) -> String {
     }
 }
 
-/// Formats a node's value without its note.
+/// Formats a decoded value without its interpretation, such as an error name or a date.
 pub(crate) fn shown_value(node: &Node) -> String {
     plain(node).into_owned()
 }

@@ -85,7 +85,7 @@ impl Walk {
         })
     }
 
-    /// Reads batches to the end of the window.
+    /// Reads record batches up to the end of the current length-delimited range.
     pub(crate) fn batches(&mut self, out: &mut Vec<Node>) -> Result<(), Halt> {
         let mut index = 0;
         while self.left() > 0 {
@@ -213,7 +213,7 @@ impl Walk {
         })
     }
 
-    /// Returns the note for a checksum field, and reports a mismatch.
+    /// Returns the annotation to display beside a checksum field, and reports a mismatch.
     pub(super) fn crc_note(&mut self, declared: u32, computed: u32, offset: usize) -> String {
         if declared == computed {
             return format!("{declared:#010x}, matches the data");
@@ -276,7 +276,7 @@ impl Walk {
         }
     }
 
-    /// Decodes decompressed data as a separate region.
+    /// Runs `body` to decode the decompressed `bytes`, whose offsets start again at 0.
     pub(super) fn inside(
         &mut self,
         what: String,

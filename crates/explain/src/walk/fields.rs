@@ -255,7 +255,8 @@ impl Walk {
         self.problem(Severity::Broken, offset, "must not be null in this version");
     }
 
-    /// Remembers a string that affects how later fields are decoded.
+    /// Remembers a config name, topic name or protocol type, which affects how later fields are
+    /// decoded.
     fn notice_name(&mut self, field: &Field, text: &SmallString) {
         if secrets::names_config(field) {
             self.last_name = Some(text.clone());

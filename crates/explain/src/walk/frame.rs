@@ -102,7 +102,7 @@ impl Walk {
         self.push(out, token)
     }
 
-    /// Reads a body.
+    /// Reads a request or response body.
     pub(crate) fn body(
         &mut self,
         mut api: ApiVersion,

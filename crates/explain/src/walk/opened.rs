@@ -88,7 +88,8 @@ impl Walk {
         value_format(self.contents, is_control, key)
     }
 
-    /// Decodes an embedded message after its length prefix. The window must contain all of it.
+    /// Decodes an embedded message after its length prefix. The caller must check that all of the
+    /// message's bytes are available.
     pub(super) fn open(
         &mut self,
         embedded: Embedded,

@@ -37,7 +37,7 @@ impl Length {
 /// The encoding of a length prefix.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum LengthForm {
-    /// n+1 as a varint, 0 for null.
+    /// The length plus one as an unsigned varint, or 0 for null.
     Compact,
     /// int16, -1 for null.
     Int16,
@@ -87,7 +87,7 @@ impl Walk {
         })
     }
 
-    /// Checks that `length` bytes remain. If not, adds a node for the prefix and halts.
+    /// Checks that `length` bytes remain. If not, adds a tree node for the length prefix and fails.
     pub(super) fn check(
         &mut self,
         length: Length,

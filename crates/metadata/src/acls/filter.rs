@@ -54,12 +54,12 @@ pub struct WireFilter<'a> {
     pub host: Option<&'a str>,
     /// The operation, or 1 for any.
     pub operation: i8,
-    /// Whether it allows or denies, or 1 for any.
+    /// The wire code of the permission type (allow or deny), or 1 for any.
     pub permission: i8,
 }
 
 impl<'a> AclFilter<'a> {
-    /// Reads a filter.
+    /// Parses an ACL filter from its wire codes.
     pub fn from_wire(wire: WireFilter<'a>) -> Result<Self, UnknownFilter> {
         let resource_type = any_or(wire.resource_type, ResourceType::from_wire);
         let pattern = match wire.pattern_type {

@@ -15,15 +15,15 @@ pub(super) const RETENTION_TIMES: &[&str] = &[
 /// The definition of a broker or controller config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BrokerKey {
-    /// Its name.
+    /// The config name.
     pub name: &'static str,
     /// The value type.
     pub kind: ConfigType,
     /// The default value, if any.
     pub default: Option<&'static str>,
-    /// Whether it may be changed while the node runs.
+    /// Whether the config can be changed without restarting the node.
     pub dynamic: bool,
-    /// Whether DescribeConfigs leaves it out unless it is set.
+    /// Whether DescribeConfigs omits the config unless it is set.
     pub internal: bool,
 }
 
@@ -107,7 +107,7 @@ impl BrokerKey {
     }
 }
 
-/// The check of the topic key that inherits from a node key, if there is one.
+/// The value constraint of the topic config that inherits from the broker config `name`, if any.
 fn inherited_check(name: &str) -> Check {
     let mut keys = TOPIC_KEYS.iter();
     let key = keys.find(|key| key.synonyms.iter().any(|synonym| synonym.name == name));

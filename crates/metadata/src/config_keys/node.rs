@@ -61,13 +61,13 @@ fn is_per_node(name: &str) -> bool {
     prefixes.iter().any(|prefix| name.starts_with(prefix)) && broker_key(name).is_some()
 }
 
-/// The explicit value of a topic key.
+/// The result of resolving a topic config without falling back to the built-in default.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum Explicit {
     /// The valid value with the highest precedence.
     Value(ConfigValue),
-    /// No level sets the key.
+    /// Neither the topic, the node nor the cluster default sets the config.
     Unset,
     /// Every value that is set is invalid, so the default is probably not what the operator wants.
     Invalid,
@@ -85,7 +85,7 @@ pub struct NodeConfig<'a> {
 }
 
 impl<'a> NodeConfig<'a> {
-    /// Combines the dynamic configs of node `id` with its file.
+    /// Combines the dynamic configs of node `id` with its static configuration.
     pub fn new(configs: &'a Configs, id: BrokerId, file: &'a BTreeMap<String, String>) -> Self {
         Self {
             node: configs.values(&ConfigResource::node(id)).collect(),

@@ -11,7 +11,7 @@ use crate::Place;
 /// contains most of a topic's partitions or none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct PartitionSet {
-    /// Never contains an empty bitset.
+    /// Each topic's partition indexes, as a bitset that is never empty.
     topics: BTreeMap<Uuid, Bits>,
 }
 

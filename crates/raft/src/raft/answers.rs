@@ -192,7 +192,7 @@ impl Raft {
     }
 }
 
-/// Endpoints of one node, for the listener that the controllers use.
+/// Builds an endpoint set that contains only `host` and `port` under the name `listener`.
 pub(super) fn endpoint_of(listener: &str, host: &str, port: u16) -> Endpoints {
     let host = host.to_owned();
     Endpoints::one(listener, Endpoint { host, port })

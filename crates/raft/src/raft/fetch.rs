@@ -65,7 +65,8 @@ impl Raft {
         });
     }
 
-    /// Whether this node can serve a Fetch at all.
+    /// Checks that this node is the leader of the Fetch's epoch, and that the sender does not use
+    /// this node's id.
     fn check_fetch(&self, fetch: &Fetch) -> Result<(), ErrorCode> {
         self.check_leader(fetch.epoch)?;
         // Another replica must not use the leader's id.
@@ -105,7 +106,7 @@ impl Raft {
         None
     }
 
-    /// How a replica's log relates to this one.
+    /// Whether a replica's log is a prefix of the local log, diverges from it, or needs a snapshot.
     fn position_of(&self, tip: OffsetAndEpoch) -> Position {
         // An empty replica catches up faster from a snapshot than from the log.
         let snapshot = self.log.latest_snapshot();

@@ -289,7 +289,8 @@ impl Raft {
         now.after(self.settings.fetch_timeout.mul_f64(1.5))
     }
 
-    /// Drops in-flight requests and sets aside the leader's pending ones.
+    /// Before a role change, drops in-flight requests and queues a leader's delayed fetches and
+    /// pending voter update to be failed.
     fn leave_role(&mut self) {
         self.peers.reset();
         if let Role::Leader(leader) = &mut self.role {

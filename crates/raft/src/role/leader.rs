@@ -147,7 +147,8 @@ impl Leader {
             .is_some_and(|voter| voter.key.stands_for(key))
     }
 
-    /// How many of the other voters make a majority, with this node if it is a voter.
+    /// The number of other voters needed for a majority. This node counts towards it if it is a
+    /// voter.
     fn others_for_majority(&self, local: ReplicaKey) -> usize {
         let majority = self.voters.len() / 2 + 1;
         majority - usize::from(self.is_voter(local))
@@ -218,7 +219,7 @@ impl Leader {
         }
     }
 
-    /// The observers that have fetched lately.
+    /// The observers (non-voting replicas) whose last Fetch is within the observer session timeout.
     pub(crate) fn observers(&self, now: Now) -> impl Iterator<Item = &Replica> {
         let observers = self.observers.values();
         observers.filter(move |observer| observer.has_fetched_lately(now))

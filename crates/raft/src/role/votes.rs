@@ -13,7 +13,7 @@ pub(crate) struct Votes {
 }
 
 impl Votes {
-    /// An election among these voters, with the vote of `local` for itself.
+    /// Starts counting votes among the given voters, with `local` voting for itself.
     pub(crate) fn new(voters: &VoterSet, local: ReplicaKey) -> Self {
         let by_voter = voters.iter().map(|voter| {
             let is_local = voter.key.stands_for(local);

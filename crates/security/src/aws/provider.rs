@@ -17,8 +17,8 @@ use crate::json::Fields;
 use crate::options::Options;
 use crate::sasl::unix_time;
 
-/// Constant, because the principal must not change on re-authentication. The Java library uses the
-/// same name, so policies that match on it apply.
+/// The default AWS role session name. It is constant because the principal must not change on
+/// re-authentication. The Java library uses the same name, so policies that match on it apply.
 const DEFAULT_SESSION_NAME: &str = "aws-msk-iam-auth";
 const MAX_PROFILE_CHAIN: usize = 8;
 const SESSION_FIELDS: [&str; 3] = ["AccessKeyId", "SecretAccessKey", "SessionToken"];
@@ -301,7 +301,7 @@ impl Provider {
         })
     }
 
-    /// ECS task roles and EKS Pod Identity.
+    /// Fetches credentials from the container endpoint of ECS task roles and EKS Pod Identity.
     fn container(&self) -> Result<Option<Credentials>, SecurityError> {
         const AGENTS: [&str; 4] = [
             "169.254.170.2",
@@ -347,7 +347,7 @@ impl Provider {
         })
     }
 
-    /// The EC2 instance's role, through IMDSv2.
+    /// Fetches the credentials of the EC2 instance's role through IMDSv2.
     fn instance(&self) -> Result<Credentials, SecurityError> {
         const ROLES: &str = "latest/meta-data/iam/security-credentials/";
         let not_found = |reason: &str| {

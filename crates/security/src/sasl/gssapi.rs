@@ -31,7 +31,8 @@ fn conflicting_config(env: &Environment) -> Option<&str> {
 pub(super) struct Kerberos {
     service: String,
     principal: Option<String>,
-    /// Tried in order. Locked during a login, so that concurrent connections share one ticket.
+    /// The Kerberos credential sources, tried in order. They are locked during a login, so that
+    /// concurrent connections share one ticket.
     sources: Mutex<Vec<CredentialSource>>,
 }
 

@@ -16,8 +16,8 @@ pub(super) const OAUTH_HANDLER: &str =
     "software.amazon.msk.auth.iam.IAMOAuthBearerLoginCallbackHandler";
 const IAM_HANDLER: &str = "software.amazon.msk.auth.iam.IAMClientCallbackHandler";
 
-/// Long enough for a burst of connections. AWS replaces temporary credentials minutes before they
-/// expire.
+/// How long AWS credentials are cached: enough for a burst of connections. AWS replaces temporary
+/// credentials minutes before they expire.
 const CREDENTIAL_REUSE: Duration = Duration::from_secs(30);
 
 pub(super) struct Iam {

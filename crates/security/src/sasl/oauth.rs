@@ -28,7 +28,7 @@ pub(super) struct OAuth {
 
 enum TokenSource {
     Endpoint(Box<ClientCredentials>),
-    /// Read for every authentication, so that a rotated token is picked up.
+    /// A token file, read for every authentication so that a rotated token is picked up.
     File(String),
     Fixed(String),
     /// Kafka's unsigned tokens for development.

@@ -12,8 +12,8 @@ use crate::SecurityError;
 use crate::error::Invalid;
 use crate::options::Options;
 
-/// Fewer iterations would make the proof cheap to crack, and more would let a server stall the
-/// client. Kafka stores 4,096 to 16,384.
+/// The SCRAM iteration counts that the client accepts. Fewer would make the proof cheap to crack,
+/// and more would let a server stall the client. Kafka stores 4,096 to 16,384.
 const ITERATIONS: RangeInclusive<u32> = 4096..=1_000_000;
 
 #[derive(Clone)]

@@ -186,7 +186,7 @@ impl<'a> Store<'a> {
     }
 
     fn jks(&self) -> Result<Jks<'_>, Invalid> {
-        /// A constant of the file format.
+        /// The fixed string that the JKS format includes in its integrity digest.
         const DIGEST_SALT: &[u8] = b"Mighty Aphrodite";
         let jks = Jks::parse(&self.bytes)
             .ok_or_else(|| self.invalid("the JKS file is truncated or corrupt"))?;
@@ -275,7 +275,7 @@ impl<'a> Store<'a> {
         decoded.map_err(|error| self.undecodable("a certificate", &error))
     }
 
-    /// A password for OpenSSL, which takes C strings.
+    /// The password in the property `key`. NUL is rejected, because OpenSSL takes C strings.
     fn password(&self, key: &'static str) -> Result<&str, Invalid> {
         Some(self.options.get(key).unwrap_or_default())
             .filter(|password| !password.contains('\0'))

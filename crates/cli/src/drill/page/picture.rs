@@ -15,7 +15,7 @@ const COLOURS: usize = 8;
 const MIN_WIDTH: f64 = 2.0;
 /// Events closer than this, in SVG units, share a marker.
 const MARK: f64 = 60.0;
-/// Lane height in SVG units.
+/// The height of one broker's or partition's timeline bar, in SVG units.
 pub(crate) const LANE: f64 = 10.0;
 
 pub(super) fn picture(scene: &Scene<'_>, html: &mut Html) {
@@ -60,7 +60,7 @@ pub(crate) fn svg(height: f64, html: &mut Html, content: impl FnOnce(&mut Html))
     html.element("svg", &attributes, content);
 }
 
-/// Renders a lane segment with a tooltip.
+/// Renders one time interval of a timeline bar, with a tooltip.
 pub(crate) fn segment(class: &str, (from, to): (f64, f64), about: &str, html: &mut Html) {
     let (x, width, height) = (short(from), short(to - from), short(LANE));
     let attributes = [
@@ -72,7 +72,7 @@ pub(crate) fn segment(class: &str, (from, to): (f64, f64), about: &str, html: &m
     html.element("rect", &attributes, |html| html.leaf("title", &[], about));
 }
 
-/// Widens a segment to the minimum visible width.
+/// Widens an interval on the timeline to the minimum visible width.
 pub(crate) fn widen(from: f64, to: f64) -> (f64, f64) {
     let from = from.min(WIDTH - MIN_WIDTH);
     (from, to.max(from + MIN_WIDTH))

@@ -2,7 +2,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::output::Output;
 
-/// Smaller files are read too quickly to need a progress bar.
+/// The minimum file size for a progress bar. Smaller files are read too quickly to need one.
 const MIN_PROGRESS_BYTES: u64 = 256 << 20;
 
 /// A progress bar for large files, hidden if results are streamed to the same terminal.

@@ -14,15 +14,15 @@ use crate::capture::shared::Shared;
 use crate::capture::tcp::Side;
 use crate::capture::{Event, Time};
 
-/// The maximum number of concurrent candidates.
+/// The maximum number of possible response starts tracked at once while resynchronising a stream.
 const MAX_GUESSES: usize = 8;
 
-/// A candidate response.
+/// A possible response, found while searching for a frame boundary after missing data.
 #[derive(Debug)]
 pub(super) struct Guess {
     frame: Frame,
     scan: Scan,
-    /// The number of bytes skipped before this candidate.
+    /// The number of stream bytes skipped before this possible response.
     skipped: u64,
 }
 
@@ -71,7 +71,8 @@ impl Conversation {
         data.len()
     }
 
-    /// Adds a candidate if the data starts with the correlation ID of an in-flight request.
+    /// Starts tracking a possible response if the data has the correlation ID of an in-flight
+    /// request.
     fn begin_guess(&mut self, from: Side, data: &[u8], time: Time, shared: &mut Shared) {
         let Some(head) = data.first_chunk().map(ResponseHead::parse) else {
             return;
@@ -113,7 +114,8 @@ impl Conversation {
         }
     }
 
-    /// Applies a gap to all candidates, and drops those that end inside it.
+    /// Advances every possible response past bytes that are missing from the capture, and drops
+    /// those that end within the missing bytes.
     pub(super) fn missing_in_guesses(&mut self, from: Side, len: u64, shared: &mut Shared) {
         let incoming = self.incoming(from);
         for mut guess in std::mem::take(&mut incoming.guesses) {
@@ -127,7 +129,8 @@ impl Conversation {
         }
     }
 
-    /// Accepts the earliest remaining candidate at the end of the connection.
+    /// At the end of the connection, accepts the earliest possible response that is still
+    /// unconfirmed.
     pub(super) fn finish_guesses(&mut self, from: Side, time: Time, sink: &mut dyn FnMut(Event)) {
         let guesses = std::mem::take(&mut self.incoming(from).guesses);
         if let Some(guess) = guesses.into_iter().min_by_key(|guess| guess.skipped) {
@@ -135,7 +138,7 @@ impl Conversation {
         }
     }
 
-    /// Accepts a candidate as the current frame.
+    /// Ends resynchronisation by accepting a possible response as the current frame.
     fn adopt(&mut self, from: Side, guess: Guess, time: Time, sink: &mut dyn FnMut(Event)) {
         self.found(from, guess.skipped, time, sink);
         let id = guess.frame.message.correlation_id;
@@ -150,7 +153,7 @@ impl Conversation {
 }
 
 impl Guess {
-    /// Feeds data to the candidate and returns the number of bytes consumed.
+    /// Scans more bytes of this possible response, and returns the number consumed.
     fn push(&mut self, data: &[u8], shared: &mut Shared) -> usize {
         let taken = self.frame.left.min(data.len() as u64) as usize;
         let data = &data[..taken];
@@ -169,7 +172,7 @@ impl Guess {
         taken
     }
 
-    /// Whether the candidate is complete and a plausible response.
+    /// Whether the scanned bytes form a complete and plausible response.
     fn is_response(&self, ends_with_segment: bool) -> bool {
         if self.frame.left > 0 {
             return false;

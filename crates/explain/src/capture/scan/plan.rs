@@ -5,7 +5,7 @@ use super::Target;
 /// The encoding of a length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
-    /// n+1 as a varint.
+    /// The length plus one, as an unsigned varint.
     Compact,
     Int16,
     Int32,
@@ -58,7 +58,7 @@ impl Plan {
         plan
     }
 
-    /// The plan for a message whose body has no schema.
+    /// The scanner operations for a message whose body has no schema.
     pub(in crate::capture) fn header_only(header: (&Schema, i16)) -> Self {
         let mut plan = Self::new(&[header]);
         plan.ops.push(Op::Unknown);
@@ -178,7 +178,7 @@ impl Planner<'_> {
     }
 }
 
-/// Appends a skip, merging it with a preceding one.
+/// Appends an operation that skips bytes, merging it with a preceding skip operation.
 fn skip(len: u32, ops: &mut Vec<Op>) {
     match ops.last_mut() {
         Some(Op::Skip(before)) => *before += len,
