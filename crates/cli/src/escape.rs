@@ -3,13 +3,8 @@
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
+use klamm_explain::text::needs_escape;
 use serde::Serialize;
-
-/// Whether a character can control a terminal, end a line or reorder the text around it.
-fn needs_escape(c: char) -> bool {
-    c.is_control()
-        || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-}
 
 /// Escapes control characters, line separators and bidirectional formatting characters.
 pub(crate) fn printable(text: &str) -> Cow<'_, str> {

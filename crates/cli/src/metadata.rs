@@ -35,9 +35,15 @@ pub(crate) async fn cluster(
             },
         )
     });
-    let unauthorized = described.topics.iter()
-.filter(|(_, topic)| matches!(topic, Err(error) if error.code == ErrorCode::TOPIC_AUTHORIZATION_FAILED))
-.map(|(name, _)| name.to_string()).collect();
+    let unauthorized = described
+        .topics
+        .iter()
+        .filter(|(_, topic)| {
+            let code = topic.as_ref().err().map(|error| error.code);
+            code == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+        })
+        .map(|(name, _)| name.to_string())
+        .collect();
     let partitions = described.topics.into_values().flatten().flat_map(|topic| {
         let name = topic.name;
         topic.partitions.into_iter().map(move |partition| {

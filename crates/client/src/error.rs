@@ -165,7 +165,13 @@ impl ClientError {
     /// Whether to try a set of servers again. Rejected credentials are final even if another server
     /// was only unreachable, because repeated attempts can lock an account.
     pub(crate) fn are_retriable<'a>(mut failures: impl Iterator<Item = &'a Self> + Clone) -> bool {
-        let is_rejection = |error: &Self| matches!(error, Self::Net(NetError { cause: Cause::Security(cause), .. }) if !cause.is_retriable());
+        let is_rejection = |error: &Self| match error {
+            Self::Net(NetError {
+                cause: Cause::Security(cause),
+                ..
+            }) => !cause.is_retriable(),
+            _ => false,
+        };
         !failures.clone().any(is_rejection) && failures.any(Self::is_retriable)
     }
 

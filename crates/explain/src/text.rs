@@ -32,7 +32,9 @@ pub use schema::schema_text;
 pub use tree::tree;
 
 pub(crate) use errors::find_error;
-pub(crate) use value::{base64_url, bytes_shown, hex, needs_escape, printable, shown, shown_value};
+#[doc(hidden)]
+pub use value::needs_escape;
+pub(crate) use value::{base64_url, bytes_shown, hex, printable, shown, shown_value};
 
 use crate::Part;
 use table::wrap;

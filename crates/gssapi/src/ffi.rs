@@ -114,7 +114,8 @@ macro_rules! functions {
     ($($name:ident($($argument:ident: $type:ty),*);)*) => {
         /// Each function takes a minor status to fill, and returns the major status.
         pub(crate) struct Api {
-            $(pub(crate) $name: unsafe extern "C" fn(minor: &mut u32, $($argument: $type),*) -> u32,)*
+            $(pub(crate) $name:
+                unsafe extern "C" fn(minor: &mut u32, $($argument: $type),*) -> u32,)*
             _library: Library,
         }
 
@@ -123,7 +124,10 @@ macro_rules! functions {
             // gssapi.h and gssapi_ext.h, and the pointers are stored with the library.
             unsafe {
                 let library = Library::new(LIBRARY)?;
-                Ok(Api { $($name: *library.get(stringify!($name).as_bytes())?,)* _library: library })
+                Ok(Api {
+                    $($name: *library.get(stringify!($name).as_bytes())?,)*
+                    _library: library,
+                })
             }
         }
     };
@@ -152,7 +156,9 @@ functions! {
     gss_unwrap(
         context: Handle, input: &Slice<u8>, output: &mut Buffer, encrypted: Unused, quality: Unused
     );
-    gss_display_status(status: u32, kind: c_int, mechanism: Unused, more: &mut u32, text: &mut Buffer);
+    gss_display_status(
+        status: u32, kind: c_int, mechanism: Unused, more: &mut u32, text: &mut Buffer
+    );
     gss_release_buffer(buffer: &mut Buffer);
     gss_release_name(name: &mut Handle);
     gss_release_cred(credential: &mut Handle);

@@ -43,7 +43,8 @@ pub struct Context {
     is_established: bool,
 }
 
-// SAFETY: MIT Kerberos objects may be used from any thread, one at a time, and `Context` is not `Sync`.
+// SAFETY: MIT Kerberos objects may be used from any thread, one at a time, and `Context`
+// is not `Sync`.
 unsafe impl Send for Context {}
 
 impl Context {

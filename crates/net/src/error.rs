@@ -34,7 +34,10 @@ pub enum Cause {
     #[error("failed to connect ({0}); check the address and the network")]
     Connect(Arc<io::Error>),
     /// The connection attempt timed out.
-    #[error("connection timed out after {}; check the address, the network and firewalls", seconds(*.after))]
+    #[error(
+        "connection timed out after {}; check the address, the network and firewalls",
+        seconds(*.after)
+    )]
     ConnectTimeout {
         /// The elapsed time.
         after: Duration,

@@ -24,7 +24,10 @@ mod jks;
 mod json;
 mod options;
 mod sasl;
-#[cfg_attr(not(feature = "tls"), path = "tls/disabled.rs")]
+#[cfg(feature = "tls")]
+mod tls;
+#[cfg(not(feature = "tls"))]
+#[path = "tls/disabled.rs"]
 mod tls;
 
 pub use client::ClientSecurity;

@@ -320,7 +320,9 @@ impl Monitor<'_> {
     async fn meanwhile<T>(&mut self, work: impl Future<Output = T>) -> T {
         tokio::select! {
             done = work => done,
-            never = print_events(&mut self.events, &mut self.formatter, self.progress) => match never {},
+            never = print_events(&mut self.events, &mut self.formatter, self.progress) => {
+                match never {}
+            }
         }
     }
 }

@@ -78,9 +78,10 @@ fn push_printable(c: char, out: &mut String) {
 }
 
 /// Whether a character could control a terminal, break a line or reorder the text around it.
-pub(crate) fn needs_escape(c: char) -> bool {
+pub fn needs_escape(c: char) -> bool {
     c.is_control()
-        || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+        || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}')
+        || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// Formats bytes as a string if they are printable UTF-8, and otherwise as hex.

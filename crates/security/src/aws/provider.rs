@@ -296,7 +296,8 @@ impl Provider {
             )
         };
         Credentials::read(SESSION_FIELDS, element).ok_or_else(|| {
-            let (arn, status, code) = (&role.arn, response.status, element("Code").unwrap_or_default().escape_debug());
+            let (arn, status) = (&role.arn, response.status);
+            let code = element("Code").unwrap_or_default().escape_debug();
             Login(format!("failed to assume {arn}: STS returned HTTP {status} {code}; check the role's trust policy"))
         })
     }

@@ -1,4 +1,4 @@
-//! One Apache Kafka node with a listener for each scenario, a KDC and a token endpoint, all on loopback.
+//! One Apache Kafka node with a listener per scenario, a KDC and a token endpoint, all on loopback.
 
 use std::fs::{self, File};
 use std::process::{Child, Command, Stdio};
