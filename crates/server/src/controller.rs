@@ -36,7 +36,7 @@ pub(crate) use klamm_controller::runtime::Pending;
 pub(crate) use node_info::NodeInfo;
 pub(crate) use status::Readiness;
 
-/// The most requests that are handled between two ticks.
+/// The most requests that the controller handles before it checks its timers again.
 const MAX_BATCH: usize = 100;
 /// The most broker ids whose rejected registrations are tracked. Peers choose the ids.
 const MAX_REJECTED_BROKERS: usize = 1_000;
@@ -150,7 +150,7 @@ impl Controller {
         }
     }
 
-    /// Returns the current time.
+    /// Records the time since `since` as idle time in the metrics, and returns the current time.
     fn record_idle_time(&mut self, since: Duration) -> Duration {
         let now = self.clock.elapsed();
         self.metrics.record_idle(since, now);

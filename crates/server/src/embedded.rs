@@ -108,7 +108,7 @@ enum DataDir {
 
 #[derive(Debug)]
 struct Broker {
-    /// 0 selects a free port at the first start. Restarts reuse the port.
+    /// The node's listener port. 0 selects a free port at the first start, which restarts reuse.
     port: u16,
     is_paused: watch::Sender<bool>,
     node: Option<BrokerNode>,
@@ -317,7 +317,8 @@ impl EmbeddedCluster {
         }
     }
 
-    /// Resumes a broker and removes it from the running set.
+    /// Removes a running broker's node from the cluster and returns it, resuming the broker if it
+    /// is paused.
     fn take_broker(&mut self, id: BrokerId) -> Result<BrokerNode, EmbeddedError> {
         self.set_paused(id, false)?;
         let broker = self.brokers.get_mut(&id);

@@ -84,7 +84,7 @@ pub struct Plan {
 pub struct Beginning {
     /// The `metadata.version`.
     pub metadata_version: MetadataVersion,
-    /// The other features' non-zero levels, sorted by name.
+    /// The non-zero levels of features other than `metadata.version`, sorted by name.
     pub features: Vec<(&'static str, i16)>,
     /// Whether the quorum's voters can change: `kraft.version` 1.
     pub dynamic: bool,
@@ -170,7 +170,7 @@ impl Plan {
         })
     }
 
-    /// Whether there is nothing to do.
+    /// Whether every directory is already formatted.
     pub fn is_done(&self) -> bool {
         self.directories.iter().all(|dir| dir.is_formatted)
     }

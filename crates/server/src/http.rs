@@ -32,7 +32,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Limits on the resources that clients can use.
 #[derive(Clone, Copy, Debug)]
 pub struct HttpLimits {
-    /// The maximum number of connections. A further one evicts the oldest, after any pending response.
+    /// The maximum number of connections. At the limit, a new connection evicts the oldest one,
+    /// which first finishes any pending response.
     pub connections: usize,
     /// The timeout for reading request headers, which also limits idle time.
     pub head_time: Duration,

@@ -73,9 +73,9 @@ pub(crate) struct ControllerMetrics {
 pub(crate) struct BrokerMetrics {
     pub(crate) id: BrokerId,
     pub(crate) state: BrokerState,
-    /// Whether it is in controlled shutdown, fenced or not.
+    /// Whether the broker is in controlled shutdown, fenced or not.
     pub(crate) in_controlled_shutdown: bool,
-    /// The time since its last heartbeat; only the active controller knows.
+    /// The time since the broker's last heartbeat. Only the active controller tracks it.
     pub(crate) heartbeat_age_ms: Option<u64>,
 }
 
@@ -99,7 +99,7 @@ pub(crate) struct ListenerStats {
     pub(crate) request_bytes: usize,
 }
 
-/// The input of a scrape.
+/// The values from which one `/metrics` response is rendered.
 #[derive(Debug)]
 pub(crate) struct Scrape {
     pub(crate) controller: ControllerMetrics,

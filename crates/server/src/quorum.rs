@@ -41,7 +41,8 @@ pub use store::StoreError;
 pub(crate) use store::{Loaded, Opened, Store};
 pub(crate) use transport::{Outcome, Transport};
 
-/// The most distinct incidents that the log rate limiter tracks. Peers influence their text.
+/// The most distinct Raft error reports that the log rate limiter tracks. Peers influence their
+/// text, so the number must be bounded.
 const MAX_INCIDENTS: usize = 100;
 
 /// The response to a Raft request.
@@ -56,7 +57,7 @@ pub(crate) struct RaftResponse {
 #[derive(Debug)]
 pub(crate) enum Records {
     Memory(Bytes),
-    /// Still to be read, which may block.
+    /// The records must still be read from the log or snapshot files, which may block.
     Files(Arc<Store>, Read),
 }
 
@@ -151,7 +152,8 @@ impl Quorum {
         }
     }
 
-    /// Sends responses and logs events. Returns the effect if the caller may have to act on it too.
+    /// Handles a Raft output by sending its response or logging its event. Returns the output if
+    /// the caller may have to act on it too.
     pub(crate) fn dispatch(&mut self, effect: Effect, now: Now) -> Option<Effect> {
         match effect {
             Effect::Respond(response) => self.respond(response),

@@ -131,7 +131,7 @@ impl ControllerSettings {
     }
 }
 
-/// The controller settings that need validation beyond the key table.
+/// The controller settings that need more validation than per-key type and range checks.
 struct Checked {
     node: NodeSettings,
     connections: ConnectionSettings,
@@ -149,7 +149,8 @@ fn controller_config(
         min_insync_replicas: int(values, "min.insync.replicas").unsigned_abs() as usize,
         unclean_leader_election: flag(values, "unclean.leader.election.enable"),
         num_partitions: int(values, "num.partitions"),
-        default_replication_factor: i16::try_from(replicas).expect("the table bounds it"),
+        default_replication_factor: i16::try_from(replicas)
+            .expect("default.replication.factor was validated to fit an i16"),
         properties: configured(properties),
         voters: node
             .quorum
@@ -228,7 +229,7 @@ fn check_heartbeats(reading: &mut Reading<'_>) {
     }
 }
 
-/// The file's non-secret entries, for DescribeConfigs and topic defaults.
+/// The non-secret entries of `server.properties`, for DescribeConfigs and topic defaults.
 fn configured(properties: &Properties) -> BTreeMap<String, String> {
     properties
         .effective()
@@ -238,20 +239,26 @@ fn configured(properties: &Properties) -> BTreeMap<String, String> {
 }
 
 fn int(values: &Values, key: &str) -> i32 {
-    values.int(key).expect("the table has a default for it")
+    values
+        .int(key)
+        .expect("the config key is an int with a default")
 }
 
 fn long(values: &Values, key: &str) -> i64 {
-    values.long(key).expect("the table has a default for it")
+    values
+        .long(key)
+        .expect("the config key is a long with a default")
 }
 
 fn flag(values: &Values, key: &str) -> bool {
-    values.bool(key).expect("the table has a default for it")
+    values
+        .bool(key)
+        .expect("the config key is a boolean with a default")
 }
 
 fn millis(values: &Values, key: &str) -> Duration {
     let duration = values.duration(key);
-    duration.expect("the table has a default for it")
+    duration.expect("the config key is a duration with a default")
 }
 
 /// Reads a 64-bit duration; negative values become zero.

@@ -113,8 +113,9 @@ impl fmt::Debug for Controllers {
 }
 
 impl Controllers {
-    /// `timeout` is `controller.socket.timeout.ms`, the limit for each response. `last_errors`
-    /// holds the observer's errors from leader discovery.
+    /// Creates the state that a broker's controller channels share. `timeout` is
+    /// `controller.socket.timeout.ms`, the limit for each response. `last_errors` holds the Raft
+    /// observer's errors from leader discovery.
     pub(crate) fn new(
         active: watch::Receiver<Option<ActiveController>>,
         connector: Arc<dyn Connector>,
@@ -198,7 +199,8 @@ impl ControllerChannel {
         }
     }
 
-    /// Makes one attempt. The error includes the controller that was tried.
+    /// Sends a request to the active controller once. The error includes the controller that was
+    /// tried.
     async fn try_once<R: ToController>(
         &self,
         request: &R,

@@ -34,7 +34,7 @@ impl Follower {
         }
     }
 
-    /// The offset after the last record.
+    /// The offset after the last replayed metadata record.
     pub(super) fn end(&self) -> Offset {
         self.end
     }
@@ -55,7 +55,8 @@ impl Follower {
         Ok(())
     }
 
-    /// Publishes the changes. A metadata transaction is published only when it ends.
+    /// Passes the metadata image and its changes to `feed`. The records of a metadata transaction
+    /// are published only when the transaction ends.
     pub(super) fn publish(&mut self, kraft_version: i16, feed: &Feed) {
         let is_told = self.told == Some((self.end, kraft_version));
         if is_told || self.loader.in_transaction() || self.end == Offset(0) {

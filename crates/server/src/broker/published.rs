@@ -26,7 +26,8 @@ pub(crate) enum MetadataDelta {
     Some(Changes),
 }
 
-/// The entities that changed. Their new state is in the image.
+/// The partitions, topics, configs and brokers that changed. Their new state is in the metadata
+/// image.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Changes {
     /// Partitions that are new or changed.
@@ -55,7 +56,7 @@ impl MetadataDelta {
         *self == Self::default()
     }
 
-    /// Adds the entities that a record changes.
+    /// Marks the partition, topic, config or broker that `record` affects as changed.
     pub(crate) fn note(&mut self, record: &Record) {
         let Self::Some(changes) = self else {
             return;

@@ -83,7 +83,8 @@ struct Shared {
     broker_epoch: AtomicI64,
     offline: watch::Sender<Vec<FailedDir>>,
     proposals: mpsc::UnboundedSender<isr::Proposal>,
-    /// Replicas whose directory differs from the one in the metadata.
+    /// Queues replicas whose log directory differs from the one in the metadata, to be reported to
+    /// the controller.
     assignments: mpsc::UnboundedSender<(Place, Uuid)>,
     controller_requests: mpsc::Sender<ControllerRequest>,
     fetchers: Fetchers,
@@ -97,7 +98,8 @@ struct Shared {
     publishing_stopped: Mutex<bool>,
     /// Held while a periodic task runs; `true` after shutdown.
     periodic_stopped: Mutex<bool>,
-    /// Ensures a single warning about leading a coordinator's internal topic.
+    /// Ensures that the warning about leading a group or transaction coordinator's internal topic
+    /// is logged only once. klamm has no coordinators.
     has_no_coordinators: Once,
     /// Keeps the directories locked while any task can still write to them.
     _locked_dirs: Option<Arc<dyn std::fmt::Debug + Send + Sync>>,

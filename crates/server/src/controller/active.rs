@@ -11,7 +11,7 @@ use crate::metrics::LogLimiter;
 use crate::os::Now;
 use crate::rpc::{Client, allows};
 
-/// The active runtime, with the node's settings and authorizer.
+/// A request handler's access to the active controller's state, settings and authorizer.
 #[derive(Debug)]
 pub(crate) struct Active<'a> {
     pub(crate) runtime: runtime::Active<'a, Responder>,
@@ -67,12 +67,14 @@ impl<'a> Active<'a> {
         self.allows(client, operation, ResourceType::Cluster, CLUSTER_NAME)
     }
 
-    /// Appends and applies a decision's records. The response waits until they commit.
+    /// Appends the metadata records that a request produced, and applies them to the image. The
+    /// response is held until they commit.
     pub(crate) fn commit<R>(&mut self, decision: Decision<R>) -> Result<Pending<R>, CommitError> {
         Ok(self.runtime.write(decision, self.principal())?)
     }
 
-    /// A response that waits until the image it was computed from is committed.
+    /// Wraps the response to a read-only request, so that it is held until the metadata it was
+    /// computed from is committed.
     pub(crate) fn read<R>(&self, response: R) -> Pending<R> {
         self.runtime.read(response)
     }

@@ -17,7 +17,7 @@ pub enum Fatal {
          format it again with klamm format"
     )]
     NoBootstrap,
-    /// The activation records could not be written.
+    /// The records that a controller appends on becoming active could not be written.
     #[error("failed to activate the controller: {0}")]
     Activation(String),
 }

@@ -16,7 +16,7 @@ const MAX_QUEUED: usize = 1_000;
 
 /// A closure to run on the controller's task.
 pub(super) struct Work {
-    /// When it was submitted.
+    /// When the closure was queued, as time since the node started.
     pub(super) queued: Duration,
     pub(super) run: Box<dyn FnOnce(&mut Controller) + Send>,
 }

@@ -13,9 +13,9 @@ use crate::format::{FormatError, InitialQuorum, Plan, Request};
 use crate::os::{Clock, random_uuid};
 use crate::settings::NodeSettings;
 
-/// Keeps broker IDs below the controller's.
+/// The maximum number of brokers, which keeps broker IDs below the controller's ID.
 const MAX_BROKERS: u16 = 99;
-/// Keys that the cluster sets itself.
+/// Configuration keys that the embedded cluster sets itself and callers must not set.
 pub(super) const RESERVED_KEYS: [&str; 9] = [
     "advertised.listeners",
     "controller.listener.names",
@@ -161,7 +161,8 @@ impl EmbeddedClusterBuilder {
         }
     }
 
-    /// An existing cluster must not shrink, or partitions would lose their replicas.
+    /// Fails if `dir` holds a cluster with more brokers than requested, because partitions would
+    /// lose replicas.
     fn check_count(&self, dir: &Path) -> Result<(), EmbeddedError> {
         let exists = |id: &u16| dir.join(format!("broker-{id}")).exists();
         let found = (1..=MAX_BROKERS).filter(exists).count();
@@ -200,7 +201,7 @@ fn format(
         NodeSettings::read(properties).map_err(|source| EmbeddedError::Config { id, source })?;
     let features = DISABLED_FEATURES.iter().map(|level| {
         let level = level.parse();
-        level.expect("a feature and a level")
+        level.expect("a disabled feature's setting has the form FEATURE=LEVEL")
     });
     let request = Request {
         cluster_id: cluster_id.to_owned(),

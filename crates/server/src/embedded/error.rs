@@ -15,8 +15,8 @@ use crate::controller::Fatal;
 use crate::format::FormatError;
 use crate::node::{BrokerFatal, StartError};
 
-/// An error of an embedded cluster. Its advice refers to the caller's settings rather than to keys that
-/// the cluster sets itself.
+/// An error of an embedded cluster. Messages suggest changes to the builder's options, not to
+/// configuration keys that the cluster sets itself.
 #[derive(Debug, Error)]
 pub enum EmbeddedError {
     /// The number of brokers is out of range.
@@ -50,12 +50,12 @@ pub enum EmbeddedError {
     OtherCount {
         /// The directory.
         path: PathBuf,
-        /// The number of brokers.
+        /// The number of brokers in the existing cluster.
         found: u16,
-        /// The requested number.
+        /// The requested number of brokers.
         wanted: u16,
     },
-    /// A property that the cluster sets itself.
+    /// The caller set a property that the embedded cluster manages itself.
     #[error("{0} cannot be set: the embedded cluster manages it")]
     OwnProperty(String),
     /// A property cannot be parsed.
@@ -74,7 +74,7 @@ pub enum EmbeddedError {
     Listen {
         /// The node.
         id: BrokerId,
-        /// Its address.
+        /// The address that could not be bound.
         address: ServerAddress,
         /// The underlying error.
         source: io::Error,

@@ -13,7 +13,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// The links between all nodes. Blocking a connection on its client side stops both directions.
+/// The simulated connectivity between embedded nodes. Connections are blocked on the connecting
+/// side, which stops traffic in both directions.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Links(watch::Sender<State>);
 
@@ -21,7 +22,7 @@ pub(super) struct Links(watch::Sender<State>);
 struct State {
     /// The node behind each port.
     ports: BTreeMap<u16, BrokerId>,
-    /// Pairs, the lower id first.
+    /// The pairs of nodes separated by a network partition, each with the lower id first.
     partitioned: BTreeSet<(BrokerId, BrokerId)>,
     /// Nodes that are cut off from all others.
     paused: BTreeSet<BrokerId>,
@@ -84,7 +85,7 @@ impl Links {
     }
 }
 
-/// Connects over TCP, subject to the partitions.
+/// Opens TCP connections that stall during a simulated network partition.
 struct LinkConnector {
     from: BrokerId,
     links: Links,
@@ -127,7 +128,7 @@ async fn wait_until_connected(mut state: watch::Receiver<State>, pair: (BrokerId
     let _ = state.wait_for(|state| state.are_connected(pair)).await;
 }
 
-/// Blocks while two nodes are partitioned.
+/// Suspends a connection's I/O while a network partition separates its two nodes.
 struct Barrier {
     state: watch::Receiver<State>,
     pair: (BrokerId, BrokerId),
@@ -150,7 +151,7 @@ impl Barrier {
     }
 }
 
-/// A stream that blocks during a partition without losing bytes.
+/// A stream that stalls during a simulated network partition without losing bytes.
 struct LinkedStream {
     stream: Box<dyn Transport>,
     reading: Barrier,

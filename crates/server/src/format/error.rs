@@ -64,7 +64,7 @@ pub enum FormatError {
         latest = MetadataVersion::LATEST_PRODUCTION
     )]
     Unstable(MetadataVersion),
-    /// A feature's level needs a later version.
+    /// A feature level requires a later `metadata.version`.
     #[error("{name} {level} requires metadata.version {needs} or later, not {is}")]
     FeatureNeeds {
         name: &'static str,
@@ -75,10 +75,10 @@ pub enum FormatError {
     /// The requested `kraft.version` conflicts with the kind of quorum.
     #[error("kraft.version must be {needs} for {kind}; omit it, or change the quorum options")]
     KRaftVersion { needs: i16, kind: &'static str },
-    /// SCRAM credentials need a later version.
+    /// SCRAM credentials require a later `metadata.version`.
     #[error("SCRAM credentials require metadata.version 3.5-IV2 or later, not {0}")]
     ScramNeeds(MetadataVersion),
-    /// A user is given twice.
+    /// A user has two SCRAM credentials for the same mechanism.
     #[error("user {user} has more than one {mechanism} credential")]
     ScramTwice {
         user: String,

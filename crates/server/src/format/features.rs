@@ -43,8 +43,8 @@ impl FromStr for FeatureLevel {
 #[derive(Debug)]
 pub(super) struct Levels {
     pub(super) version: MetadataVersion,
-    /// The other features' non-zero levels, sorted by name. Excludes `kraft.version`, which is
-    /// stored in control records.
+    /// The non-zero feature levels, sorted by name. Excludes `metadata.version`, and
+    /// `kraft.version`, which is stored in control records.
     pub(super) others: Vec<(&'static str, i16)>,
 }
 

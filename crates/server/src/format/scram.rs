@@ -37,7 +37,7 @@ enum Secret {
 }
 
 impl fmt::Debug for NewScramCredential {
-    /// Secrets are left out.
+    /// Formats the credential without its secrets.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("NewScramCredential")
             .field("mechanism", &self.mechanism)
@@ -115,7 +115,7 @@ fn allowed_iterations(iterations: i32) -> bool {
     (MIN_ITERATIONS..=MAX_ITERATIONS).contains(&iterations)
 }
 
-/// `name=value,...`; a value in quotes may have commas.
+/// Parses a `name=value,...` list. A quoted value may contain commas.
 fn fields(text: &str) -> Result<BTreeMap<String, String>, ParseScramError> {
     let fail = |problem: &str| ParseScramError(problem.to_owned());
     let mut fields = BTreeMap::new();

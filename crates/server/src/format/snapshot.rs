@@ -38,11 +38,11 @@ impl SnapshotBatches {
         for record in control {
             record
                 .append_to(&mut builder, timestamp_ms)
-                .expect("control records go into a control batch, and voters are few");
+                .expect("Raft's control records fit in one control batch");
         }
         let batch = batches
             .finish(builder)
-            .expect("a batch with a header in it");
+            .expect("the batch is not empty: it has the snapshot header");
         (batches, batch)
     }
 
@@ -59,12 +59,13 @@ impl SnapshotBatches {
         self.finish(builder)
     }
 
-    /// The last batch.
+    /// Builds the last batch, which holds the snapshot footer.
     pub(crate) fn end(mut self) -> Bytes {
         let mut builder = self.builder(true);
         let footer = SnapshotFooterRecord::default();
         self.append(&mut builder, ControlType::SnapshotFooter, &footer);
-        self.finish(builder).expect("a batch with a footer in it")
+        self.finish(builder)
+            .expect("the batch is not empty: it has the snapshot footer")
     }
 
     fn builder(&self, control: bool) -> BatchBuilder {
@@ -80,7 +81,7 @@ impl SnapshotBatches {
         let value = encode(message, 0).expect("KRaft's own records can be encoded");
         builder
             .append_control(kind, self.timestamp_ms, &value)
-            .expect("control records go into a control batch");
+            .expect("a control batch accepts control records");
     }
 
     fn finish(&mut self, builder: BatchBuilder) -> Result<Bytes, BuildError> {

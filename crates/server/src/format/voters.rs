@@ -18,9 +18,9 @@ use crate::settings::{KRAFT_VERSIONS, NodeSettings};
 pub struct InitialController {
     /// The voter's node id.
     pub id: BrokerId,
-    /// The address of its controller listener.
+    /// The address of the voter's controller listener.
     pub address: ServerAddress,
-    /// The id of its metadata log directory.
+    /// The id of the voter's metadata log directory.
     pub directory: Uuid,
 }
 

@@ -11,14 +11,14 @@ use super::window::{Idle, Summary, Window};
 /// The controller's counters and timers. Its task owns them, so they need no synchronization.
 #[derive(Debug)]
 pub(crate) struct MetricsRecorder {
-    /// From submission until handling starts.
+    /// How long requests wait in the controller's queue.
     queue_time: Window,
-    /// From the start of handling until the outputs are dispatched.
+    /// How long the controller takes to handle a request and dispatch the resulting I/O.
     processing_time: Window,
-    /// From append to commit.
+    /// The time from appending metadata records until they are committed.
     commit_latency: Window,
     idle: Idle,
-    /// Keyed by reason.
+    /// The number of partition leader changes, by reason.
     leader_changes: BTreeMap<&'static str, u64>,
     pub(crate) unclean_elections: u64,
     pub(crate) eligible_elections: u64,
@@ -71,13 +71,14 @@ impl MetricsRecorder {
         }
     }
 
-    /// Records were appended up to an offset.
+    /// Updates the metrics after metadata records were appended up to `end`.
     pub(crate) fn appended(&mut self, end: Offset, now: crate::os::Now) {
         self.uncommitted.get_or_insert((end, now.elapsed));
         self.last_append_ms = now.timestamp_ms;
     }
 
-    /// The high watermark has reached `offset`.
+    /// Records the commit latency of the sampled append once the high watermark, `offset`, covers
+    /// it.
     pub(crate) fn committed(&mut self, offset: Offset, now: Duration) {
         if let Some((end, since)) = self.uncommitted
             && end <= offset
@@ -104,7 +105,7 @@ impl MetricsRecorder {
             .collect()
     }
 
-    /// Queue time, processing time, commit latency.
+    /// Returns the statistics of queue time, processing time and commit latency, in that order.
     pub(crate) fn summaries(&mut self, now: Duration) -> [Summary; 3] {
         [
             self.queue_time.summary(now),

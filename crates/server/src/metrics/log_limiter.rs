@@ -18,7 +18,7 @@ pub(crate) struct LogLimiter<K, E> {
 struct LastLogged<E> {
     event: E,
     at: Duration,
-    /// Repetitions since it was logged.
+    /// How many repetitions of the event were suppressed since it was last logged.
     suppressed: u64,
 }
 

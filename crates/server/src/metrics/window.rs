@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use hdrhistogram::Histogram;
 
-/// The rotation interval. Results cover between one and two intervals.
+/// How often the sliding window discards its older half. Statistics cover between one and two such
+/// intervals.
 const HALF: Duration = Duration::from_secs(150);
 /// Longer durations are clamped to this.
 const MAX_MICROS: u64 = 600_000_000;
@@ -14,7 +15,7 @@ const DIGITS: u8 = 2;
 /// A histogram of recent durations. Like Apache Kafka's, it covers about five minutes.
 #[derive(Debug)]
 pub(crate) struct Window {
-    /// The current half and the one before, in microseconds.
+    /// Histograms of the current and the previous interval, in microseconds.
     halves: [Histogram<u32>; 2],
     rotates_at: Duration,
     count: u64,
@@ -48,7 +49,10 @@ pub(crate) const QUANTILES: [(&str, f64); 6] = [
 
 impl Window {
     pub(crate) fn new(now: Duration) -> Self {
-        let empty = || Histogram::new_with_max(MAX_MICROS, DIGITS).expect("valid bounds");
+        let empty = || {
+            Histogram::new_with_max(MAX_MICROS, DIGITS)
+                .expect("the histogram's constant bounds are valid")
+        };
         Self {
             halves: [empty(), empty()],
             rotates_at: now.saturating_add(HALF),
@@ -69,7 +73,7 @@ impl Window {
         self.rotate(now);
         let mut both = self.halves[0].clone();
         both.add(&self.halves[1])
-            .expect("histograms of the same bounds");
+            .expect("both histograms have the same bounds");
         let ms = |micros: f64| match both.is_empty() {
             true => f64::NAN,
             false => micros / 1e3,
@@ -100,7 +104,7 @@ impl Window {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Idle {
     waited: Duration,
-    /// The time and the cumulative idle time at each of the last two rotations.
+    /// The time and the cumulative idle time at the start of each half of the sliding window.
     marks: [(Duration, Duration); 2],
 }
 

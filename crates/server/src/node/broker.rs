@@ -33,11 +33,13 @@ pub(crate) use start::{BrokerContext, Network};
 /// How long shutdown waits for tasks that hold files.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The shorter wait on drop, which blocks a thread.
+/// How long dropping a broker waits for its tasks. Shorter than `SHUTDOWN_TIMEOUT`, because it
+/// blocks the dropping thread.
 const DROP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Connections and fetchers do file I/O on the worker threads, because a page cache access costs less
-/// than a thread handoff. The spare workers keep serving while a slow disk blocks one.
+/// The minimum number of worker threads. Connections and fetchers do file I/O on them, because a
+/// page cache access costs less than a thread handoff. The spare workers keep serving while a slow
+/// disk blocks one.
 const MIN_WORKERS: usize = 4;
 
 /// How many threads a broker runs on.
@@ -85,7 +87,7 @@ pub struct BrokerNode {
 /// The broker's runtime. Dropping it also cleans up after a cancelled start.
 #[derive(Debug)]
 struct Threads {
-    /// `None` after shutdown.
+    /// The broker's tokio runtime; `None` after shutdown.
     runtime: Option<Runtime>,
 }
 

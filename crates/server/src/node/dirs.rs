@@ -27,8 +27,9 @@ impl LockedDir {
         Self::open_in_cluster(path, node_id, None)
     }
 
-    /// Also checks the cluster id, if one is given. A directory formatted before Kafka 3.7 gets its
-    /// `directory.id` here, once it is known to belong to this node.
+    /// Locks a directory and checks its node ID, and its cluster ID if one is given. A directory
+    /// formatted before Kafka 3.7 gets its `directory.id` here, once it is known to belong to this
+    /// node.
     fn open_in_cluster(
         path: &Path,
         node_id: BrokerId,

@@ -40,7 +40,7 @@ pub enum StartError {
     OtherNode {
         /// The directory.
         path: PathBuf,
-        /// The ID in its `meta.properties`.
+        /// The node ID in the directory's `meta.properties`.
         found: BrokerId,
         /// The configured `node.id`.
         node_id: BrokerId,
@@ -54,7 +54,7 @@ pub enum StartError {
     OtherCluster {
         /// The directory.
         path: PathBuf,
-        /// The ID in its `meta.properties`.
+        /// The cluster ID in the directory's `meta.properties`.
         found: String,
         /// The cluster ID of the other directories.
         expected: String,
@@ -81,7 +81,7 @@ pub enum StartError {
     Bind {
         /// The listener.
         name: String,
-        /// Its address.
+        /// The address that could not be bound.
         address: ServerAddress,
         /// The underlying error.
         source: io::Error,
@@ -100,7 +100,7 @@ pub enum StartError {
     /// The HTTP endpoint cannot be bound.
     #[error("klamm.http.listener cannot listen on {address}: {source}; give another port")]
     BindHttp {
-        /// Its address.
+        /// The address that could not be bound.
         address: ServerAddress,
         /// The underlying error.
         source: io::Error,

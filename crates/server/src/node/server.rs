@@ -34,7 +34,8 @@ pub enum ServerFatal {
 /// Dropping the node stops it like a crash.
 #[derive(Debug)]
 pub struct ServerNode {
-    /// Dropped first, because it needs the controller until it has stopped.
+    /// The node's broker, if any. Dropped first, because it needs the controller until it has
+    /// stopped.
     broker: Option<BrokerNode>,
     controller: Option<ControllerNode>,
 }

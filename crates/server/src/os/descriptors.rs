@@ -6,18 +6,18 @@ use klamm_log::OpenFiles;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::Semaphore;
 
-/// The highest limit to request. Some systems reject a higher or unlimited value.
+/// The highest open file limit to request. Some systems reject a higher or unlimited value.
 const MAX_LIMIT: u64 = 1 << 20;
-/// The fallback that macOS accepts.
+/// The open file limit to request if a higher one is rejected, as on macOS.
 const OPEN_MAX: u64 = 10_240;
-/// A limit below this logs a warning.
+/// An open file limit below this causes a warning.
 const LOW_LIMIT: u64 = 4_096;
-/// Descriptors outside the budgets, at most half of the limit: event loops, listeners and their
-/// reserved connections, outbound connections, briefly opened files and the metadata log.
+/// File descriptors set aside for event loops, listeners and their reserved connections, outbound
+/// connections, briefly opened files and the metadata log. Capped at half of the open file limit.
 const RESERVED: usize = 128;
 /// The maximum number of cached log file handles.
 const MAX_OPEN_FILES: usize = 2_048;
-/// The maximum number of file regions in pending responses.
+/// The maximum number of segment file ranges that pending responses hold for zero-copy transfer.
 const MAX_FILE_REGIONS: usize = 256;
 
 /// Raises the process's open file limit as far as the system allows, and warns if it remains low. Call
@@ -50,12 +50,12 @@ fn limit() -> u64 {
     current.map_or(MAX_LIMIT, |current| current.min(MAX_LIMIT))
 }
 
-/// The descriptor budgets of a process.
+/// The shares of the process's open file limit for connections, zero-copy transfers and log files.
 #[derive(Clone, Debug)]
 pub(crate) struct Descriptors {
     /// One permit per accepted connection.
     pub(crate) connections: Arc<Semaphore>,
-    /// One permit per file region in a pending response.
+    /// One permit per segment file range that a pending response holds for zero-copy transfer.
     pub(crate) file_regions: Arc<Semaphore>,
     /// The total number of file region permits.
     pub(crate) max_file_regions: usize,
@@ -64,7 +64,7 @@ pub(crate) struct Descriptors {
 }
 
 impl Descriptors {
-    /// The budgets of this process, based on its limit at the first call.
+    /// The file descriptor budgets of this process, based on its open file limit at the first call.
     pub(crate) fn of_process() -> &'static Self {
         static OF_PROCESS: LazyLock<Descriptors> =
             LazyLock::new(|| Descriptors::within(limit() as usize));

@@ -41,10 +41,10 @@ impl DiskEvent {
 /// When an append is reported as durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Durability {
-    /// After fsync. A voter's log counts towards the high watermark.
+    /// An append is reported after fsync, because a voter's log counts towards the high watermark.
     Flushed,
-    /// After the write. As in Apache Kafka, nothing depends on an observer's log: after a power
-    /// failure the observer fetches the lost records again.
+    /// An append is reported after the write, without fsync. As in Apache Kafka, nothing depends on
+    /// an observer's log: after a power failure the observer fetches the lost records again.
     Written,
 }
 
@@ -112,7 +112,8 @@ impl Disk {
         }
     }
 
-    /// A job sent after a failure is dropped: [`DiskEvent::Failed`] stops the node.
+    /// Queues a job for the writer thread. After a write failure the job is dropped, since
+    /// [`DiskEvent::Failed`] stops the node.
     fn send(&self, job: Job) {
         if let Some(jobs) = &self.jobs {
             let _ = jobs.send(job);

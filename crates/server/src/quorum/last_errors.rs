@@ -7,7 +7,7 @@ use klamm_net::ServerAddress;
 use klamm_protocol::ErrorCode;
 use klamm_raft::Response;
 
-/// More addresses than any quorum has.
+/// The maximum number of controller addresses to track; more than any quorum has.
 const MAX_ADDRESSES: usize = 32;
 
 /// The last error of each controller address. Clones share their state.
@@ -23,7 +23,7 @@ impl LastErrors {
             .collect()
     }
 
-    /// Marks a controller as unresponsive until its first result.
+    /// Marks a controller as unresponsive until the first request to it completes.
     pub(super) fn connecting(&self, server: &ServerAddress) {
         if !self.lock().contains_key(server) {
             self.record(server, Some("no response yet".to_owned()));

@@ -18,7 +18,7 @@ use crate::quorum::Store;
 pub(crate) struct ActiveController {
     pub(crate) id: BrokerId,
     pub(crate) epoch: LeaderEpoch,
-    /// The address of its controller listener.
+    /// The address of the active controller's listener.
     pub(crate) address: ServerAddress,
 }
 
@@ -33,7 +33,7 @@ impl ActiveController {
         })
     }
 
-    /// Whether it is the same node, perhaps in a later epoch.
+    /// Whether `other` is the same controller node, regardless of the epoch.
     pub(crate) fn is_same_node(&self, other: &Self) -> bool {
         (self.id, &self.address) == (other.id, &other.address)
     }
@@ -48,7 +48,8 @@ pub(crate) struct Progress {
     pub(crate) kraft_version: i16,
 }
 
-/// The controller's side.
+/// Publishes the committed metadata offset and the quorum leader from a combined node's controller
+/// to its broker.
 #[derive(Debug)]
 pub(crate) struct LocalLogPublisher {
     node: BrokerId,
@@ -58,7 +59,7 @@ pub(crate) struct LocalLogPublisher {
     active: watch::Sender<Option<ActiveController>>,
 }
 
-/// The broker's side.
+/// A combined node's broker's read access to the local controller's metadata log.
 #[derive(Clone, Debug)]
 pub(crate) struct LocalLog {
     pub(crate) store: Arc<Store>,
@@ -66,7 +67,8 @@ pub(crate) struct LocalLog {
     pub(crate) active: watch::Receiver<Option<ActiveController>>,
 }
 
-/// Creates both sides. `own` is the bound address of the controller's listener.
+/// Creates the controller's and the broker's handles to a combined node's metadata log. `own` is
+/// the bound address of the controller's listener.
 pub(crate) fn share(
     store: Arc<Store>,
     node: BrokerId,
@@ -94,7 +96,7 @@ pub(crate) fn share(
 }
 
 impl LocalLogPublisher {
-    /// Publishes any change of progress or leader.
+    /// Notifies the local broker if the committed offset, `kraft.version` or quorum leader changed.
     pub(crate) fn publish(&self, raft: &Raft) {
         let committed = raft.high_watermark().unwrap_or_default();
         let progress = Progress {

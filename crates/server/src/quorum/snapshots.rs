@@ -120,8 +120,9 @@ impl SnapshotJob {
 }
 
 impl Store {
-    /// The snapshot before which the log and older snapshots exceed the retention size or time. The
-    /// latest snapshot and the log after it are always kept.
+    /// Applies the retention size and time: returns the snapshot before which the log and older
+    /// snapshots should be deleted, if any. The latest snapshot and the log after it are always
+    /// kept.
     fn trim_to(
         &self,
         settings: &MetadataLogSettings,

@@ -141,7 +141,10 @@ impl Storage for LogStorage {
             self.download = None;
             self.download = Some(self.store.snapshots().create(snapshot_id(part.id))?);
         }
-        let writer = self.download.as_mut().expect("parts start at position 0");
+        let writer = self
+            .download
+            .as_mut()
+            .expect("a snapshot download starts with the chunk at position 0");
         assert_eq!(writer.len(), part.position, "parts arrive in order");
         Ok(writer.append(&part.bytes)?)
     }
@@ -151,7 +154,10 @@ impl Storage for LogStorage {
         id: OffsetAndEpoch,
     ) -> Result<(u64, ControlRecords), StoreError> {
         self.disk.barrier()?;
-        let writer = self.download.take().expect("a snapshot has parts");
+        let writer = self
+            .download
+            .take()
+            .expect("a snapshot is downloaded before it is installed");
         let bytes = writer.finish()?.len();
         self.tail.truncate(Offset(0));
         let mut log = self.store.log_mut();

@@ -21,7 +21,7 @@ use thiserror::Error;
 use super::replay::{self, ReplayError};
 use crate::format::METADATA_DIR;
 
-/// Bootstrap records as Apache Kafka up to 4.0 wrote them.
+/// The name of the file in which Apache Kafka up to 4.0 stored the bootstrap records.
 const OLD_BOOTSTRAP: &str = "bootstrap.checkpoint";
 /// Segment files of the metadata log that are open at a time.
 const OPEN_FILES: usize = 16;
@@ -75,7 +75,7 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    /// Advice to append to the message of a fatal error, unless it has its own.
+    /// The recovery advice to append to an I/O error's message; empty for other errors.
     pub(crate) fn next_step(&self) -> &'static str {
         match self {
             Self::Io { .. } | Self::Log(LogError::Io { .. }) => {
@@ -99,7 +99,7 @@ pub(crate) struct Store {
 pub(crate) struct Opened {
     pub(crate) store: Store,
     pub(crate) start: Start,
-    /// The torn tail that recovery truncated.
+    /// The incomplete write that recovery truncated from the end of the log, if any.
     pub(crate) cut: Option<Cut>,
 }
 

@@ -11,7 +11,8 @@ use super::replay::batches;
 /// Bytes of written records that stay in memory for followers that are caught up.
 const KEPT_BYTES: usize = 4 << 20;
 
-/// All appends that are not written yet, and the most recent written ones.
+/// An in-memory cache of metadata log appends: all that are not on disk yet, and the most recent
+/// ones that are.
 #[derive(Debug, Default)]
 pub(crate) struct Tail {
     chunks: VecDeque<Append>,

@@ -48,7 +48,8 @@ impl fmt::Debug for Transport {
 }
 
 impl Transport {
-    /// `timeout` is `controller.quorum.request.timeout.ms`. Results go to `outcomes`.
+    /// Creates a transport that sends the result of each request to `outcomes`. `timeout` is
+    /// `controller.quorum.request.timeout.ms`.
     pub(crate) fn new(
         connector: Arc<dyn Connector>,
         options: ConnectionOptions,
@@ -120,7 +121,7 @@ fn is_open(link: &Mutex<Option<Link>>) -> bool {
     })
 }
 
-/// Why there is no response.
+/// Why a Raft request to another node got no response.
 #[derive(Debug, thiserror::Error)]
 enum RequestError {
     #[error(transparent)]

@@ -146,8 +146,9 @@ impl<S: Service> Connection<S> {
         Ok(Received { frame, reservation })
     }
 
-    /// A peer can delay a response at will, with a long poll or by not reading it. Its requests must
-    /// not keep other connections waiting for memory meanwhile.
+    /// Completes when the connection must be closed for holding request memory too long while that
+    /// memory is exhausted. A peer could otherwise block other connections with a long poll or by
+    /// not reading a response.
     async fn memory_timeout(&self) -> CloseReason {
         self.memory.expired().await;
         CloseReason::BadRequest(format!(

@@ -34,7 +34,8 @@ pub(crate) enum RequestError {
     /// The handler's response is invalid in the request's version, which is a bug.
     #[error("failed to encode the response to {api}: {error}")]
     Encode { api: ApiVersion, error: EncodeError },
-    /// An error that concerns the forwarding broker, not its client.
+    /// The Envelope itself was rejected. The error goes to the forwarding broker, not to its
+    /// client.
     #[error("forwarded request rejected with {0}")]
     Envelope(ErrorCode),
     /// The node is shutting down, or closing the connection is the only way to report a failure.
@@ -56,7 +57,8 @@ pub(crate) enum Authorization {
 }
 
 impl Authorization {
-    /// Returns the response for a client that lacks the required cluster operation.
+    /// Returns an error response if the client lacks the required permission on the cluster
+    /// resource.
     pub(crate) fn denial<R: ErrorResponse>(
         self,
         request: &R,
@@ -98,8 +100,8 @@ impl<C> Route<C> {
     }
 }
 
-/// Runs the handler for a frame. `context` receives the request's version and the route's
-/// authorization.
+/// Runs the handler for an encoded request. `context` builds the handler's context from the
+/// request's version and the route's authorization.
 pub(crate) async fn dispatch<C>(
     routes: &[Route<C>],
     frame: Bytes,
@@ -170,8 +172,9 @@ pub(crate) fn respond<R: Request>(header: &RequestHeader, response: &R::Response
     Ok(Some(encode::<R>(header, response)?.into()))
 }
 
-/// Encodes a response with gaps for records that are sent from files. `gaps` has an entry for each
-/// records field.
+/// Encodes a response, leaving out the record bytes that are sent directly from files. `gaps` has
+/// an entry for each non-null records field: the number of bytes left out, or `None` to encode the
+/// field normally.
 pub(crate) fn encode_around<R: Request>(
     header: &RequestHeader,
     response: &R::Response,

@@ -7,13 +7,13 @@ use std::task::Poll;
 
 use super::Pipelining;
 
-/// Matches the most requests that an idempotent producer has in flight.
+/// The most requests in progress on one connection. Matches the limit of an idempotent producer.
 const MAX_IN_FLIGHT: usize = 5;
 
 /// Responses that have not been written yet, in request order.
 pub(super) struct InFlight<F: Future> {
     waiting: VecDeque<Entry<F>>,
-    /// The mode of the most recently started request.
+    /// Whether the most recently started request may overlap with others.
     last: Pipelining,
 }
 
@@ -51,9 +51,10 @@ impl<F: Future> InFlight<F> {
         });
     }
 
-    /// Waits for the oldest response. Cancel safe.
+    /// Waits for the oldest request's response. Cancel safe.
     ///
-    /// Later requests are not polled before their turn; the events they wait for occur regardless.
+    /// Later requests are not polled until they are the oldest; the events that they wait for, such
+    /// as replication, occur regardless.
     pub(super) async fn oldest(&mut self) -> F::Output {
         if let Some(Entry::Pending(response)) = self.waiting.front_mut() {
             let output = response.as_mut().await;

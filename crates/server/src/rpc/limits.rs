@@ -20,12 +20,13 @@ const RESERVED_CONNECTIONS: usize = 8;
 pub(crate) struct Limits {
     max: usize,
     max_per_ip: usize,
-    /// `max.connections.per.ip.overrides`, resolved.
+    /// `max.connections.per.ip.overrides`, with host names resolved to addresses.
     overrides: HashMap<IpAddr, usize>,
-    /// The listener's reserved permits, then those shared by the whole process.
+    /// Connection permits: first those reserved for this listener, then those shared by the whole
+    /// process.
     permits: [Arc<Semaphore>; 2],
     counts: Mutex<Counts>,
-    /// Shared by all listeners of the same broker or controller.
+    /// The request memory limit, shared by all listeners of the same broker or controller.
     pub(super) memory: RequestMemory,
 }
 

@@ -10,7 +10,8 @@ use klamm_protocol::ApiKey;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
 
-/// Requests up to this size need no reservation; the connection limits bound them.
+/// Requests up to this size do not count against `queued.max.request.bytes`; the connection limits
+/// bound their memory.
 pub(super) const SMALL_REQUEST_BYTES: usize = 32 << 10;
 
 /// How long a request or a response may take while others wait for its memory. By then a client with
@@ -60,7 +61,7 @@ impl RequestMemory {
         }
     }
 
-    /// Opens the account of a new connection.
+    /// Creates the tracker of a new connection's request memory reservations.
     pub(super) fn account(&self) -> Account {
         Account {
             general: Arc::new(self.general.clone()),
@@ -75,8 +76,8 @@ impl RequestMemory {
     }
 }
 
-/// One connection's use of the pools. Each of its reservations, granted or still waiting, holds a
-/// reference to its pool.
+/// Tracks one connection's reservations of request memory. Each reservation, granted or still
+/// waiting, holds a reference to its memory pool.
 #[derive(Debug)]
 pub(super) struct Account {
     general: Arc<Pool>,
@@ -84,13 +85,15 @@ pub(super) struct Account {
 }
 
 impl Account {
-    /// Waits for room for a request. A request larger than its pool is admitted alone.
+    /// Waits until `len` bytes of request memory are reserved. A request larger than its memory
+    /// pool reserves the whole pool.
     pub(super) async fn reserve(&self, api: ApiKey, len: usize) -> Reservation {
         let pool = Arc::clone(match REPLICATION_APIS.contains(&api) {
             true => &self.replication,
             false => &self.general,
         });
-        let bytes = u32::try_from(len.min(pool.capacity)).expect("a frame length is an i32");
+        let bytes =
+            u32::try_from(len.min(pool.capacity)).expect("a frame's length is at most i32::MAX");
         let permit = Arc::clone(&pool.free).acquire_many_owned(bytes).await;
         let _permit = permit.expect("the semaphore is never closed");
         Reservation { pool, _permit }
@@ -121,7 +124,7 @@ pub(super) struct Reservation {
 }
 
 impl Reservation {
-    /// Completes when [`HOLD_TIMEOUT`] has passed and the pool is exhausted.
+    /// Completes when [`HOLD_TIMEOUT`] has passed and this reservation's memory pool is exhausted.
     pub(super) async fn expired(&self) {
         expire_when(|| self.pool.is_exhausted()).await;
     }

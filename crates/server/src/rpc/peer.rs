@@ -22,8 +22,8 @@ impl Peer {
         self.is_closed.store(true, Ordering::Release);
     }
 
-    /// The id, unless the connection has closed. A request that is still queued by then must not make
-    /// its broker count as connected.
+    /// The connection's id, or `None` once it has closed, so that a request that is still queued
+    /// does not make its broker count as connected.
     pub(crate) fn id_if_open(&self) -> Option<ConnectionId> {
         (!self.is_closed.load(Ordering::Acquire)).then_some(self.id)
     }

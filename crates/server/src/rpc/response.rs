@@ -13,12 +13,13 @@ use tokio::net::tcp::OwnedWriteHalf;
 
 use super::write_timeout::WriteTimeout;
 
-/// The chunk size when a region is copied through memory.
+/// The chunk size for copying file contents to a connection when `sendfile` cannot be used.
 const READ_BYTES: usize = 256 * 1024;
 
 /// The writing half of a transport.
 pub(super) trait ResponseSink: AsyncWrite + Unpin {
-    /// The socket, if bytes reach it unchanged. Only then may `sendfile` bypass the transport.
+    /// The underlying TCP socket, if the transport writes bytes to it unchanged. Only then may
+    /// `sendfile` bypass the transport.
     fn plain_socket(&self) -> Option<&TcpStream> {
         None
     }
@@ -47,7 +48,7 @@ pub(crate) trait FileRegion: fmt::Debug + Send + Sync {
 /// An encoded response.
 #[derive(Debug)]
 pub(crate) struct Response {
-    /// In-memory segments, each with the region that follows it.
+    /// The response's encoded in-memory pieces, each with the file range that is sent after it.
     parts: Vec<(Segments, Box<dyn FileRegion>)>,
     last: Segments,
 }
@@ -80,7 +81,8 @@ impl From<Segments> for Response {
 }
 
 impl Response {
-    /// Fills the gaps of an encoded response with file regions, in order.
+    /// Builds a response from an encoding that left out record bytes, and the file ranges that
+    /// supply those bytes, in order.
     pub(crate) fn with_regions(gapped: Gapped, regions: Vec<Box<dyn FileRegion>>) -> Self {
         let Gapped { gaps, last } = gapped;
         let gap_lens = gaps.iter().map(|(_, len)| *len);
@@ -121,8 +123,8 @@ impl Response {
     }
 }
 
-/// Sets or clears TCP_CORK. The bytes between file regions are few, and as packets of their own they
-/// would wake the reader each time.
+/// Sets or clears `TCP_CORK`, so that the few bytes between `sendfile` calls are not sent as
+/// separate packets that each wake the peer.
 #[cfg(target_os = "linux")]
 fn set_cork(sink: &impl ResponseSink, cork: bool) {
     if let Some(socket) = sink.plain_socket()

@@ -98,7 +98,7 @@ impl BrokerSettings {
     }
 }
 
-/// The broker settings that need validation beyond the key table.
+/// The broker settings that need more validation than per-key type and range checks.
 pub(super) struct Checked {
     pub(super) node: NodeSettings,
     pub(super) inter_broker_listener: String,

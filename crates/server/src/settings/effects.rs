@@ -10,8 +10,8 @@ use super::keys::KEYS;
 use super::other_keys::SILENT;
 use super::{NodeSettings, Role};
 
-/// The broker keys that topics inherit and that brokers apply. A broker applies a topic key exactly
-/// if its synonyms are listed here.
+/// The broker keys that set topic defaults and take effect in klamm. A topic config takes effect
+/// only if its broker-level synonyms are listed here, and vice versa.
 pub(super) const TOPIC_DEFAULTS: &[&str] = &[
     "compression.gzip.level",
     "compression.type",
@@ -56,7 +56,8 @@ const CONTROLLER_KEYS: &[&str] = &[
     "unclean.leader.election.interval.ms",
 ];
 
-/// Keys that have a field in the public settings, although no broker reads it.
+/// Configuration keys that are parsed into the public settings structs but have no effect on
+/// brokers.
 const PARSED_ONLY: &[&str] = &[
     "log.dir.failure.timeout.ms",
     "num.recovery.threads.per.data.dir",

@@ -17,7 +17,8 @@ pub struct MetadataLogSettings {
     /// `metadata.max.retention.bytes`: the size above which segments and snapshots covered by a
     /// newer snapshot are deleted; `None` is unlimited.
     pub max_retention_bytes: Option<u64>,
-    /// `metadata.max.retention.ms`: the corresponding age limit; `None` is unlimited.
+    /// `metadata.max.retention.ms`: the age after which segments and snapshots covered by a newer
+    /// snapshot are deleted; `None` is unlimited.
     pub max_retention: Option<Duration>,
     /// `metadata.max.idle.interval.ms`: how often an idle leader writes a NoOpRecord to show that
     /// it is alive; `None` disables it.

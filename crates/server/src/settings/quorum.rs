@@ -36,7 +36,7 @@ pub struct QuorumSettings {
 pub struct Voter {
     /// The voter's node id.
     pub id: BrokerId,
-    /// The address of its controller listener.
+    /// The address of the voter's controller listener.
     pub address: ServerAddress,
 }
 

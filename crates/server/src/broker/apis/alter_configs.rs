@@ -59,7 +59,8 @@ pub(super) const fn validated<R: ConfigRequest>() -> Route<Call> {
     })
 }
 
-/// The two APIs have distinct generated types with the same fields.
+/// Implements `ConfigRequest` for AlterConfigs or IncrementalAlterConfigs, which have distinct
+/// generated types with the same fields.
 macro_rules! config_request {
     ($api:ident :: $request:ident, $validate:ident) => {
         impl ConfigRequest for $api::$request {
@@ -111,7 +112,7 @@ config_request!(
     validate_incremental_alter_configs
 );
 
-/// An error message quotes the client's value, and must still fit a protocol string.
+/// Shortens an error message to fit a protocol string, since it may quote a long client value.
 fn truncated(message: &str) -> &str {
     const MAX_CHARS: usize = 4096;
     let end = message.char_indices().nth(MAX_CHARS);

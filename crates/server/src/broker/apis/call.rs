@@ -55,7 +55,8 @@ impl Call {
     }
 }
 
-/// The route of an API that is open, or authorized by its handler.
+/// Builds the route of an API that the broker serves itself, and that either needs no authorization
+/// or is authorized by its handler.
 pub(super) const fn local<R: Handler>(authorization: Authorization) -> Route<Call> {
     assert!(matches!(
         authorization,
@@ -69,7 +70,7 @@ pub(super) const fn local<R: Handler>(authorization: Authorization) -> Route<Cal
     })
 }
 
-/// The route of an API that requires an operation on the cluster.
+/// Builds the route of an API that requires permission for `operation` on the cluster resource.
 pub(super) const fn on_cluster<R: Handler + ErrorResponse>(operation: Operation) -> Route<Call> {
     Route::new::<R>(Authorization::Cluster(operation), |call: Call, frame| {
         Box::pin(async move {

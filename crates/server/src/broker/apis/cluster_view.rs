@@ -35,8 +35,8 @@ impl<'a> ClusterView<'a> {
         brokers.filter_map(move |broker| Some((broker, broker.listeners.get(self.listener)?)))
     }
 
-    /// The broker to report as the controller. Every broker forwards admin requests, so this is `own`
-    /// unless that is fenced.
+    /// The broker to report to clients as the controller. Every broker forwards admin requests, so
+    /// this broker (`own`) reports itself unless it is fenced.
     pub(super) fn controller(self, own: BrokerId) -> BrokerId {
         let mut alive = self.alive().map(|(broker, _)| broker.id);
         let first = alive.next();

@@ -117,7 +117,8 @@ fn relay<R: ErrorResponse>(call: &Call, response: &Bytes) -> RequestResult {
 
 /// A request whose effect clients expect to see as soon as they have its response.
 pub(super) trait Change: ErrorResponse {
-    /// Whether `image` has every change that `response` reports. `before` predates the request.
+    /// Whether `image` has every change that `response` reports. `before` is the metadata image
+    /// from before the request was forwarded.
     fn is_visible(&self, response: &Self::Response, before: &Image, image: &Image) -> bool;
 }
 
@@ -190,7 +191,8 @@ fn principal(client: &Client) -> Bytes {
         token_authenticated: client.by_token,
         ..DefaultPrincipalData::default()
     };
-    let data = encode_message(&data, PRINCIPAL_VERSION).expect("a type and a name are short texts");
+    let data = encode_message(&data, PRINCIPAL_VERSION)
+        .expect("a principal's type and name fit in protocol strings");
     let mut bytes = BytesMut::with_capacity(2 + data.len());
     bytes.put_i16(PRINCIPAL_VERSION);
     bytes.put(data);

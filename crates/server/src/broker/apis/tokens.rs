@@ -13,7 +13,8 @@ use klamm_protocol::messages::renew_delegation_token::RenewDelegationTokenReques
 
 use super::call::{Call, Handler, Outcome};
 
-/// A requester that is always rejected, so the time and the token configuration are irrelevant.
+/// Describes the client as an unauthenticated sender of a delegation token request. Such requests
+/// are always rejected, so the time and the token configuration are irrelevant.
 fn unauthenticated(call: &Call) -> TokenRequester<'_> {
     TokenRequester {
         principal: &call.origin.client.principal,

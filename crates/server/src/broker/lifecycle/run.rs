@@ -217,7 +217,8 @@ impl LifecycleManager {
         }
     }
 
-    /// Adds the unsupported features to a registration error that they caused.
+    /// If the controller rejected the registration because of unsupported feature levels, adds
+    /// those features to the error.
     async fn explained(&mut self, error: LifecycleError) -> LifecycleError {
         let LifecycleError::Refused {
             code: ErrorCode::UNSUPPORTED_VERSION,
@@ -263,8 +264,9 @@ impl LifecycleManager {
     }
 }
 
-/// Waits for new metadata while another broker is in controlled shutdown. That broker may exit only
-/// when all brokers have reported the new leaders' offset, so the heartbeat is sent early.
+/// Waits for new metadata while another broker is in controlled shutdown, so that the next
+/// heartbeat can be sent early. That broker may exit only when all brokers have reported a metadata
+/// offset that includes its partitions' new leaders.
 async fn wait_for_shutdown_progress(
     published: &mut watch::Receiver<Published>,
     id: BrokerId,

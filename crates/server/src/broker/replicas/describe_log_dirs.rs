@@ -72,7 +72,7 @@ impl Replicas {
     }
 }
 
-/// A deletion that is complete or waiting for followers.
+/// The state of DeleteRecords for one partition: complete, or waiting for followers.
 enum Deletion {
     Done(Offset),
     Awaited(oneshot::Receiver<Offset>),
@@ -211,7 +211,7 @@ impl Shared {
     }
 }
 
-/// A result with only the directory's path.
+/// Builds a DescribeLogDirs result that contains only the log directory's path.
 fn empty_result(path: &Path) -> DescribeLogDirsResult {
     DescribeLogDirsResult {
         log_dir: path.display().to_string().into(),

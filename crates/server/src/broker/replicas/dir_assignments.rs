@@ -13,10 +13,10 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::{ControllerRequest, Shared};
 
-/// Backoff before a failed assignment is resent.
+/// Backoff before a failed AssignReplicasToDirs request is resent.
 const BACKOFF: Duration = Duration::from_millis(500);
 
-/// Sends pending assignments in batches, retrying until the controller accepts them.
+/// Reports the log directories of replicas in batches, retrying until the controller accepts them.
 pub(super) async fn send(
     shared: Weak<Shared>,
     mut assignments: mpsc::UnboundedReceiver<(Place, Uuid)>,

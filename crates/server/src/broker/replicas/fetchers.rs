@@ -67,7 +67,7 @@ struct Following {
     failed: BTreeSet<Place>,
 }
 
-/// A partition that is fetched.
+/// A partition that a fetcher task replicates from its leader.
 #[derive(Debug)]
 struct Followed {
     hosted: Arc<HostedReplica>,
@@ -76,13 +76,13 @@ struct Followed {
     not_before: Option<Instant>,
 }
 
-/// A partition whose fetch state must be recomputed.
+/// A partition whose next fetch position must be recomputed.
 #[derive(Debug)]
 struct Revised {
     place: Place,
     /// The number of consecutive failures.
     failures: u32,
-    /// `None` if the partition was removed or is backing off.
+    /// The local replica; `None` if the partition was removed from the fetcher or is backing off.
     hosted: Option<Arc<HostedReplica>>,
 }
 
@@ -152,7 +152,8 @@ impl Fetchers {
         }
     }
 
-    /// Marks a partition's fetch state as changed by something other than a Fetch response.
+    /// Makes a partition's fetcher recompute its fetch position, after a change that did not come
+    /// from a Fetch response.
     pub(super) fn touch(&self, place: Place) {
         let tasks = self.tasks();
         if let Some(line) = tasks.by_place.get(&place)
@@ -217,7 +218,7 @@ impl Fetcher {
         }
     }
 
-    /// Marks these partitions' fetch state for recomputation.
+    /// Marks these partitions so that the fetcher recomputes their fetch positions.
     fn renew(&self, places: BTreeSet<Place>) {
         self.following().dirty.extend(places);
     }

@@ -25,7 +25,7 @@ impl FlushQueue {
         }
     }
 
-    /// Waits until a deadline has passed. Cancel safe.
+    /// Waits until a partition's `flush.ms` deadline has passed. Cancel safe.
     pub(super) async fn due(&self) {
         loop {
             let first = self.deadlines().first().copied();

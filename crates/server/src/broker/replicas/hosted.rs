@@ -74,7 +74,7 @@ pub(super) struct Written {
     pub(super) committed: Option<Commitment>,
 }
 
-/// A pending commit of a batch.
+/// A handle for waiting until an `acks=all` batch is committed.
 #[derive(Debug)]
 pub(super) struct Commitment {
     pub(super) waiter: WaiterId,
@@ -84,9 +84,10 @@ pub(super) struct Commitment {
 /// Why a batch was not appended.
 #[derive(Debug)]
 pub(super) enum Refused {
-    /// The replica rejected it, for example as a non-leader or for its producer sequence.
+    /// The replica rejected the batch, for example because it is not the leader or the producer's
+    /// sequence number is wrong.
     Replica(ProduceError),
-    /// The log rejected it.
+    /// The log rejected the batch.
     Log(LogError),
 }
 
@@ -95,7 +96,8 @@ pub(super) enum Refused {
 pub(super) enum Unusable {
     /// The replica was closed or removed.
     Gone,
-    /// Its directory has failed, just now or before.
+    /// The replica's log directory is offline. Holds the error if this operation caused the
+    /// failure.
     Failed(Option<LogError>),
 }
 
@@ -129,8 +131,9 @@ impl HostedReplica {
         }
     }
 
-    /// Runs `act` with the replica locked, then processes its outputs. A disk error takes the
-    /// replica offline; the caller must fail the rest of the directory.
+    /// Runs `act` with the replica locked, then executes the outputs of the replica's state
+    /// machine. A disk error takes the replica offline; the caller must then take its log directory
+    /// offline.
     pub(super) fn with<T>(
         &self,
         context: &ReplicaContext,
@@ -206,7 +209,8 @@ impl State {
         }
     }
 
-    /// Applies `flush.messages`. Runs before an append can be acknowledged.
+    /// Flushes the log once `flush.messages` records are unflushed. Runs before an append can be
+    /// acknowledged.
     fn flush_by_count(&mut self) -> Result<(), LogError> {
         if self.log.end().0 - self.log.flushed().0 >= self.topic.flush_messages {
             self.log.flush()?;
@@ -214,7 +218,7 @@ impl State {
         Ok(())
     }
 
-    /// Applies `flush.ms`.
+    /// Schedules a background flush of the unflushed records if the topic sets `flush.ms`.
     fn schedule_flush(&mut self, hosted: &HostedReplica) {
         if let Some(interval) = self.topic.flush_interval
             && !self.is_flush_scheduled
@@ -225,7 +229,8 @@ impl State {
         }
     }
 
-    /// Registers `watch` for the next change, under the key `name`.
+    /// Subscribes a fetch session to this partition's next change. `name` is the session's key for
+    /// the partition.
     pub(super) fn watch(&mut self, watch: &Arc<Watch>, name: u64) {
         self.watchers.add(watch, name);
     }
@@ -439,7 +444,8 @@ impl State {
     }
 }
 
-/// Separates disk errors (outer), which fail the directory, from request errors (inner).
+/// Splits a log result: the outer error is a disk error, which takes the log directory offline; the
+/// inner error fails only the request.
 fn split_disk_error<T>(outcome: Result<T, LogError>) -> Result<Result<T, LogError>, LogError> {
     match outcome {
         Err(error @ (LogError::Io { .. } | LogError::Failed { .. })) => Err(error),

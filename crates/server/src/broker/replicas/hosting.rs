@@ -19,7 +19,8 @@ use crate::broker::{Changes, MetadataDelta, Published};
 use crate::os::random_id;
 
 impl Replicas {
-    /// Applies a metadata update, which is visible to requests on return. Call in log order.
+    /// Applies a metadata update to the local replicas. Requests see the update once this returns.
+    /// Updates must be passed in metadata log order.
     pub(crate) async fn publish(&self, published: &Published, delta: &MetadataDelta) {
         let image = Arc::clone(&published.image);
         let delta = delta.clone();
@@ -48,7 +49,8 @@ impl Replicas {
 }
 
 impl Shared {
-    /// Returns the directories that are to be removed.
+    /// Applies a metadata update to the local replicas, and returns the partition directories to
+    /// delete.
     fn publish(
         self: &Arc<Self>,
         image: Arc<Image>,

@@ -64,13 +64,14 @@ pub(super) async fn send(shared: Weak<Shared>, mut proposals: mpsc::UnboundedRec
     }
 }
 
-/// The backoff, if every proposal in the batch is a retry.
+/// The delay before sending these ISR changes; `None` unless all of them are retries.
 fn backoff(batch: &BTreeMap<Place, ProposedIsr>) -> Option<Duration> {
     let fewest = batch.values().map(|proposal| proposal.attempt).min()?;
     (fewest > 0).then(|| BACKOFF * 2_u32.pow((fewest - 1).min(MAX_DOUBLINGS)))
 }
 
-/// Sends the batch and returns the response, or `None` if the request failed.
+/// Sends ISR changes in one AlterPartition request. Returns the response, or `None` if the request
+/// failed.
 async fn send_batch(
     shared: &Arc<Shared>,
     batch: &BTreeMap<Place, ProposedIsr>,
@@ -107,7 +108,7 @@ fn request(shared: &Shared, batch: &BTreeMap<Place, ProposedIsr>) -> AlterPartit
     }
 }
 
-/// Extracts the result of each proposal.
+/// Extracts the result of each proposed ISR change from an AlterPartition response.
 fn partition_results(
     response: Option<AlterPartitionResponse>,
 ) -> Result<BTreeMap<Place, ResponsePartitionData>, ErrorCode> {

@@ -47,8 +47,8 @@ struct CheckpointCache {
 #[derive(Debug, Default)]
 struct CachedCheckpoint {
     entries: Vec<PartitionOffset>,
-    /// The change count at the last scan. While it is current, the scan of possibly thousands of
-    /// idle logs is skipped.
+    /// The value of `LogDir::changes` when `entries` was collected. While that counter is
+    /// unchanged, checkpointing skips the scan of possibly thousands of idle logs.
     at: Option<u64>,
 }
 

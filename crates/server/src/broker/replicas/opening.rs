@@ -52,7 +52,7 @@ pub(crate) struct ReplicasConfig {
     pub(crate) descriptors: Descriptors,
 }
 
-/// No directory can be used.
+/// The replica manager cannot start because no log directory is usable.
 #[derive(Debug, Error)]
 pub enum OpenError {
     /// Every log directory has failed.
@@ -82,12 +82,14 @@ pub(super) struct Opened {
     pub(super) log: Log,
     pub(super) producers: Producers,
     pub(super) high_watermark: Offset,
-    /// See [`Recovery::unsure_from`](klamm_log::Recovery::unsure_from).
+    /// The start of the last unflushed batch, if recovery could not verify its offset. See
+    /// [`Recovery::unsure_from`](klamm_log::Recovery::unsure_from).
     pub(super) unsure_from: Option<Offset>,
 }
 
 impl Opened {
-    /// On becoming a follower, truncates a last batch with an unverifiable offset to refetch it.
+    /// Prepares the log for a follower: if recovery could not verify the last batch's offset,
+    /// truncates that batch so that it is fetched again.
     pub(super) fn follow(&mut self, dir: &LogDir, name: &PartitionDir) -> Result<(), LogError> {
         if let Some(end) = self.unsure_from.take() {
             let end = end.max(self.log.start());
@@ -203,7 +205,8 @@ fn all_equal(epochs: &[Option<BrokerEpoch>]) -> bool {
     epochs.windows(2).all(|pair| pair[0] == pair[1])
 }
 
-/// Keeps a log, unless another directory has one of the same partition.
+/// Adds a loaded log to `found`. A duplicate of the partition in another log directory is logged
+/// and ignored.
 fn keep(found: &mut HashMap<Place, UnassignedLog>, place: Place, log: UnassignedLog) {
     match found.entry(place) {
         Entry::Vacant(vacant) => {

@@ -64,7 +64,7 @@ pub(super) async fn run(shared: Weak<Shared>) {
     }
 }
 
-/// Writes a checkpoint of every directory.
+/// Writes the given kind of offset checkpoint file in every log directory.
 pub(super) fn checkpoint(shared: &Shared, checkpoint: OffsetCheckpoint) {
     let context = shared.context();
     for dir in shared.dirs.iter().filter(|dir| !dir.is_failed()) {
@@ -96,7 +96,7 @@ pub(super) fn checkpoint(shared: &Shared, checkpoint: OffsetCheckpoint) {
     }
 }
 
-/// The offsets whose change makes the checkpoints stale.
+/// The replica's offsets that checkpoint files store, for detecting when those files are stale.
 pub(super) fn in_checkpoints(state: &State) -> [Offset; 3] {
     let high_watermark = state.replica.log().high_watermark();
     [high_watermark, state.log.flushed(), state.log.start()]
@@ -115,7 +115,7 @@ fn offset_of(state: &State, checkpoint: OffsetCheckpoint) -> Option<Offset> {
     }
 }
 
-/// An entry of a checkpoint.
+/// Builds a partition's entry for an offset checkpoint file.
 pub(super) fn entry(name: &PartitionDir, offset: Offset) -> PartitionOffset {
     PartitionOffset {
         topic: name.topic.clone(),

@@ -7,7 +7,7 @@ use tokio::sync::{Mutex, oneshot};
 
 use super::{ControllerRequest, Replicas, Shared};
 
-/// The unused ids of the current block.
+/// The unused producer ids of the range that the controller last allocated to this broker.
 #[derive(Debug, Default)]
 pub(super) struct ProducerIds(Mutex<Block>);
 

@@ -5,7 +5,7 @@ use klamm_protocol::Offset;
 use klamm_protocol::records::{Batch, Batches};
 use klamm_replica::Producers;
 
-/// How many bytes are read at once.
+/// How many bytes of the log are read at once when rebuilding producer state.
 const READ_BYTES: usize = 1 << 20;
 
 /// Rebuilds producer state from the latest readable snapshot and the batches after it.

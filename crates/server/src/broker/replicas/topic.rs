@@ -26,7 +26,8 @@ pub(super) struct TopicSettings {
     pub(super) log: LogOptions,
     /// How long records are kept.
     pub(super) retention: Retention,
-    /// A retention key that is set only to invalid values. Retention then deletes nothing.
+    /// The name of a retention config that is set but has no valid value, if any. Retention then
+    /// deletes nothing.
     pub(super) retention_suspended_by: Option<&'static str>,
     /// `flush.messages`: the number of unflushed records that forces an fsync.
     pub(super) flush_messages: i64,
@@ -61,7 +62,7 @@ pub(super) struct Timestamps {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NodeConfigs<'a> {
     pub(super) broker: BrokerId,
-    /// The entries of the node's file.
+    /// The entries of the node's `server.properties`.
     pub(super) file: &'a BTreeMap<String, String>,
     /// `replica.lag.time.max.ms`.
     pub(super) lag_time_max: Duration,
@@ -74,7 +75,8 @@ impl TopicSettings {
         let resource = ConfigResource::topic(topic);
         let node_config = NodeConfig::new(configs, node.broker, node.file);
         let explicit = |name: &str| {
-            let key = config_key(resource.kind, name).expect("a topic key");
+            let key = config_key(resource.kind, name)
+                .expect("only known topic config keys are looked up");
             node_config.resolve(key, configs.value(&resource, name))
         };
         let value = |key: &str| match explicit(key) {

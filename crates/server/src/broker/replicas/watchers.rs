@@ -14,11 +14,12 @@ pub(super) struct Watch {
     follower: Option<BrokerId>,
     /// The time of the last fetch, in milliseconds since the node started.
     asked_at_ms: AtomicU64,
-    /// The session's keys of the changed partitions.
+    /// The partitions that changed, identified by the keys that the fetch session subscribed with.
     changed: Mutex<Vec<u64>>,
     /// Whether the waiting fetch must complete immediately.
     is_recalled: AtomicBool,
-    /// Whether the watch is registered for recalls.
+    /// Whether `Recalls` tracks this subscription, so that it can complete the follower's waiting
+    /// Fetch early.
     is_listed: AtomicBool,
     wakes: Notify,
 }
@@ -57,7 +58,8 @@ impl Watch {
         self.wakes.notify_one();
     }
 
-    /// Clears the recall for a new fetch. Returns whether the watch was already registered.
+    /// Clears the early-completion flag for a new Fetch, and marks this subscription as tracked by
+    /// `Recalls`. Returns whether it was already tracked.
     pub(super) fn clear_recall(&self) -> bool {
         self.is_recalled.store(false, Ordering::Release);
         self.is_listed.swap(true, Ordering::Relaxed)
@@ -68,7 +70,8 @@ impl Watch {
         self.is_recalled.load(Ordering::Acquire)
     }
 
-    /// Waits for a change, returning immediately if one is pending.
+    /// Waits until a subscribed partition changes, returning immediately if a notification is
+    /// pending.
     pub(super) async fn wait(&self) {
         self.wakes.notified().await;
     }
@@ -78,12 +81,14 @@ impl Watch {
     }
 }
 
-/// The watches waiting for a partition's next change, each with its key for the partition.
+/// The fetch sessions subscribed to one partition's next change, each with its key for the
+/// partition.
 #[derive(Debug, Default)]
 pub(super) struct Watchers(Vec<(Weak<Watch>, u64)>);
 
 impl Watchers {
-    /// Registers `watch` for the next change, under the key `name`.
+    /// Subscribes a fetch session to the partition's next change. `name` is the session's key for
+    /// the partition.
     pub(super) fn add(&mut self, watch: &Arc<Watch>, name: u64) {
         if self.0.len() == self.0.capacity() {
             // Prune dropped watches, keeping the list within twice the number of live ones.
@@ -92,7 +97,7 @@ impl Watchers {
         self.0.push((Arc::downgrade(watch), name));
     }
 
-    /// Notifies and removes all watches.
+    /// Notifies all subscribed fetch sessions that the partition changed, and unsubscribes them.
     pub(super) fn wake(&mut self) {
         for (watch, name) in self.0.drain(..) {
             if let Some(watch) = watch.upgrade() {

@@ -22,7 +22,8 @@ use crate::rpc::{
 pub(super) struct Call {
     pub(super) version: i16,
     pub(super) authorization: Authorization,
-    /// For a forwarded request, the client is the one that the Envelope names.
+    /// The request's connection and client. For a forwarded request, the client is the one that the
+    /// Envelope names.
     pub(super) origin: Origin,
     /// For a forwarded request, the sender of the Envelope and the authorization that it needs.
     pub(super) envelope: Option<(Client, Authorization)>,

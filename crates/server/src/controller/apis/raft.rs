@@ -15,7 +15,7 @@ use crate::rpc::{
 pub(super) trait RaftHandler: ErrorResponse {
     fn into_raft(self) -> klamm_raft::Request;
 
-    /// Returns `None` for the response of another API.
+    /// Extracts this API's response from Raft's response enum; `None` if it belongs to another API.
     fn from_raft(response: klamm_raft::Response) -> Option<Self::Response>;
 
     /// Adds the fetched records to the response.
@@ -107,12 +107,14 @@ async fn serve<R: RaftHandler>(call: Call, frame: Bytes) -> RequestResult {
         return respond::<R>(&header, &response);
     }
     let RaftResponse { response, records } = receiver.await.map_err(|_| RequestError::Close)?;
-    let mut response = R::from_raft(response).expect("Raft responds with the request's API");
+    let mut response =
+        R::from_raft(response).expect("a Raft response has the same API as its request");
     R::put_records(&mut response, read(records).await);
     respond::<R>(&header, &response)
 }
 
-/// Reads the records of a response. If they have been deleted, it stays empty and the follower retries.
+/// Reads the records of a Fetch or FetchSnapshot response. Returns no bytes if they have been
+/// deleted; the follower then retries.
 async fn read(records: Records) -> Bytes {
     match records {
         Records::Memory(records) => records,

@@ -9,10 +9,11 @@ use crate::node::StartError;
 use crate::quorum::StoreError;
 use crate::quorum::shared::ActiveController;
 
-/// The observer's thread. It writes files, so dropping this stops and joins it.
+/// The thread that follows the metadata log. It writes files, so dropping this handle stops and
+/// joins it.
 #[derive(Debug)]
 pub(super) struct ObserverThread {
-    /// Both fields are `None` after the join.
+    /// Signals the thread to stop. Like the thread's handle, `None` once the thread is joined.
     stop: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<Result<(), StoreError>>>,
 }
@@ -42,7 +43,7 @@ impl Drop for ObserverThread {
     }
 }
 
-/// A running observer, and the active controller that it reports.
+/// The thread that follows the metadata log, and the active controller that it reports.
 pub(super) struct MetadataSource {
     pub(super) active: watch::Receiver<Option<ActiveController>>,
     pub(super) observer: ObserverThread,

@@ -44,7 +44,7 @@ pub(super) struct Components {
     pub(super) published: watch::Receiver<Published>,
     pub(super) closing: watch::Sender<bool>,
     pub(super) lifecycle: LifecycleThread,
-    /// Completes when the observer exits.
+    /// Completes when the thread that follows the metadata log exits.
     pub(super) observer_exit: oneshot::Receiver<()>,
     pub(super) observer: Option<ObserverThread>,
     _locked_dirs: Arc<LockedDirs>,
@@ -216,7 +216,7 @@ fn follow(shared: LocalLog, feed: Feed) -> Result<MetadataSource, StartError> {
     MetadataSource::start(active, |stop| Combined::new(shared, feed).run(stop))
 }
 
-/// The inputs that several components need.
+/// The settings and resources that a broker's components share during startup.
 struct Startup {
     clock: Clock,
     connector: Arc<dyn Connector>,

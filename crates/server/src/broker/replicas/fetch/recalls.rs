@@ -11,25 +11,29 @@ use tokio::time::Instant;
 
 use super::super::watchers::Watch;
 
-/// The minimum fetch wait after a recall.
+/// The lower bound on a follower's fetch wait after an earlier Fetch was completed early
+/// ("recalled") so that the follower could add a partition.
 const MIN_WAIT: Duration = Duration::from_millis(5);
 
-/// The waiting follower fetches, and the time of each follower's last recall.
+/// Tracks followers' waiting Fetch requests, so that they can be completed early ("recalled") when
+/// this broker becomes leader of another of their partitions.
 #[derive(Debug, Default)]
 pub(crate) struct Recalls(Mutex<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// When each follower was last recalled.
+    /// When each follower's waiting Fetch requests were last completed early.
     at: HashMap<BrokerId, Instant>,
     waiting: Vec<Weak<Watch>>,
 }
 
 impl Recalls {
-    /// Registers a follower's fetch and returns a cap on its wait. A follower with lagging metadata
-    /// fetches again without the new partition, so the cap is the time since the recall. That
-    /// bounds its delay to twice its metadata lag, and backs off exponentially if it never adds the
-    /// partition.
+    /// Registers a follower's Fetch for early completion (a "recall"), and returns a cap on its
+    /// wait.
+    ///
+    /// After a recall, a follower with lagging metadata fetches again without the new partition, so
+    /// the cap is the time since the recall. That bounds the follower's delay to twice its metadata
+    /// lag, and backs off exponentially if it never adds the partition.
     pub(super) fn begin(&self, watch: &Arc<Watch>, now: Instant) -> Option<Duration> {
         let follower = watch.follower()?;
         let mut inner = self.inner();

@@ -25,14 +25,17 @@ use crate::rpc::FileRegion;
 /// extra system calls would.
 pub(in crate::broker::replicas) const MIN_REGION_BYTES: usize = 32 * 1024;
 
-/// A response may hold 1/N of the file region permits, so that a stalled reader cannot take them
-/// all. A connection has one response with records in flight at a time.
+/// One response may hold at most 1/`RESPONSE_SHARE` of the permits for zero-copy file ranges, so
+/// that a stalled client cannot take them all. A connection has one response with records in flight
+/// at a time.
 const RESPONSE_SHARE: usize = 8;
 
-/// The broker's budget of file regions.
+/// Limits how many segment file ranges ("regions") pending Fetch responses hold for zero-copy
+/// transfer.
 #[derive(Debug)]
 pub(in crate::broker::replicas) struct RegionBudget {
-    /// One permit per region: each keeps its file open until sent, even after segment deletion.
+    /// One permit per file range in a pending response. Each range keeps its file open until it is
+    /// sent, even after the segment is deleted.
     permits: Arc<Semaphore>,
     max: usize,
     /// Bytes sent by zero-copy.
@@ -48,7 +51,7 @@ impl RegionBudget {
         }
     }
 
-    /// The maximum number of regions per response.
+    /// The maximum number of file ranges that one Fetch response may send by zero-copy.
     pub(in crate::broker::replicas) fn max_per_response(&self) -> usize {
         self.max.div_ceil(RESPONSE_SHARE)
     }
@@ -59,7 +62,7 @@ impl RegionBudget {
         self.sent.load(Ordering::Relaxed)
     }
 
-    /// The number of regions in flight.
+    /// The number of zero-copy file ranges that pending responses hold.
     #[cfg(all(test, target_os = "linux"))]
     pub(in crate::broker::replicas) fn permits_in_use(&self) -> usize {
         self.max - self.permits.available_permits()
@@ -87,7 +90,8 @@ pub(in crate::broker::replicas) struct SegmentRegion {
 }
 
 impl SegmentRegion {
-    /// Creates a region, or returns the slice if it is too small or no permit is available.
+    /// Prepares a log slice for zero-copy transfer. Returns the slice as the error if it is too
+    /// small, or if pending responses already hold too many file ranges.
     pub(in crate::broker::replicas) fn new(
         slice: Slice,
         shared: &Arc<Shared>,

@@ -39,7 +39,7 @@ struct PartitionResponse {
 #[derive(Debug)]
 pub(crate) struct Fetched {
     response: FetchResponse,
-    /// The file region of each partition, in response order.
+    /// For each partition in response order, the segment file range to send by zero-copy, if any.
     regions: Vec<Option<Box<SegmentRegion>>>,
 }
 
@@ -73,7 +73,7 @@ impl Fetched {
         Ok(Response::with_regions(gapped, regions))
     }
 
-    /// The response without its file regions.
+    /// The Fetch response, without the records that are still in segment files.
     #[cfg(test)]
     pub(crate) fn response(&self) -> &FetchResponse {
         &self.response
@@ -87,7 +87,8 @@ impl Fetched {
         for (partition, region) in partitions.zip(&self.regions) {
             if let Some(region) = region {
                 let records = region.read(0, region.len());
-                partition.records = Some(records.expect("a readable segment"));
+                partition.records =
+                    Some(records.expect("the segment file of a fetched range is readable"));
             }
         }
         self.response

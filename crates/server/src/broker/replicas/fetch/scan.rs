@@ -21,14 +21,15 @@ pub(super) struct Limits {
     pub(super) min_bytes: usize,
 }
 
-/// The results of a scan, in the session's round-robin order.
+/// The results of checking a Fetch's partitions for records, in the fetch session's round-robin
+/// order.
 #[derive(Debug, Default)]
 pub(super) struct Scanned {
     pub(super) partitions: Vec<PartitionScan>,
     bytes: usize,
 }
 
-/// The scan result for one partition.
+/// The records, offsets or error that a Fetch found for one partition.
 #[derive(Debug)]
 pub(super) struct PartitionScan {
     pub(super) slot: Slot,
@@ -63,7 +64,8 @@ impl PartitionScan {
         }
     }
 
-    /// The offsets to report, or `None` on an error.
+    /// The partition's offsets to include in the Fetch response, or `None` if the partition has an
+    /// error.
     pub(super) fn reported(&self) -> Option<ReportedOffsets> {
         let reply = self.reply.as_ref().ok()?;
         Some(ReportedOffsets {
@@ -91,8 +93,8 @@ impl Scanned {
 }
 
 impl Shared {
-    /// Scans the partitions that may have changed. A request's first scan also records the
-    /// follower's position.
+    /// Checks the fetch session's possibly changed partitions for records and errors. The first
+    /// call for a request also records the follower's fetch position.
     pub(super) fn scan(
         &self,
         session: &mut Session,
@@ -200,7 +202,8 @@ impl Shared {
         }
     }
 
-    /// Reads the records without holding replica locks. Large ranges become file regions instead.
+    /// Reads the records of a Fetch response without holding replica locks. Large ranges stay in
+    /// their segment files for zero-copy transfer.
     pub(super) fn read_records(self: &Arc<Self>, scanned: &mut Scanned, reader: Reader) {
         let mut regions = 0;
         for found in &mut scanned.partitions {
@@ -254,7 +257,8 @@ impl Shared {
     }
 }
 
-/// The broker keeps no index of aborted transactions, so a `read_committed` consumer would take
+/// Returns the error for a `read_committed` fetch of transactional records, and warns once per
+/// partition. The broker keeps no index of aborted transactions, so the consumer would mistake
 /// aborted records for committed ones.
 fn refuse_read_committed(hosted: &HostedReplica) -> ErrorCode {
     hosted.read_committed_warning.call_once(|| {
@@ -277,7 +281,7 @@ fn is_metadata_lag(error: ErrorCode) -> bool {
     )
 }
 
-/// Whether the reader has reached the last offset visible to it.
+/// Whether the consumer or follower has reached the last offset that it may read.
 fn is_at_the_end(reply: &FetchReply) -> bool {
     matches!(reply.found, Readable::Records { from, to } if from >= to)
 }
@@ -305,7 +309,8 @@ fn position(wanted: &SessionPartition) -> FetchPosition {
     }
 }
 
-/// Separates disk errors from corrupt data, which is logged and returned as an error code.
+/// Classifies a failed log read. A disk error becomes the outer error; corrupt data is logged and
+/// becomes the inner error code.
 fn unreadable<T>(error: LogError) -> Result<Result<T, ErrorCode>, LogError> {
     match error {
         LogError::Corrupt { .. } => {

@@ -24,9 +24,9 @@ pub(super) struct Slot(u64);
 pub(super) struct SessionPartition {
     pub(super) topic: TopicKey,
     pub(super) asked: FetchPartition,
-    /// The offsets last reported to the reader.
+    /// The partition's offsets as last sent to the consumer or follower.
     pub(super) reported: Option<ReportedOffsets>,
-    /// Whether the watch is registered for the partition's next change.
+    /// Whether the fetch session is subscribed to this partition's next change.
     pub(super) is_watched: bool,
     turn: u64,
 }
@@ -38,21 +38,21 @@ pub(super) struct ReportedOffsets {
     pub(super) log_start: i64,
 }
 
-/// The partitions and fetch positions of one reader.
+/// A fetch session: the partitions and fetch positions of one consumer or follower.
 #[derive(Debug)]
 pub(super) struct Session {
     /// The next expected session epoch.
     pub(super) epoch: i32,
     wanted: HashMap<Slot, SessionPartition>,
     slots: HashMap<(TopicKey, i32), Slot>,
-    /// The partitions to scan, in round-robin order.
+    /// The partitions that the next Fetch must check for records, in round-robin order.
     due: BTreeMap<u64, Slot>,
     next: u64,
     watch: Arc<Watch>,
 }
 
 impl Session {
-    /// A session of a follower, or of a consumer.
+    /// Creates an empty fetch session for a follower, or for a consumer if `follower` is `None`.
     pub(super) fn new(follower: Option<BrokerId>) -> Self {
         Self {
             epoch: 1,
@@ -64,8 +64,8 @@ impl Session {
         }
     }
 
-    /// Applies a request's added, updated and forgotten partitions, and marks the former for
-    /// scanning.
+    /// Adds, updates and removes the session's partitions as a Fetch request specifies. Added and
+    /// updated partitions are marked to be checked for records.
     pub(super) fn take(&mut self, request: &FetchRequest, uses_ids: bool) {
         let key = |name: &SmallString, id: Uuid| match uses_ids {
             true => TopicKey::Id(id),
@@ -116,7 +116,8 @@ impl Session {
         self.wanted.insert(slot, wanted);
     }
 
-    /// Allocates a unique number for a slot or round-robin position.
+    /// Allocates a number that is unique in this session, to identify a partition or to give it a
+    /// position in the round-robin order.
     fn number(&mut self) -> u64 {
         self.next += 1;
         self.next
@@ -127,17 +128,19 @@ impl Session {
         self.wanted.is_empty()
     }
 
-    /// The watch that wakes a waiting fetch.
+    /// The session's subscription to partition changes, which wakes a waiting Fetch.
     pub(super) fn watch(&self) -> &Arc<Watch> {
         &self.watch
     }
 
-    /// The key under which the watch reports a partition's changes.
+    /// Converts a partition's identifier within the session to the key that its change
+    /// notifications carry.
     pub(super) fn watch_name(slot: Slot) -> u64 {
         slot.0
     }
 
-    /// Returns the partitions to scan in order, including those that have changed.
+    /// Returns the partitions to check for records in round-robin order, including those that
+    /// changed since the last call.
     pub(super) fn due(&mut self) -> Vec<Slot> {
         for name in self.watch.take_changed() {
             let slot = Slot(name);
@@ -162,7 +165,7 @@ impl Session {
         }
     }
 
-    /// Moves a partition that returned records to the end of the order, for fairness.
+    /// Moves a partition that returned records to the end of the round-robin order, for fairness.
     pub(super) fn put_last(&mut self, slot: Slot) {
         let last = self.number();
         if let Some(wanted) = self.wanted.get_mut(&slot) {

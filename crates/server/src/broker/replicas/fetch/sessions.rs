@@ -9,10 +9,11 @@ use klamm_protocol::{BrokerId, ErrorCode};
 
 use super::session::Session;
 
-/// A session used more recently than this can be evicted only for a follower.
+/// A fetch session that has been idle for less than this can be evicted only to make room for a
+/// follower's session.
 const MIN_IDLE: Duration = Duration::from_secs(120);
 
-/// The session that a request resolved to.
+/// The fetch session that a Fetch request created or resumed.
 #[derive(Clone, Debug)]
 pub(super) struct ResolvedSession {
     /// The session id, or 0 for a sessionless fetch.
@@ -22,7 +23,7 @@ pub(super) struct ResolvedSession {
     pub(super) is_incremental: bool,
 }
 
-/// The sessions of a broker.
+/// A broker's cache of incremental fetch sessions.
 #[derive(Debug)]
 pub(crate) struct Sessions {
     max: usize,
@@ -122,8 +123,8 @@ impl Sessions {
         })
     }
 
-    /// Evicts an idle or lower-priority session if the cache is full. Returns whether a slot is
-    /// free.
+    /// Evicts an idle or lower-priority fetch session if the cache is full. Returns whether the
+    /// cache has room for a new session.
     fn make_room(&mut self, is_follower: bool, now: Duration) -> bool {
         if self.by_id.len() < self.max {
             return true;

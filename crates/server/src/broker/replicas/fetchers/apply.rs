@@ -27,12 +27,12 @@ pub(super) struct Requested {
 pub(super) struct PositionChanges {
     /// Partitions whose position changed or that were removed.
     pub(super) places: Vec<Place>,
-    /// The next backoff deadline.
+    /// The earliest time at which a failed partition may be fetched again.
     pub(super) due: Option<Instant>,
 }
 
 impl Requested {
-    /// Whether both are about the same replica in the same leader epoch.
+    /// Whether both fetch positions belong to the same replica and leader epoch.
     pub(super) fn is_like(&self, other: &Self) -> bool {
         let epochs = (self.fetch.leader_epoch, other.fetch.leader_epoch);
         epochs.0 == epochs.1 && Arc::ptr_eq(&self.hosted, &other.hosted)
@@ -113,7 +113,8 @@ impl Fetcher {
         Ok(())
     }
 
-    /// Applies a response and returns the partitions that need the leader's offsets.
+    /// Applies a Fetch response to the follower replicas. Returns the partitions that were out of
+    /// range and need the leader's log start and end offsets.
     fn apply(
         &self,
         shared: &Shared,
@@ -233,8 +234,8 @@ impl Fetcher {
     }
 }
 
-/// Partitions waiting for the leader's offsets. They do not fetch meanwhile, so dropping this guard
-/// fails their lookups and lets them resume.
+/// Out-of-range partitions that await the leader's log start and end offsets. They do not fetch
+/// meanwhile, so dropping this guard fails their lookups and lets them resume.
 struct PendingOffsets<'a> {
     fetcher: &'a Fetcher,
     shared: &'a Shared,

@@ -102,7 +102,7 @@ impl Link {
         self.connection.is_closed()
     }
 
-    /// Builds the error for a top-level error code.
+    /// Converts the top-level error code of a leader's response to a `FetchError`.
     pub(super) fn refused(&self, code: ErrorCode) -> FetchError {
         FetchError::Refused {
             server: self.connection.server().clone(),
@@ -110,7 +110,8 @@ impl Link {
         }
     }
 
-    /// Fetches; the leader may wait for records.
+    /// Sends a Fetch request and returns the response, which the leader may delay until it has
+    /// records.
     pub(super) async fn fetch(
         &self,
         shared: &Shared,

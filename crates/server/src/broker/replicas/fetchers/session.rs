@@ -6,7 +6,7 @@ use klamm_metadata::Place;
 use klamm_protocol::messages::fetch::{FetchPartition, FetchTopic, ForgottenTopic};
 use klamm_protocol::{SmallVec, Uuid};
 
-/// A session as the follower sees it.
+/// The follower's state for an incremental fetch session.
 #[derive(Debug, Default)]
 pub(super) struct Session {
     /// The session id, or 0 without a session.

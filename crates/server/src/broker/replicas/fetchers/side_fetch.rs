@@ -19,8 +19,9 @@ use super::session::Draft;
 use super::task::until;
 use super::{Fetcher, Revised};
 
-/// After more consecutive failures a partition waits for the main request, since metadata lag on
-/// the leader is no longer the likely cause.
+/// The most consecutive failures for which a new partition is retried on the temporary second
+/// connection. It then waits for the next regular Fetch, since metadata lag on the leader is no
+/// longer the likely cause.
 const MAX_FAILURES: u32 = 5;
 
 /// Waits for the in-flight response while fetching partitions that are added meanwhile.
@@ -74,17 +75,17 @@ async fn ended<F: Future + Unpin>(side_fetch: &mut Option<F>) -> F::Output {
     }
 }
 
-/// The partitions that changed after the main request was sent.
+/// The partitions that were added or changed while the fetcher's regular Fetch was in flight.
 #[derive(Default)]
 struct LatePartitions {
     requested: BTreeMap<Place, Requested>,
-    /// Every partition that was marked as changed.
+    /// Every partition that changed while the regular Fetch was in flight.
     seen: BTreeSet<Place>,
 }
 
 impl LatePartitions {
-    /// Applies pending changes. Returns whether there is more to fetch, and the next backoff
-    /// deadline.
+    /// Updates the fetch positions of changed partitions that the in-flight Fetch (`requested`)
+    /// does not cover. Returns whether any need a new Fetch, and the next retry deadline.
     fn revise(
         &mut self,
         shared: &Shared,
