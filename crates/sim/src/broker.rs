@@ -18,9 +18,9 @@ pub(crate) struct Broker {
     pub(crate) failed: BTreeSet<Uuid>,
     /// The broker epoch in the clean shutdown file.
     pub(crate) clean_stop: Option<i64>,
-    /// Its replicas.
+    /// The partition replicas that the broker hosts.
     pub(crate) replicas: BTreeMap<Place, Hosted>,
-    /// The generation of the current connections.
+    /// A counter that distinguishes the broker's current connections from those before a reset.
     pub(crate) connection: u64,
     /// The state of the current incarnation.
     pub(crate) run: Incarnation,
@@ -36,7 +36,7 @@ pub(crate) struct Incarnation {
     pub(crate) loader: Loader,
     /// The end offset of the applied metadata.
     pub(crate) applied: Offset,
-    /// The epoch of its registration.
+    /// The broker epoch, once this incarnation has registered.
     pub(crate) epoch: Option<i64>,
     pub(crate) unfenced: bool,
     pub(crate) stopping: bool,
@@ -94,7 +94,8 @@ impl Broker {
 pub(crate) struct Hosted {
     pub(crate) log: MemoryLog,
     pub(crate) dir: Uuid,
-    /// `None` until this incarnation has received the partition's metadata.
+    /// The replica's in-memory state; `None` until the broker process has received the partition's
+    /// metadata.
     pub(crate) running: Option<Running>,
 }
 
@@ -114,7 +115,7 @@ pub(crate) struct Running {
 /// A delayed produce request.
 #[derive(Clone, Debug)]
 pub(crate) struct Waiting {
-    /// What the client sent.
+    /// The record batch that the producer sent.
     pub(crate) batch: RecordBatch,
     /// The batch's end offset.
     pub(crate) end: Offset,

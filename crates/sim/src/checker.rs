@@ -54,7 +54,8 @@ impl Checker {
         }
     }
 
-    /// Epochs only grow, and a node has one vote in each.
+    /// Checks a node's persisted election state: the epoch never decreases, and the node votes at
+    /// most once per epoch.
     pub(crate) fn persisted(&mut self, node: BrokerId, now: ElectionState) -> Result<(), String> {
         let Some(before) = self.elections.insert(node, now) else {
             return Ok(());
@@ -185,7 +186,7 @@ impl Checker {
         }
     }
 
-    /// Correct peers never cause these incidents.
+    /// Fails if Raft reports a protocol violation that correct peers never cause.
     pub(crate) fn incident(node: BrokerId, incident: &Incident) -> Result<(), String> {
         match incident {
             Incident::QuorumLost { .. } => Ok(()),
@@ -193,7 +194,8 @@ impl Checker {
         }
     }
 
-    /// Resets a restarted node, which must learn the high watermark again.
+    /// Forgets which committed batches were verified for a restarted node, which must learn the
+    /// high watermark again.
     pub(crate) fn restarted(&mut self, node: BrokerId) {
         self.seen.remove(&node);
     }

@@ -54,7 +54,7 @@ pub(crate) struct Cluster {
     trace: Option<Vec<String>>,
     failed: Option<String>,
     healed: bool,
-    /// The controllers and brokers of a cluster run.
+    /// The controller state of each voter, in simulations that include controllers and brokers.
     controllers: BTreeMap<BrokerId, Controller>,
     brokers: BTreeMap<BrokerId, Broker>,
     client: Client,
@@ -292,7 +292,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Extra ticks are harmless, so a scheduled one is never cancelled.
+    /// Schedules a node's next timer event. Extra ticks are harmless, so earlier ones are never
+    /// cancelled.
     fn schedule_tick(&mut self, id: BrokerId) {
         let now = self.now;
         // A deadline stays overdue until the backlog is served, so time must pass between ticks.
@@ -385,7 +386,9 @@ impl Cluster {
     }
 
     fn node(&mut self, id: BrokerId) -> &mut Node {
-        self.nodes.get_mut(&id).expect("nodes stay")
+        self.nodes
+            .get_mut(&id)
+            .expect("nodes are never removed from the simulation")
     }
 
     fn clock(&self) -> Now {

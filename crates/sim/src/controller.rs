@@ -172,7 +172,8 @@ fn runtime_fault(flaw: Flaw) -> Option<Fault> {
     })
 }
 
-/// Drops the partition changes of a decision that fences (1) or unfences (-1) a broker.
+/// Injects a bug: drops the partition changes from records that fence (`fenced` is 1) or unfence
+/// (-1) a broker.
 fn keep_only_fencing(records: &mut Vec<Record>, fenced: i8) {
     let is_fencing = |record: &Record| match record {
         Record::BrokerRegistrationChange(change) => change.fenced == fenced,
@@ -183,7 +184,7 @@ fn keep_only_fencing(records: &mut Vec<Record>, fenced: i8) {
     }
 }
 
-/// Elects an out-of-sync replica wherever a partition would go offline.
+/// Injects a bug: elects an out-of-sync replica wherever a partition would go offline.
 fn elect_out_of_sync(image: &Image, records: &mut [Record]) {
     for record in records {
         if let Record::PartitionChange(change) = record

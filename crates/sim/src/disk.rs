@@ -13,15 +13,17 @@ use klamm_raft::{
 #[derive(Clone, Debug)]
 pub(crate) struct Disk {
     election: Option<ElectionState>,
-    /// All records, with those that only snapshots have: for the checkers.
+    /// All batches of the metadata log. Those before the log start offset are kept for the
+    /// checkers.
     batches: Vec<RecordBatch>,
     /// The log start offset.
     start: Offset,
-    /// Snapshots: the batches up to their end, as they are in the log.
+    /// The snapshots by ID. A simulated snapshot is a copy of the log's batches up to its end
+    /// offset.
     snapshots: BTreeMap<OffsetAndEpoch, Bytes>,
     /// The snapshot that is being fetched.
     part: BytesMut,
-    /// Unflushed appends, each with the batch count after it.
+    /// Unflushed appends, each with the number of batches that the log had after that append.
     unflushed: VecDeque<(AppendId, usize)>,
     /// How many batches are durable.
     durable: usize,
@@ -31,7 +33,7 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    /// A disk that was formatted.
+    /// Creates a freshly formatted disk.
     pub(crate) fn new(voters: VoterSet, dynamic: bool) -> Self {
         Self {
             election: None,
@@ -65,7 +67,9 @@ impl Disk {
                 log.append(batch.header().partition_leader_epoch, end_of(batch));
             }
             if batch.header().attributes.is_control() {
-                control.extend(ControlRecord::read(batch).expect("records of the machine"));
+                control.extend(
+                    ControlRecord::read(batch).expect("control records written by Raft are valid"),
+                );
             }
         }
         for (id, bytes) in &self.snapshots {
@@ -153,7 +157,8 @@ impl Disk {
         }
     }
 
-    /// Breaks the promise of [`Disk::flush`].
+    /// Injects a fault: marks up to half of the flushed batches as unflushed, so that a crash can
+    /// lose them.
     pub(crate) fn forget(&mut self) {
         let kept = self
             .batches
@@ -226,7 +231,7 @@ impl Disk {
         self.snapshots = self.snapshots.split_off(&id);
     }
 
-    /// Writes a part of a snapshot that is fetched.
+    /// Writes a chunk of the snapshot that is being fetched from the leader.
     pub(crate) fn write_snapshot(&mut self, part: &SnapshotPart) -> Result<(), String> {
         if part.position == 0 {
             self.part.clear();
@@ -266,7 +271,7 @@ impl Disk {
         Ok((len, control.collect()))
     }
 
-    /// Checker entries for the batches up to an offset, skipping the first `skip`.
+    /// Summarizes the batches up to `end` for the checkers to compare, skipping the first `skip`.
     pub(crate) fn entries(&self, skip: usize, end: Offset) -> impl Iterator<Item = Entry> {
         self.batches
             .iter()
@@ -276,7 +281,7 @@ impl Disk {
     }
 }
 
-/// A batch, as the checkers compare it.
+/// A summary of a record batch, with which the checkers compare logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) end: Offset,

@@ -49,11 +49,11 @@ pub use plan::{BrokerPlan, Flaw, Plan};
 /// Statistics of a run.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Report {
-    /// How many events there were.
+    /// How many simulation events were processed.
     pub events: u64,
     /// How many messages were sent.
     pub messages: u64,
-    /// How many leaders were elected.
+    /// How many Raft leaders were elected.
     pub elections: u64,
     /// How many nodes crashed.
     pub crashes: u64,
@@ -73,7 +73,7 @@ pub struct Report {
     pub stops: u64,
     /// How many leaders of partitions were elected.
     pub leaders: u64,
-    /// How many of those elections were unclean.
+    /// How many partition leader elections were unclean.
     pub unclean: u64,
     /// How many batches leaders have acknowledged with acks=all.
     pub acknowledged: u64,
@@ -144,12 +144,14 @@ pub struct Failure {
     pub what: String,
 }
 
-/// Runs a plan.
+/// Runs the simulation that `plan` describes, and returns its statistics or the first invariant
+/// violation.
 pub fn run(plan: Plan) -> Result<Report, Failure> {
     cluster::Cluster::new(plan, false, None).run().0
 }
 
-/// A bug in the production runtime, in addition to those of [`Flaw`].
+/// A bug to inject into the production controller runtime, to test the checkers. [`Flaw`] lists
+/// further bugs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RuntimeFault {

@@ -19,7 +19,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs seeds of one kind of plan.
+/// Runs the seeds that `args` selects, using `plan` to derive each run's parameters.
 fn of(plan: fn(u64) -> Plan, args: &[&str]) -> ExitCode {
     match args {
         ["--seed", seed] => match seed.parse() {

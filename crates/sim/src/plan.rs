@@ -25,7 +25,7 @@ pub struct Plan {
     pub doubled: u32,
     /// Messages delayed by up to a second, per thousand.
     pub slow: u32,
-    /// The maximum latency of other messages.
+    /// The maximum latency of messages that `slow` does not delay.
     pub latency: Duration,
     /// The longest time until appended records are durable.
     pub flush: Duration,
@@ -41,12 +41,13 @@ pub struct Plan {
     pub forgetful: bool,
     /// The average time between appends.
     pub append_every: Duration,
-    /// What runs on the quorum: controllers on the voters, brokers on the observers, clients.
+    /// The broker and client parameters. If set, voters run controllers and observers run brokers;
+    /// `None` simulates only Raft.
     pub brokers: Option<BrokerPlan>,
 }
 
 impl Plan {
-    /// The plan of a seed.
+    /// Derives the parameters of a Raft-only simulation from a seed.
     pub fn new(seed: u64) -> Self {
         let rng = &mut Rng::with_seed(seed);
         let millis = |value| Duration::from_millis(value);
@@ -71,7 +72,7 @@ impl Plan {
         }
     }
 
-    /// The plan of a seed for a cluster: controllers, brokers and clients on a quorum.
+    /// Derives the parameters of a simulation with controllers, brokers and clients from a seed.
     pub fn controller(seed: u64) -> Self {
         let rng = &mut Rng::with_seed(seed ^ 0xc0de);
         let millis = |value| Duration::from_millis(value);
@@ -89,7 +90,7 @@ impl Plan {
         }
     }
 
-    /// A run of one seed without faults, for tests of what must happen.
+    /// Creates the parameters of a simulation without faults, for liveness tests.
     pub fn calm(seed: u64, voters: usize, observers: usize) -> Self {
         Self {
             voters,

@@ -12,7 +12,7 @@ pub(crate) struct Frame {
     pub(crate) body: Bytes,
 }
 
-/// The latest versions that a node offers, so that runs mix releases.
+/// The highest Raft API versions that a node supports, varied to simulate a mix of Kafka releases.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Offers {
     pub(crate) vote: i16,
@@ -21,7 +21,7 @@ pub(crate) struct Offers {
 }
 
 impl Offers {
-    /// Everything that Apache Kafka 4.4.0 has.
+    /// The highest API versions that Apache Kafka 4.4.0 supports.
     pub(crate) const LATEST: Self = Self {
         vote: 2,
         epoch: 1,
@@ -99,7 +99,7 @@ pub(crate) fn encode_response(response: &Response, request: &Frame) -> Result<Fr
     })
 }
 
-/// Reads a response.
+/// Decodes a Raft response.
 pub(crate) fn decode_response(frame: &Frame) -> Response {
     match frame.key.0 {
         1 => Response::Fetch(read(frame)),
@@ -115,6 +115,7 @@ pub(crate) fn decode_response(frame: &Frame) -> Response {
 }
 
 fn read<M: Message>(frame: &Frame) -> M {
-    let decoded = decode(&frame.body, frame.version).expect("it was encoded in that version");
+    let decoded = decode(&frame.body, frame.version)
+        .expect("a frame decodes in the version that it was encoded in");
     decoded.value
 }

@@ -14,7 +14,7 @@ use klamm_protocol::{Offset, Uuid};
 use super::model::{Model, State, place};
 use crate::requests::{Request, Response};
 
-/// The results reported to clients.
+/// The outcomes that controller responses reported, kept to check that they are never lost.
 #[derive(Debug, Default)]
 pub(crate) struct Answers {
     /// Topics reported as created. They must exist until a client requests deletion.
@@ -26,8 +26,8 @@ pub(crate) struct Answers {
 }
 
 impl Answers {
-    /// Checks that earlier responses still hold. `may_be_deleted` identifies topics whose deletion
-    /// was requested.
+    /// Checks that topics reported as created or deleted are still in that state. `may_be_deleted`
+    /// identifies topics whose deletion was requested.
     pub(crate) fn stand(
         &self,
         model: &Model,
@@ -52,7 +52,8 @@ impl Answers {
         }
     }
 
-    /// Checks the response to a request that arrived at log end offset `arrived`.
+    /// Checks a controller response against the committed metadata. `arrived` is the metadata log
+    /// end offset when the request arrived.
     pub(crate) fn told(
         &mut self,
         ask: &Request,

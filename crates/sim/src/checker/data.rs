@@ -10,7 +10,7 @@ use klamm_replica::testing::MemoryLog;
 
 use crate::disk::Entry;
 
-/// The expected partition data.
+/// The checker's record of each partition's acknowledged and committed batches.
 #[derive(Debug, Default)]
 pub(crate) struct Data {
     partitions: BTreeMap<Place, Partition>,
@@ -31,11 +31,13 @@ struct Partition {
     sequences: BTreeMap<i64, i32>,
     /// The high watermark returned to clients, with its leader epoch.
     told: (LeaderEpoch, Offset),
-    /// Writes from earlier epochs may have been lost in an unclean election.
+    /// The first leader epoch whose writes must survive. Earlier writes may have been lost in an
+    /// unclean election.
     from_epoch: LeaderEpoch,
     /// Whether more replicas lost data than the cluster can tolerate.
     is_lost: bool,
-    /// The number of such losses and unclean elections.
+    /// How often the partition may have lost records, through replica data loss or an unclean
+    /// election.
     losses: u32,
 }
 
@@ -62,7 +64,8 @@ impl Partition {
 }
 
 impl Data {
-    /// Checks an acknowledgement. `copies` is the number of replicas that have the batch.
+    /// Checks a leader's acknowledgement of an `acks=all` batch. `copies` is the number of replicas
+    /// that have the batch.
     pub(crate) fn acknowledges(
         &mut self,
         place: Place,
@@ -152,7 +155,8 @@ impl Data {
         partition.seen.remove(&broker);
     }
 
-    /// The high watermark previously returned, for a client that knows the given epoch.
+    /// The partition's high watermark as previously returned to clients, or 0 if data of leader
+    /// epoch `epoch` may have been lost.
     pub(crate) fn told(&self, place: Place, epoch: LeaderEpoch) -> Offset {
         let partition = self.partitions.get(&place);
         let told = partition.filter(|partition| partition.counts(epoch));

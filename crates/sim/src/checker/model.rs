@@ -6,7 +6,7 @@ use klamm_metadata::{Place, Record};
 use klamm_protocol::data::metadata::{PartitionChangeRecord, PartitionRecord};
 use klamm_protocol::{Offset, PartitionIndex, Uuid};
 
-/// A partition.
+/// A partition's state in the reference model.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct State {
     pub(crate) replicas: Vec<i32>,
@@ -31,7 +31,7 @@ pub(crate) struct Registered {
     pub(crate) dirs: Vec<Uuid>,
 }
 
-/// A record that changed a partition: the state before, none for a new one, and after.
+/// A partition's state before and after a metadata record. A new partition has no earlier state.
 #[derive(Clone, Debug)]
 pub(crate) struct Changed {
     pub(crate) place: Place,
@@ -39,7 +39,7 @@ pub(crate) struct Changed {
     pub(crate) after: State,
 }
 
-/// The cluster.
+/// A reference model of the committed cluster metadata, independent of the controller's code.
 #[derive(Debug, Default)]
 pub(crate) struct Model {
     pub(crate) brokers: BTreeMap<i32, Registered>,
@@ -47,9 +47,10 @@ pub(crate) struct Model {
     pub(crate) partitions: BTreeMap<Place, State>,
     /// Topics that were deleted.
     pub(crate) deleted: BTreeSet<Uuid>,
-    /// Every state that a partition had, and the offset of the batch that brought it.
+    /// Every state of each partition, with the offset of the metadata batch that produced it.
     pub(crate) history: BTreeMap<Place, Vec<(Offset, State)>>,
-    /// Registrations, and those of them that were unfenced at some time.
+    /// The broker id and epoch of every registration. `unfenced` holds those that were ever
+    /// unfenced.
     pub(crate) registrations: BTreeSet<(i32, i64)>,
     pub(crate) unfenced: BTreeSet<(i32, i64)>,
     /// The offset of each broker's last unregistration.
@@ -73,7 +74,8 @@ impl Model {
         self.is_active(id) && self.is_in_online_dir(state, id)
     }
 
-    /// Whether a live, complete replica must be elected if the partition is leaderless.
+    /// Whether the controller must consider this replica for a leaderless partition: it is live,
+    /// and was not moved after a log directory failure.
     pub(crate) fn is_to_lead(&self, place: Place, state: &State, id: i32) -> bool {
         self.is_live(state, id) && !self.moved.contains(&(place, id))
     }
@@ -239,7 +241,8 @@ impl Model {
         Ok(self.became(place, Some(before), state, at))
     }
 
-    /// Updates `moved`. Any change beyond a directory assignment uses the current directories.
+    /// Tracks replicas that a partition change moves from an offline to an online log directory. A
+    /// change of leader epoch, ISR or replicas clears the partition's entries.
     fn note_moved(&mut self, place: Place, before: &State, after: &State) {
         let led = |state: &State| {
             (

@@ -13,13 +13,14 @@ use super::model::{Changed, Model, Registered, State};
 pub(crate) struct Asked {
     /// The epoch and start offset of each client-requested unclean election.
     pub(crate) unclean: BTreeSet<(LeaderEpoch, Offset)>,
-    /// The start of the batch being checked.
+    /// The epoch and start offset of the metadata batch being checked.
     pub(crate) batch: (LeaderEpoch, Offset),
     /// Proposed ISRs: partition, partition epoch and members.
     pub(crate) isr: BTreeSet<(Place, i32, Vec<i32>)>,
-    /// Early-fenced brokers: the epoch and the deadline for returning.
+    /// Brokers fenced for a lost connection before their session expired, each with its broker
+    /// epoch and its deadline for reconnecting.
     pub(crate) uncertain: BTreeMap<i32, (i64, Duration)>,
-    /// The time.
+    /// The current simulated time.
     pub(crate) now: Duration,
 }
 
@@ -34,7 +35,8 @@ pub(crate) enum Election {
 }
 
 impl Asked {
-    /// Whether a client has asked for the batch's elections to be unclean.
+    /// Whether the metadata batch being checked results from a client's request for an unclean
+    /// election.
     fn was_unclean(&self) -> bool {
         self.unclean.contains(&self.batch)
     }
@@ -124,7 +126,8 @@ impl Model {
         Ok(election)
     }
 
-    /// Whether an early-fenced broker may still return with the same epoch.
+    /// Whether a broker that was fenced for a lost connection may still reconnect with the same
+    /// broker epoch.
     fn may_return(&self, id: i32, asked: &Asked) -> bool {
         let broker = self.brokers.get(&id);
         asked.uncertain.get(&id).is_some_and(|(epoch, until)| {
@@ -221,8 +224,8 @@ impl Model {
     }
 }
 
-/// Whether a client cancelled a reassignment while only adding replicas were in sync, which loses
-/// records.
+/// Whether a client cancelled a reassignment while the ISR held only replicas that were being
+/// added, which loses records.
 fn gives_up(before: &State, after: &State) -> bool {
     let is_added = |id: &i32| before.adding.contains(id);
     after.adding.is_empty()

@@ -11,7 +11,7 @@ use super::model::{Changed, Model, State};
 use super::rules::{Asked, Election};
 use crate::records::records_of;
 
-/// The checkers' own copy of the cluster.
+/// The committed cluster state against which nodes and responses are checked.
 #[derive(Debug, Default)]
 pub(crate) struct Truth {
     /// The end offset of the applied records.
@@ -19,7 +19,7 @@ pub(crate) struct Truth {
     pub(crate) model: Model,
     pub(crate) asked: Asked,
     pub(crate) data: Data,
-    /// The production loader, fed the same records.
+    /// The production metadata loader, which receives the same records as the reference model.
     loader: Loader,
     /// The records of the transaction that is open.
     open: Option<Vec<Record>>,
@@ -87,7 +87,8 @@ impl Truth {
         Ok(())
     }
 
-    /// Checks a broker that becomes leader or acknowledges a write.
+    /// Records that `broker` acts as the partition's leader, and fails if another broker did so in
+    /// the same epoch.
     pub(crate) fn leads(
         &mut self,
         place: Place,
@@ -113,7 +114,8 @@ impl Truth {
         }
     }
 
-    /// Runs the final checks.
+    /// Checks at the end of a run that the metadata image matches the reference model, has correct
+    /// indexes and can be recreated from a snapshot.
     pub(crate) fn over(&self) -> Result<(), String> {
         let image = self.loader.image();
         same(&self.model, image)?;
@@ -174,7 +176,7 @@ fn ids(brokers: &[BrokerId]) -> Vec<i32> {
     brokers.iter().map(|broker| broker.0).collect()
 }
 
-/// Checks that the indexes match a scan of all partitions.
+/// Checks that the metadata image's partition indexes match a scan of all partitions.
 fn indexes(image: &Image) -> Result<(), String> {
     let topics = image.topics();
     let scan = |is_in: &dyn Fn(&klamm_metadata::Partition) -> bool| -> Vec<Place> {

@@ -20,7 +20,7 @@ use crate::records::replay;
 const TICK: Duration = Duration::from_millis(80);
 
 impl Cluster {
-    /// A broker's process starts.
+    /// Starts a new incarnation of a broker.
     pub(super) fn broker_starts(&mut self, id: BrokerId) {
         if !self.brokers.contains_key(&id) {
             return;
@@ -127,7 +127,7 @@ impl Cluster {
 }
 
 impl Broker {
-    /// A broker that never ran.
+    /// Creates a broker with freshly formatted log directories.
     pub(super) fn formatted(dirs: Vec<Uuid>) -> Self {
         Self {
             dirs,

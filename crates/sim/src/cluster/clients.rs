@@ -23,18 +23,18 @@ use super::Cluster;
 use super::events::Event;
 use crate::requests::{Party, Request, Response};
 
-/// How many topics there are at most.
+/// The maximum number of topics that the admin client creates.
 const TOPICS: usize = 5;
 /// How many partitions a topic has at most.
 const MAX_PARTITIONS: i32 = 6;
 
-/// The client.
+/// The state of the simulated admin client.
 #[derive(Debug, Default)]
 pub(super) struct Client {
     /// The last known active controller.
     controller: Option<BrokerId>,
     open: BTreeMap<u64, BrokerId>,
-    /// The topics that it has asked to delete.
+    /// The topics whose deletion the admin client has requested.
     pub(super) deletes: BTreeSet<String>,
 }
 

@@ -16,11 +16,12 @@ use crate::records::records_of;
 use crate::requests::{Party, Request, Response};
 use crate::{RuntimeFault, controller};
 
-/// The driver's state for one controller process.
+/// The simulator's state for one controller process.
 #[derive(Debug, Default)]
 pub(super) struct Controller {
     inbox: VecDeque<Inbound>,
-    /// Requests stay in the inbox until this time, while timers keep firing.
+    /// The end of a simulated backlog: requests stay queued until this time, while timers keep
+    /// firing.
     backlog_until: Duration,
     closed: BTreeSet<ConnectionId>,
     /// When the last heartbeat of each broker id and epoch was handled.
@@ -49,11 +50,13 @@ pub(super) struct PendingResponse {
 impl Cluster {
     pub(super) fn broker_plan(&self) -> &BrokerPlan {
         let plan = self.plan.brokers.as_ref();
-        plan.expect("only a run with brokers has controllers")
+        plan.expect("a simulation with controllers has a broker plan")
     }
 
     fn controller(&mut self, id: BrokerId) -> &mut Controller {
-        self.controllers.get_mut(&id).expect("the node is a voter")
+        self.controllers
+            .get_mut(&id)
+            .expect("controller state is accessed only for voters")
     }
 
     pub(super) fn queued_since(&self, id: BrokerId) -> Option<Duration> {
@@ -75,7 +78,8 @@ impl Cluster {
         *self.controller(id) = Controller::default();
     }
 
-    /// Queues a request. In plans with slow messages, a backlog can outlast a session.
+    /// Queues a request on a controller. In runs with slow messages, it can stay queued for longer
+    /// than the broker session timeout.
     pub(super) fn receive_request(
         &mut self,
         id: BrokerId,
@@ -243,7 +247,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// A session must not expire while a heartbeat that arrived in time is queued.
+    /// Checks that a broker's session did not expire while a heartbeat that arrived in time was
+    /// queued.
     fn check_fencing(&mut self, id: BrokerId, broker: BrokerId, why: Why) -> Result<(), String> {
         self.report.fenced += 1;
         let session = self.broker_plan().session;

@@ -7,7 +7,8 @@ use klamm_raft::AppendId;
 use super::mail::Mail;
 use super::network::Delivery;
 
-/// A scheduled event. One for an earlier `generation` of its node is ignored.
+/// A scheduled simulation event. It is ignored if its `generation` shows that the node has
+/// restarted since.
 #[derive(Clone, Debug)]
 pub(super) enum Event {
     Start(BrokerId),

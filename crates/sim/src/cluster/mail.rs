@@ -14,7 +14,7 @@ use crate::requests::{Party, Request, Response};
 /// The request timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(1_000);
 
-/// A message.
+/// A non-Raft message between clients, brokers and controllers.
 #[derive(Clone, Debug)]
 pub(super) enum Mail {
     /// A request for a controller.
@@ -30,7 +30,7 @@ pub(super) enum Mail {
         ticket: u64,
         reply: Option<Response>,
     },
-    /// A connection of a broker to a controller is gone.
+    /// A broker's connection to a controller has closed.
     Closed {
         to: BrokerId,
         broker: BrokerId,
@@ -65,7 +65,7 @@ pub(super) enum Mail {
         epoch: LeaderEpoch,
         result: Result<(), ErrorCode>,
     },
-    /// A consumer reads, in the leader epoch that it knows.
+    /// A consumer's read request, with the leader epoch that the consumer knows.
     Read {
         to: BrokerId,
         place: Place,
@@ -125,7 +125,7 @@ impl Cluster {
         }
     }
 
-    /// A message arrives.
+    /// Delivers a non-Raft message to its recipient.
     pub(super) fn arrive(&mut self, mail: Mail) {
         match mail {
             Mail::Request {

@@ -18,7 +18,7 @@ pub(super) struct Network {
     parts: BTreeMap<BrokerId, u8>,
 }
 
-/// A message that arrives.
+/// A message in transit on the simulated network.
 #[derive(Clone, Debug)]
 pub(super) enum Delivery {
     Request {
@@ -75,7 +75,7 @@ impl Cluster {
     pub(super) fn send(&mut self, from: BrokerId, send: &Send) {
         let host = &send.to.endpoint.host;
         let to = host.strip_prefix("node-").and_then(|id| id.parse().ok());
-        let to = BrokerId(to.expect("a host of the simulation"));
+        let to = BrokerId(to.expect("simulated host names have the form node-<id>"));
         let (generation, offers) = (self.nodes[&from].generation, self.nodes[&from].offers);
         match encode_request(&send.request, offers, self.nodes[&to].offers) {
             Ok(frame) => {
@@ -158,7 +158,7 @@ impl Cluster {
         }
     }
 
-    /// Delivers a message if possible.
+    /// Delivers a message, unless the recipient is down or cut off by a network partition.
     pub(super) fn deliver(&mut self, delivery: Delivery) {
         match delivery {
             Delivery::Request { to, asked } => {

@@ -20,7 +20,7 @@ pub(super) struct Node {
     pub(super) runtime: Option<Box<Runtime<Box<PendingResponse>>>>,
     /// The number of writes and outputs that remain before a planned crash.
     pub(super) crash_after: Option<usize>,
-    /// How often it has started.
+    /// How many times the node has started.
     pub(super) generation: u64,
     pub(super) next_tick: Option<Duration>,
     /// Inbound Raft requests without a response yet.
@@ -79,7 +79,8 @@ impl Node {
         self.sent.clear();
     }
 
-    /// Counts a write or an output towards a planned crash.
+    /// Counts one disk write or Raft output, and fails if the node is scheduled to crash at this
+    /// point.
     pub(super) fn step(&mut self) -> Result<(), Halt> {
         if let Some(remaining) = &mut self.crash_after {
             *remaining = remaining.checked_sub(1).ok_or(Halt::Crash)?;
@@ -88,7 +89,9 @@ impl Node {
     }
 
     pub(super) fn runtime(&mut self) -> &mut Runtime<Box<PendingResponse>> {
-        self.runtime.as_mut().expect("a running controller")
+        self.runtime
+            .as_mut()
+            .expect("the node is running a controller")
     }
 
     pub(super) fn active(&mut self, now: Now) -> Option<Active<'_, Box<PendingResponse>>> {

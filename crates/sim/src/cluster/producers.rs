@@ -11,15 +11,15 @@ use super::Cluster;
 use super::events::Event;
 use super::mail::Mail;
 
-/// The maximum number of batches sent from the first unacknowledged one. Leaders deduplicate a
-/// producer's last five.
+/// The maximum number of batches that a producer sends, counting from its oldest unacknowledged
+/// one. Leaders deduplicate a producer's last five.
 const IN_FLIGHT: u64 = 4;
 
 /// The producers, one for each partition.
 #[derive(Debug, Default)]
 pub(super) struct Producers {
     by_place: BTreeMap<Place, Producer>,
-    /// How many producers there were.
+    /// How many producer ids have been assigned.
     ids: i64,
     records: u64,
 }
@@ -32,9 +32,9 @@ struct Producer {
     batches: u64,
     /// Unacknowledged batches, by number.
     sent: VecDeque<(u64, RecordBatch)>,
-    /// The latest epoch of a leader that has acknowledged something.
+    /// The latest leader epoch in which one of this producer's batches was acknowledged.
     epoch: LeaderEpoch,
-    /// How often records of the partition may have been lost before it began.
+    /// The partition's count of possible data losses when this producer was created.
     losses: u32,
 }
 
@@ -50,8 +50,8 @@ impl Producer {
         }
     }
 
-    /// The first batch is sent alone, because a leader accepts any sequence from an unknown
-    /// producer.
+    /// Whether the producer may have another batch in flight. The first batch is sent alone,
+    /// because a leader accepts any sequence number from an unknown producer.
     fn may_send_more(&self) -> bool {
         let is_known = self.epoch.0 >= 0;
         let first = self.sent.front();
@@ -113,9 +113,11 @@ impl Cluster {
                 value: Some(&value),
                 ..NewRecord::default()
             };
-            builder.append(&record).expect("a short record");
+            builder
+                .append(&record)
+                .expect("a short record fits in a batch");
         }
-        builder.finish().expect("a batch with records")
+        builder.finish().expect("the batch has at least one record")
     }
 
     fn produce(&mut self, to: BrokerId, place: Place, batch: RecordBatch, acks: Acks) {

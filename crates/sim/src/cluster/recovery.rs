@@ -9,11 +9,12 @@ use klamm_protocol::{BrokerId, LeaderEpoch, Offset};
 use super::Cluster;
 use crate::checker::State;
 
-/// How long a healed cluster may take to commit a record on all of its nodes, and to settle.
+/// How long the cluster may take after the faults stop to commit a record on all nodes and
+/// converge.
 const RECOVERY: Duration = Duration::from_secs(60);
 /// The interval between convergence checks.
 const LOOK: Duration = Duration::from_millis(500);
-/// The last topic created.
+/// The name of the topic that is created after the faults stop.
 const LAST_TOPIC: &str = "last";
 
 impl Cluster {
@@ -56,7 +57,8 @@ impl Cluster {
         }
     }
 
-    /// Runs until the check reports nothing pending.
+    /// Runs the simulation until `left` reports no unmet condition. The run fails if that takes
+    /// beyond `end`.
     fn wait(&mut self, end: Duration, left: impl Fn(&mut Self) -> Option<String>) {
         while self.failed.is_none()
             && let Some(what) = left(self)

@@ -23,7 +23,7 @@ pub(super) fn observer_ids(plan: &Plan) -> impl Iterator<Item = BrokerId> + use<
     (101..101 + plan.observers as i32).map(BrokerId)
 }
 
-/// The nodes, with disks that were formatted.
+/// Creates the voters and observers, each with a formatted disk.
 pub(super) fn nodes(plan: &Plan, rng: &mut Rng) -> BTreeMap<BrokerId, Node> {
     let voters: VoterSet = voter_ids(plan).map(|id| voter(id, plan.dynamic)).collect();
     let nodes = voter_ids(plan).chain(observer_ids(plan)).map(|id| {
@@ -42,7 +42,7 @@ pub(super) fn nodes(plan: &Plan, rng: &mut Rng) -> BTreeMap<BrokerId, Node> {
     nodes.collect()
 }
 
-/// The brokers of a run that has them, each with two log directories or one.
+/// Creates the plan's brokers, if any, each with one or two log directories.
 pub(super) fn brokers(plan: &Plan, rng: &mut Rng) -> BTreeMap<BrokerId, Broker> {
     let ids = observer_ids(plan).filter(|_| plan.brokers.is_some());
     let brokers = ids.map(|id| {
@@ -66,7 +66,8 @@ fn endpoint(id: BrokerId) -> Endpoint {
     }
 }
 
-/// Static voters have no directory id, as with Apache Kafka.
+/// Builds a voter's entry for the voter set. Static voters have no directory id, as in Apache
+/// Kafka.
 fn voter(id: BrokerId, dynamic: bool) -> Voter {
     Voter {
         key: ReplicaKey {

@@ -37,7 +37,8 @@ pub(super) struct NodeStorage<'a> {
 }
 
 impl NodeStorage<'_> {
-    /// Traces a write, unless the node crashes first.
+    /// Records a disk write in the event trace, or fails if the node is scheduled to crash before
+    /// it.
     fn begin(&mut self, write: std::fmt::Arguments<'_>) -> Result<(), Halt> {
         self.cluster.node(self.id).step()?;
         if self.cluster.trace.is_some() {
@@ -52,7 +53,8 @@ impl NodeStorage<'_> {
         checker.kept(self.id, nodes[&self.id].disk.voters(), disks)
     }
 
-    /// Fails if a voter with peers reads again what it has already applied as a standby.
+    /// Fails if a controller in a multi-voter quorum rereads records that it already applied as a
+    /// standby.
     fn check_incremental(&self, from: Offset) -> Result<(), String> {
         let (id, applied) = (self.id, self.cluster.controllers[&self.id].applied);
         if self.cluster.plan.voters > 1 && from < applied {

@@ -31,12 +31,14 @@ impl Cluster {
                         value: Some(&value),
                         ..NewRecord::default()
                     };
-                    builder.append(&record).expect("a short record");
+                    builder
+                        .append(&record)
+                        .expect("a short record fits in a batch");
                 }
-                let batch = builder.finish().expect("a batch with records");
+                let batch = builder.finish().expect("the batch has at least one record");
                 let epoch = raft.epoch();
                 raft.append(epoch, batch.into_bytes(), now)
-                    .expect("the leader appends where its log ends");
+                    .expect("the leader's batch starts at its log end offset");
             });
         }
     }

@@ -19,7 +19,7 @@ pub struct BrokerPlan {
     pub session: Duration,
     /// `broker.heartbeat.interval.ms`.
     pub heartbeat: Duration,
-    /// `klamm.broker.connection.loss.grace.ms`; none where brokers are fenced by their session alone.
+    /// `klamm.broker.connection.loss.grace.ms`; `None` fences brokers only on session expiry.
     pub grace: Option<Duration>,
     /// `replica.lag.time.max.ms`.
     pub lag: Duration,

@@ -19,7 +19,7 @@ const MAX_BATCHES: usize = 8;
 const FETCH_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Cluster {
-    /// Fetches from every leader.
+    /// Sends a broker's follower fetches to the leaders of its partitions.
     pub(super) fn fetch_all(&mut self, id: BrokerId) {
         let now = self.now;
         let stops = self.broker_plan().flaw == Some(Flaw::StopsFetching);
@@ -55,7 +55,7 @@ impl Cluster {
         }
     }
 
-    /// A follower's fetch has arrived.
+    /// Handles a follower's fetch request on the leader.
     pub(in crate::cluster) fn fetch_asked(
         &mut self,
         id: BrokerId,

@@ -45,7 +45,7 @@ impl Cluster {
         }
     }
 
-    /// All connections of a broker are reset; it makes new ones.
+    /// Resets all connections of a random broker, which then reconnects.
     pub(in crate::cluster) fn reset_one(&mut self) {
         let every = self.plan.brokers.as_ref().and_then(|plan| plan.reset_every);
         self.again(every, Event::Reset);
@@ -54,14 +54,17 @@ impl Cluster {
         };
         self.log(Some(id), "loses its connections");
         self.close_connections(id);
-        let broker = self.brokers.get_mut(&id).expect("brokers stay");
+        let broker = self
+            .brokers
+            .get_mut(&id)
+            .expect("brokers are never removed from the simulation");
         broker.run.open.clear();
         broker.run.next_beat = Duration::ZERO;
         self.isr_answered(id, Err(ErrorCode::NETWORK_EXCEPTION));
         self.raft_connections_lost(id);
     }
 
-    /// Starts a controlled shutdown.
+    /// Starts the controlled shutdown of a random broker.
     pub(in crate::cluster) fn stop_one(&mut self) {
         let every = self.plan.brokers.as_ref().and_then(|plan| plan.stop_every);
         self.again(every, Event::Stop);
@@ -69,13 +72,13 @@ impl Cluster {
             self.log(Some(id), "is asked to stop");
             self.brokers
                 .get_mut(&id)
-                .expect("brokers stay")
+                .expect("brokers are never removed from the simulation")
                 .run
                 .stopping = true;
         }
     }
 
-    /// A log directory of a broker fails, if it is not its last.
+    /// Fails a log directory of a random broker, unless it is the broker's last online one.
     pub(in crate::cluster) fn directory_fails(&mut self) {
         let every = self
             .plan
@@ -86,7 +89,10 @@ impl Cluster {
         let Some(id) = self.any_broker() else {
             return;
         };
-        let broker = self.brokers.get_mut(&id).expect("brokers stay");
+        let broker = self
+            .brokers
+            .get_mut(&id)
+            .expect("brokers are never removed from the simulation");
         let online: Vec<Uuid> = broker.online_dirs().collect();
         let &[dir, _, ..] = &online[..] else {
             return;
@@ -98,7 +104,10 @@ impl Cluster {
         for place in &lost {
             self.with_replica(id, *place, |_, replica, _, _| replica.fail());
         }
-        let broker = self.brokers.get_mut(&id).expect("brokers stay");
+        let broker = self
+            .brokers
+            .get_mut(&id)
+            .expect("brokers are never removed from the simulation");
         broker.failed.insert(dir);
         for place in &lost {
             if let Some(hosted) = broker.replicas.get_mut(place) {
@@ -112,7 +121,8 @@ impl Cluster {
         }
     }
 
-    /// A broker that is up and registered, while there are faults.
+    /// Picks a random running, registered broker that is not shutting down. Returns `None` once
+    /// fault injection has stopped.
     fn any_broker(&mut self) -> Option<BrokerId> {
         let up = self.brokers.iter().filter(|(id, broker)| {
             broker.run.epoch.is_some() && !broker.run.stopping && self.is_up(**id)

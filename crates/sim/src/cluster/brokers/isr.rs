@@ -14,7 +14,7 @@ use crate::checker;
 use crate::cluster::Cluster;
 
 impl Cluster {
-    /// Leaders look for followers that lag.
+    /// Checks the partitions that a broker leads for lagging followers to remove from the ISR.
     pub(super) fn look_after_isrs(&mut self, id: BrokerId) {
         let places: Vec<Place> = self.brokers[&id].replicas.keys().copied().collect();
         for place in places {

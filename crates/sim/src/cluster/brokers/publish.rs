@@ -93,8 +93,8 @@ impl Cluster {
         }
     }
 
-    /// Opens a replica if its directory is online, and returns whether this state was already
-    /// applied.
+    /// Opens a replica if necessary. Returns whether it had already seen this partition epoch, or
+    /// `None` if its log directory is offline.
     fn open(
         &mut self,
         id: BrokerId,
@@ -161,7 +161,7 @@ fn min_isr(image: &Image, topic: &Topic, id: BrokerId) -> usize {
     value.and_then(|value| value.parse().ok()).unwrap_or(1)
 }
 
-/// The directory of a new replica: the one that it was assigned, or any.
+/// Chooses a new replica's log directory: the one assigned in the metadata, or else a random one.
 fn choose_dir(broker: &Broker, assigned: Option<Uuid>, pick: usize) -> Option<Uuid> {
     let online: Vec<Uuid> = broker.online_dirs().collect();
     let assigned = assigned.filter(|id| !directory::is_reserved(*id));

@@ -59,7 +59,8 @@ impl Cluster {
         }
     }
 
-    /// Handles a replica output after it has been applied to the log.
+    /// Handles an output of a replica's state machine, after any log change that it requests has
+    /// been applied.
     fn wants(&mut self, id: BrokerId, place: Place, output: Output) -> Result<(), String> {
         if self.trace.is_some() {
             self.log(Some(id), &format!("{place}: {output:?}"));
