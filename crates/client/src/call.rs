@@ -171,7 +171,8 @@ impl Call {
         }
     }
 
-    /// Makes a single attempt. See [`Client::peer`] for `failed`.
+    /// Sends the request once, without retries. `failed` holds the servers that have already failed
+    /// this call; see [`Client::peer`].
     pub(crate) async fn once<R: ClientRequest>(
         &self,
         client: &Client,

@@ -31,7 +31,7 @@ pub(crate) enum Route {
     /// The active controller. KRaft brokers forward such requests, so any broker is used until one
     /// returns NOT_CONTROLLER. After that, the controller in the metadata is used.
     Controller,
-    /// This node.
+    /// The node with this id.
     Node(BrokerId),
 }
 
@@ -178,7 +178,7 @@ impl Client {
         })
     }
 
-    /// Connected servers first, then the cluster's other nodes, then the bootstrap list.
+    /// The servers to try, in order: connected ones, other cluster nodes, then the bootstrap list.
     fn candidates(&self) -> Vec<ServerAddress> {
         let mut candidates = self.0.pool.connected();
         let mut nodes: Vec<ServerAddress> = match &self.known().cluster {

@@ -67,7 +67,7 @@ impl Leaders {
         self.topics.get(topic)?.as_ref().ok()?.id
     }
 
-    /// The topic with an id.
+    /// Looks up a topic's name by its id.
     pub(crate) fn named(&self, id: Uuid) -> Option<&SmallString> {
         self.names.get(&id)
     }

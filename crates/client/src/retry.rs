@@ -78,8 +78,8 @@ impl Deadline {
         self.start.elapsed()
     }
 
-    /// Rounds a wait of almost the whole timeout up to it, so that the message shows the configured
-    /// value.
+    /// Rounds the elapsed time in a timeout error up to the call's timeout if the two are close, so
+    /// that the message shows the configured value.
     pub(crate) fn round_up_elapsed(&self, mut error: NetError) -> NetError {
         let total = self.total();
         if let Cause::Timeout { after, .. }

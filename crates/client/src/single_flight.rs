@@ -24,8 +24,9 @@ impl SingleFlight {
         }
     }
 
-    /// Returns true if the request must start now. Otherwise lowers `next` to its start time,
-    /// unless it is in flight.
+    /// Returns true, and marks the request as in flight, if it must start now. `wanted` skips the
+    /// wait for the periodic run. If the request is due later, lowers the caller's wake-up time
+    /// `next` to that time.
     pub(crate) fn starts(&mut self, wanted: bool, now: Instant, next: &mut Instant) -> bool {
         let at = if wanted { self.not_before } else { self.due };
         if self.is_running {

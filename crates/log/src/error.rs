@@ -33,7 +33,7 @@ pub enum LogError {
         file: PathBuf,
         /// Where the first bad batch begins, in bytes.
         position: u64,
-        /// The offset that is expected there.
+        /// The offset at which the corrupt batch should start.
         offset: Offset,
         /// The defect in the batch.
         damage: Damage,
@@ -123,7 +123,7 @@ pub enum After {
     Batch {
         /// The byte position of the batch.
         position: u64,
-        /// Its base offset.
+        /// The valid batch's base offset.
         offset: Offset,
     },
     /// There is a later segment.
@@ -144,7 +144,7 @@ pub enum Damage {
     /// The file ends in the middle of the batch.
     #[error("incomplete batch: only {there} bytes are present")]
     Incomplete {
-        /// Bytes from its start to the end of the file.
+        /// The number of bytes from the start of the batch to the end of the file.
         there: u64,
     },
     /// The length field is invalid.
@@ -161,7 +161,7 @@ pub enum Damage {
         /// The computed checksum.
         computed: u32,
     },
-    /// Its base offset does not continue the log.
+    /// The batch's base offset does not continue the log.
     #[error("the batch has base offset {said}, expected {expected}")]
     BaseOffset {
         /// The base offset in the batch.
@@ -169,10 +169,10 @@ pub enum Damage {
         /// The next offset of the log.
         expected: Offset,
     },
-    /// Its last offset is before its first, or too far from the segment's base offset.
+    /// The batch's last offset is before its first, or too far from the segment's base offset.
     #[error("the batch has invalid last offset {0}")]
     LastOffset(Offset),
-    /// Its leader epoch is older than that of the batch before.
+    /// The batch's leader epoch is older than that of the previous batch.
     #[error("the batch has leader epoch {said}, older than the previous batch's {previous}")]
     Epoch {
         /// The leader epoch in the batch.

@@ -145,7 +145,8 @@ impl Clock {
     }
 }
 
-/// The files of one log. They are evicted on drop, because they may have been deleted.
+/// One log's access to the open file cache. Dropping it evicts the log's files, because they may
+/// have been deleted.
 #[derive(Debug)]
 pub(crate) struct LogFiles {
     pub(crate) dir: Arc<dyn Dir>,

@@ -73,7 +73,7 @@ pub(crate) const EPOCHS_FILE: &str = "leader-epoch-checkpoint";
 pub struct Log {
     files: LogFiles,
     options: LogOptions,
-    /// Oldest first.
+    /// The segments before the active one, oldest first.
     closed: Vec<Segment>,
     active: Active,
     epochs: LeaderEpochs,
@@ -104,7 +104,7 @@ impl Log {
         self.flushed
     }
 
-    /// The leader epochs of its batches.
+    /// The log's leader epochs and their start offsets.
     pub fn epochs(&self) -> &LeaderEpochs {
         &self.epochs
     }
@@ -114,7 +114,7 @@ impl Log {
         Some(self.epochs.last()?.epoch)
     }
 
-    /// See [`LeaderEpochs::end_of`].
+    /// Looks up the end offset of a leader epoch; see [`LeaderEpochs::end_of`].
     pub fn end_of_epoch(&self, epoch: LeaderEpoch) -> Option<EpochEnd> {
         self.epochs.end_of(epoch, self.end)
     }
@@ -129,7 +129,7 @@ impl Log {
         self.len() == 0
     }
 
-    /// The base offsets of its segments, oldest first.
+    /// The base offsets of the log's segments, oldest first.
     pub fn segments(&self) -> impl DoubleEndedIterator<Item = Offset> {
         self.all_segments().map(|segment| segment.base)
     }

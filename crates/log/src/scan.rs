@@ -17,7 +17,8 @@ const CRC_COVERS_FROM: u64 = 21;
 const MAGIC_AT: usize = 16;
 /// The smallest length field of a message in format v0 or v1.
 const MIN_LEGACY_LENGTH: i64 = 14;
-/// The largest such message that is read to verify it: the default of `socket.request.max.bytes`.
+/// The largest v0 or v1 message that is read to verify its CRC: the default of
+/// `socket.request.max.bytes`.
 const MAX_LEGACY_BYTES: usize = 100 * 1024 * 1024;
 
 /// A batch in a segment's file.
@@ -98,7 +99,7 @@ pub(crate) struct Scanner {
 }
 
 impl Scanner {
-    /// From `position` to `end`, reading about `window` bytes at a time.
+    /// Creates a scanner over the bytes `position..end` that reads about `window` bytes at a time.
     pub(crate) fn new(file: Arc<dyn File>, position: u64, end: u64, window: usize) -> Self {
         Self {
             file,
@@ -128,7 +129,8 @@ impl Scanner {
         let bytes = self.bytes(at, BatchHeader::LEN)?;
         // Report an invalid length or magic in preference to an incomplete batch.
         if let Some(length) = bytes.get(8..12) {
-            let length = i32::from_be_bytes(length.try_into().expect("these are 4 bytes"));
+            let length =
+                i32::from_be_bytes(length.try_into().expect("the length field is 4 bytes"));
             let min = match bytes.get(MAGIC_AT) {
                 Some(0 | 1) => MIN_LEGACY_LENGTH,
                 _ => BatchHeader::LEN as i64 - LENGTH_COUNTS_FROM as i64,

@@ -213,7 +213,7 @@ impl Snapshot {
         self.id
     }
 
-    /// Its length in bytes.
+    /// The snapshot's size in bytes.
     pub fn len(&self) -> u64 {
         self.len
     }

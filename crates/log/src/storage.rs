@@ -47,7 +47,7 @@ pub enum OpenMode {
 
 /// An open file. Reads and writes are positional, so threads can share one handle.
 pub trait File: fmt::Debug + Send + Sync {
-    /// Its length in bytes.
+    /// The file's size in bytes.
     fn size(&self) -> io::Result<u64>;
 
     /// The modification time, in milliseconds since the Unix epoch.

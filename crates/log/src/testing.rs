@@ -42,7 +42,7 @@ struct Contents {
 pub struct Fault {
     /// The kind of operation that fails.
     pub operation: Operation,
-    /// The number of such operations that succeed first.
+    /// The number of operations of the selected kind that succeed before the fault fires.
     pub after: usize,
     /// The error: such as `StorageFull`, or `Other` for an I/O error.
     pub error: io::ErrorKind,
@@ -68,9 +68,9 @@ pub enum Operation {
 /// How much unflushed data survives a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Crash {
-    /// All of it, as when only the process is killed.
+    /// All unflushed data survives, as when only the process is killed.
     Process,
-    /// None of it.
+    /// All unflushed data is lost.
     Lose,
     /// A random subset of the 512-byte sectors, file sizes and directory entries.
     Random,

@@ -241,7 +241,8 @@ impl Shared {
         Ok((id, segments.map_err(|error| Cause::Encode { api, error })?))
     }
 
-    /// Records the first cause. Must be called before any waiting call is dropped.
+    /// Records why the connection closed, unless a cause is already set. Must be called before any
+    /// waiting call is dropped.
     fn close(&self, cause: Cause) {
         let _ = self.closed.set(cause);
     }

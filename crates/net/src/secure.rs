@@ -71,7 +71,8 @@ async fn handshake(
     Ok(Box::new(stream))
 }
 
-/// Reachable if a program enables `tls` for `klamm-security` only.
+/// Fails because this crate was built without TLS. Reachable if a program enables the `tls` feature
+/// for `klamm-security` only.
 #[cfg(not(feature = "tls"))]
 async fn handshake(
     _: &TlsClient,

@@ -166,7 +166,7 @@ impl FakeServer {
     pub async fn listen(&self) -> ServerAddress {
         let listener = TcpListener::bind(("127.0.0.1", 0))
             .await
-            .expect("a free port");
+            .expect("the loopback interface has a free port");
         let port = listener
             .local_addr()
             .expect("a bound socket has an address")
@@ -223,7 +223,7 @@ fn steps<R: Request>(id: i32, version: i16, reply: Reply<R::Response>) -> Vec<St
     let encode = |id, version, response: R::Response| {
         let segments = frame::encode_response::<R>(id, version, &response);
         segments
-            .expect("the script's response fits the version")
+            .expect("the scripted response can be encoded in its version")
             .into_bytes()
     };
     match reply {

@@ -20,7 +20,7 @@ pub struct ServerVersions {
     pub server: ServerAddress,
     /// The supported versions of each API, including APIs that klamm does not know.
     pub apis: BTreeMap<ApiKey, VersionRange>,
-    /// The feature levels it supports.
+    /// The feature levels that the server supports.
     pub supported_features: BTreeMap<SmallString, VersionRange>,
     /// The cluster's finalized feature levels.
     pub finalized_features: BTreeMap<SmallString, VersionRange>,

@@ -74,7 +74,7 @@ impl ApiKey {
             .map_or(VersionRange::NONE, |known| known.stable)
     }
 
-    /// The listeners on which Apache Kafka serves it.
+    /// The listeners on which Apache Kafka serves this API.
     pub fn listeners(self) -> &'static [Listener] {
         self.known().map_or(&[], |known| known.listeners)
     }

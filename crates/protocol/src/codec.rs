@@ -48,7 +48,7 @@ pub struct Codec {
 pub struct Transcoded {
     /// The re-encoded message.
     pub bytes: Bytes,
-    /// How many bytes were left after the value.
+    /// The number of input bytes that follow the decoded message.
     pub left: usize,
 }
 

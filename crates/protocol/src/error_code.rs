@@ -46,7 +46,7 @@ impl ErrorCode {
         self.known().is_some_and(|known| known.invalid_metadata)
     }
 
-    /// Whether it stands for success.
+    /// Whether this code is `NONE`, which means success.
     pub fn is_ok(self) -> bool {
         self == Self::NONE
     }

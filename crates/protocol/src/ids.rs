@@ -77,7 +77,7 @@ impl Uuid {
         &self.0
     }
 
-    /// Whether it is [`Uuid::ZERO`].
+    /// Whether this id is [`Uuid::ZERO`].
     pub fn is_zero(self) -> bool {
         self == Self::ZERO
     }

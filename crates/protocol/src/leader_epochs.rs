@@ -9,7 +9,7 @@ use crate::{LeaderEpoch, Offset};
 pub struct EpochEntry {
     /// The leader epoch.
     pub epoch: LeaderEpoch,
-    /// Its first offset.
+    /// The first offset of the leader epoch.
     pub start: Offset,
 }
 
@@ -112,7 +112,7 @@ impl LeaderEpochs {
 pub struct EpochEnd {
     /// The epoch.
     pub epoch: LeaderEpoch,
-    /// The offset after its last record.
+    /// The offset after the epoch's last record.
     pub end: Offset,
 }
 

@@ -97,14 +97,14 @@ pub trait Request: Message {
     }
 }
 
-/// A value, and how many bytes were left after it.
+/// A decoded value and the number of input bytes that follow it.
 ///
 /// Servers ignore trailing bytes, as Apache Kafka does. Tests treat them as an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Decoded<T> {
     /// The value.
     pub value: T,
-    /// Bytes that follow it in the frame.
+    /// The number of bytes that follow the decoded value in the frame.
     pub left: usize,
 }
 
@@ -134,7 +134,7 @@ pub fn write_checked<'w, 'm, M: Message>(
     writer
 }
 
-/// Decodes a message from the start of a buffer. Strings and bytes are views on it.
+/// Decodes a message from the start of a buffer. Long strings and byte arrays share the buffer.
 pub fn decode<M: Message>(bytes: &Bytes, version: i16) -> Result<Decoded<M>, DecodeError> {
     let mut reader = Reader::new(bytes);
     let value = read_checked(&mut reader, version)?;

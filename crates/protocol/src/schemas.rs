@@ -3,7 +3,7 @@
 /// A schema's text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Schema {
-    /// The folder it is in, such as `clients` or `metadata`.
+    /// The folder that contains the schema, such as `clients` or `metadata`.
     pub folder: &'static str,
     /// The schema's name, such as `ElectLeadersRequest`.
     pub name: &'static str,

@@ -55,7 +55,7 @@ impl Inline {
     /// `as_bytes` if a `str` is not needed.
     #[inline]
     fn as_str(&self) -> &str {
-        str::from_utf8(self.as_bytes()).expect("validated on construction")
+        str::from_utf8(self.as_bytes()).expect("the constructors accept only valid UTF-8")
     }
 }
 
@@ -277,7 +277,7 @@ impl From<SmallString> for String {
 impl TryFrom<Bytes> for SmallString {
     type Error = Utf8Error;
 
-    /// A long string stays a view on `bytes`.
+    /// Converts UTF-8 bytes. A string too long to store inline shares the buffer of `bytes`.
     #[inline]
     fn try_from(bytes: Bytes) -> Result<Self, Utf8Error> {
         if bytes.len() <= Self::INLINE_MAX {

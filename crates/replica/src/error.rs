@@ -137,9 +137,9 @@ pub enum FetchedError {
     /// A batch does not continue the log.
     #[error("batch offsets {base} to {last} do not follow log end offset {end}")]
     Gap {
-        /// Its first offset.
+        /// The batch's first offset.
         base: Offset,
-        /// Its last offset.
+        /// The batch's last offset.
         last: Offset,
         /// The log end offset.
         end: Offset,
@@ -147,9 +147,9 @@ pub enum FetchedError {
     /// A batch's leader epoch is older than that of the previous batch.
     #[error("the batch at offset {base} has epoch {epoch}, older than the previous epoch {before}")]
     Epoch {
-        /// Its first offset.
+        /// The batch's first offset.
         base: Offset,
-        /// Its epoch.
+        /// The batch's leader epoch.
         epoch: LeaderEpoch,
         /// The previous batch's epoch.
         before: LeaderEpoch,

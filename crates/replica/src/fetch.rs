@@ -23,7 +23,7 @@ pub enum Reader {
     Consumer {
         /// The consumer's isolation level.
         isolation: Isolation,
-        /// Whether it may read from a follower (KIP-392).
+        /// Whether the consumer may read from a follower (KIP-392).
         any_replica: bool,
     },
 }

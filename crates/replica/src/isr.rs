@@ -58,8 +58,8 @@ impl ProposedIsr {
 pub struct IsrMember {
     /// The broker id.
     pub broker: BrokerId,
-    /// The broker epoch from its last fetch. `None` (-1 on the wire) if it has not fetched, and for
-    /// the local broker, whose epoch the caller supplies.
+    /// The broker epoch from the member's last fetch. `None` (-1 on the wire) if the member has not
+    /// fetched, and for the local broker, whose epoch the caller supplies.
     pub epoch: Option<BrokerEpoch>,
 }
 

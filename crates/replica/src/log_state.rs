@@ -50,7 +50,7 @@ impl LogState {
         self.epochs.last().map(|entry| entry.epoch)
     }
 
-    /// See [`LeaderEpochs::end_of`].
+    /// Looks up the end offset of a leader epoch; see [`LeaderEpochs::end_of`].
     pub fn end_of(&self, epoch: LeaderEpoch) -> Option<EpochEnd> {
         self.epochs.end_of(epoch, self.end)
     }

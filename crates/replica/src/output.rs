@@ -11,7 +11,7 @@ pub enum Output {
     BeginEpoch {
         /// The epoch.
         epoch: LeaderEpoch,
-        /// Its first offset.
+        /// The first offset of the new leader epoch.
         start: Offset,
     },
     /// Truncate the log to this offset. If the offset is inside a batch and the log ends earlier as

@@ -144,7 +144,7 @@ impl Producers {
         self.undecided.retain(|_, marker| *marker >= offset);
     }
 
-    /// Handles an increase of the log start offset.
+    /// Applies a new log start offset, dropping completed transactions whose markers precede it.
     pub(crate) fn log_start(&mut self, offset: Offset) {
         self.undecided.retain(|_, marker| *marker >= offset);
         self.end = self.end.max(offset);

@@ -57,7 +57,7 @@ pub(crate) enum Role {
 pub enum RoleKind {
     /// The replica's log directory has failed.
     Offline,
-    /// It follows the leader, if there is one.
+    /// The replica is a follower, and fetches from the leader if there is one.
     Follower,
     /// The replica is the leader.
     Leader,

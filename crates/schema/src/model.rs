@@ -49,7 +49,7 @@ pub struct Schema {
 pub struct Struct {
     /// The name in the schema.
     pub name: String,
-    /// The versions it occurs in.
+    /// The message versions that contain the struct.
     pub versions: Versions,
     /// The fields in wire order, except that tagged fields are encoded last, sorted by tag.
     pub fields: Vec<Field>,
@@ -62,35 +62,35 @@ pub struct Field {
     pub name: String,
     /// The field's description. Empty in the schemas bundled with klamm.
     pub about: String,
-    /// Its type.
+    /// The field's type.
     pub ty: Type,
-    /// The versions it occurs in.
+    /// The message versions that contain the field.
     pub versions: Versions,
-    /// The versions in which it may be null.
+    /// The versions in which the field may be null.
     pub nullable_versions: Versions,
-    /// The versions in which it is a tagged field.
+    /// The versions in which the field is encoded as a tagged field.
     pub tagged_versions: Versions,
     /// The tag, if the field is tagged in any version.
     pub tag: Option<u32>,
-    /// The versions in which its length is compact, where they differ from the message's.
+    /// The versions in which the field has a compact length, if it overrides the message's.
     pub flexible_versions: Option<Versions>,
     /// Whether a value is dropped silently in a version that lacks the field.
     pub ignorable: bool,
     /// The field's default value.
     pub default: Default,
-    /// Whether it is the key, or part of the key, of the map that its struct is an entry of.
+    /// Whether the field is part of the key when an array of its struct is treated as a map.
     pub map_key: bool,
     /// The entity type, such as `topicName`.
     pub entity_type: Option<String>,
 }
 
 impl Field {
-    /// Whether it may be null in any version.
+    /// Whether the field may be null in any version.
     pub fn is_nullable(&self) -> bool {
         !self.nullable_versions.is_empty()
     }
 
-    /// Whether it is written among the tagged fields in `version`.
+    /// Whether the field is encoded as a tagged field in `version`.
     pub fn is_tagged(&self, version: i16) -> bool {
         self.tagged_versions.contains(version) && self.versions.contains(version)
     }

@@ -38,9 +38,9 @@ pub struct ClusterDescription {
 pub struct BrokerDescription {
     /// The node's id.
     pub id: BrokerId,
-    /// The host name or IP address it advertises.
+    /// The node's advertised host name or IP address.
     pub host: SmallString,
-    /// The port it advertises.
+    /// The node's advertised port.
     pub port: i32,
     /// The rack, if configured.
     pub rack: Option<SmallString>,

@@ -187,7 +187,8 @@ pub struct ConfigEntry {
 /// The value that one source defines for a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigSynonym {
-    /// The key in this source, which may have a different name.
+    /// The name under which this configuration source defines the setting, such as a broker-level
+    /// name for a topic setting.
     pub name: SmallString,
     /// The value in this source.
     pub value: Option<SmallString>,

@@ -243,8 +243,9 @@ impl Consumer {
         }
     }
 
-    /// Whether a response is successful and still matches the consumer's position. Handles its
-    /// error otherwise.
+    /// Whether a partition's response is successful and no seek or unassignment has outdated it.
+    /// Depending on the error code, a failure resets the offset, schedules a retry, or stops the
+    /// partition and queues an error for `poll`.
     fn is_usable<T>(
         &mut self,
         key: &TopicPartition,

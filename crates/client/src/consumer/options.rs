@@ -105,7 +105,7 @@ pub enum ConsumeError {
     OutOfRange {
         /// The partition, which is not read until a seek.
         partition: TopicPartition,
-        /// The position.
+        /// The offset that is out of range.
         offset: Offset,
     },
     /// Records already consumed were truncated from the log, after an unclean election or a disk
@@ -129,7 +129,7 @@ pub enum ConsumeError {
     Corrupt {
         /// The partition, which is not read until a seek.
         partition: TopicPartition,
-        /// The position.
+        /// The consumer's offset in the partition.
         offset: Offset,
         /// The decoding error.
         error: RecordsError,

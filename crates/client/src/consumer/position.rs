@@ -83,14 +83,15 @@ impl Position {
         }
     }
 
-    /// The last consumed epoch, if the position must be validated against this leader.
+    /// The leader epoch of the last consumed batch, if this leader's log must be checked for
+    /// truncation before fetching (KIP-320).
     pub(super) fn epoch_to_validate(&self, leadership: Leadership) -> Option<LeaderEpoch> {
         self.offset()?;
         let is_known = leadership.epoch.is_none() || self.validated_epoch == leadership.epoch;
         self.last_epoch.filter(|_| !is_known)
     }
 
-    /// Marks the position as validated in this leader epoch.
+    /// Records that the position was checked for log truncation in this leader epoch.
     pub(super) fn mark_validated(&mut self, epoch: Option<LeaderEpoch>) {
         self.validated_epoch = epoch;
     }

@@ -27,12 +27,12 @@ impl PartitionRecords {
         &self.partition
     }
 
-    /// The position after these records.
+    /// The offset at which consumption continues after these records.
     pub fn next_offset(&self) -> Offset {
         self.next
     }
 
-    /// The partition's high watermark when they were fetched.
+    /// The partition's high watermark when these records were fetched.
     pub fn high_watermark(&self) -> Offset {
         self.high_watermark
     }

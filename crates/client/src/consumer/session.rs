@@ -33,7 +33,7 @@ pub(super) struct Wanted {
     pub(super) offset: Offset,
 }
 
-/// A request within a session.
+/// A Fetch request in an incremental fetch session, before its version is chosen.
 #[derive(Clone, Debug)]
 pub(super) struct FetchDraft {
     session: Session,
@@ -41,7 +41,7 @@ pub(super) struct FetchDraft {
 }
 
 impl Session {
-    /// The next request, which reads these partitions and no others.
+    /// Prepares the session's next Fetch request, for exactly the partitions in `wanted`.
     pub(super) fn next(&self, wanted: Arc<BTreeMap<TopicPartition, Asked<Wanted>>>) -> FetchDraft {
         FetchDraft {
             session: self.clone(),

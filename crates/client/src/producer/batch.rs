@@ -50,7 +50,7 @@ impl Origin {
 /// A batch of records for one partition, with their completion channels.
 #[derive(Debug)]
 pub(super) struct Batch {
-    /// The number of earlier records for this partition, which orders the batches.
+    /// The number of records queued for the partition before this batch, which orders its batches.
     pub(super) ordinal: u64,
     /// Orders batches across partitions, so that `flush` waits only for earlier ones.
     pub(super) flush_id: u64,
@@ -62,8 +62,8 @@ pub(super) struct Batch {
     pub(super) buffered: usize,
     pub(super) opened: Instant,
     pub(super) attempts: u32,
-    /// The partition's send count at this batch's first attempt. Kept while the batch may have been
-    /// written.
+    /// The number of batches sent to the partition before this batch's first attempt. Kept while
+    /// the batch may have been written.
     pub(super) first_sent: Option<u64>,
     pub(super) not_before: Option<Instant>,
     /// The most recent error.
@@ -112,7 +112,7 @@ impl Batch {
         }
     }
 
-    /// Whether a record still fits into it.
+    /// Whether the batch is open, and is empty or stays within `size` bytes with `record` added.
     pub(super) fn has_room(&self, record: &NewRecord<'_>, size: usize) -> bool {
         match &self.content {
             Content::Open(builder) => builder.count() == 0 || builder.len_with(record) <= size,
@@ -214,7 +214,7 @@ impl Batch {
                 AnyBatch::V2(batch) => batch.records(limit),
                 AnyBatch::Legacy(_) => continue,
             };
-            for record in (&records.expect("this producer has built it"))
+            for record in (&records.expect("a batch that this producer built is decodable"))
                 .into_iter()
                 .flatten()
                 .take(to)

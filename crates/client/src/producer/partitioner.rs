@@ -21,7 +21,8 @@ struct Current {
 }
 
 impl Partitioner {
-    /// The partition for a record without a key, of `bytes` size; `led` are those with a leader.
+    /// Chooses the partition for a keyless record of `bytes` bytes. `led` supplies the partitions
+    /// that have a leader.
     pub(super) fn without_key(
         &mut self,
         topic: &SmallString,

@@ -17,9 +17,11 @@ use super::options::ProducerOptions;
 /// it.
 #[derive(Debug, Default)]
 pub(super) struct PartitionQueue {
-    /// In send order. Retries are at the front, and the last batch may be open.
+    /// The batches waiting to be sent, in order. Retries are at the front, and the last batch may
+    /// still accept records.
     queue: VecDeque<Batch>,
-    /// Maps each in-flight batch's ordinal to the send count at its first attempt.
+    /// Maps each in-flight batch, by `Batch::ordinal`, to the number of batches sent to the
+    /// partition before its first attempt.
     in_flight: BTreeMap<u64, u64>,
     sent: u64,
     next_ordinal: u64,
@@ -41,14 +43,14 @@ pub(super) enum Idle {
     Waiting,
     /// The next batch is lingering or in retry backoff until this time.
     Until(Instant),
-    /// The epochs of this producer id are used up: it needs another id.
+    /// This producer id has reached the maximum producer epoch, so a new id is needed.
     NeedsId(i64),
 }
 
 /// The conditions that override `linger.ms`.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct LingerOverride {
-    /// Batches that a `flush` waits for: those up to this id.
+    /// The id of the newest batch that a `flush` waits for. Batches up to it skip `linger.ms`.
     pub(super) flush_through: Option<u64>,
     /// Records wait for room in the buffer.
     pub(super) for_room: bool,
@@ -95,13 +97,14 @@ impl PartitionQueue {
         }
     }
 
-    /// The next sequence position. Each partition keeps its own producer id and epoch, since
-    /// leaders track them per partition.
+    /// The producer id, epoch and base sequence for the next batch, initially `origin`. Each
+    /// partition keeps its own, since leaders track them per partition.
     fn next_origin(&mut self, origin: Origin) -> Origin {
         *self.next.get_or_insert(origin)
     }
 
-    /// Renumbers all queued batches, starting at `origin`.
+    /// Assigns all queued batches the producer id and epoch of `origin`, and consecutive sequence
+    /// numbers from there.
     pub(super) fn renumber_all(&mut self, origin: Origin) {
         let mut next = origin;
         for batch in &mut self.queue {
@@ -232,7 +235,7 @@ impl PartitionQueue {
         expired
     }
 
-    /// When the first batch was opened.
+    /// The creation time of the oldest queued batch.
     pub(super) fn oldest(&self) -> Option<Instant> {
         self.queue.front().map(|batch| batch.opened)
     }

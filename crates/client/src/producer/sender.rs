@@ -92,7 +92,8 @@ pub(super) struct Produced {
 }
 
 impl Lane {
-    /// Whether a request may be sent now, or when.
+    /// Checks whether a request may be sent to the broker now. The error holds the end of the
+    /// backoff, or `None` if the limit of in-flight requests is reached.
     fn opens(&self, most: usize, now: Instant) -> Result<(), Option<Instant>> {
         let most = if self.is_warm { most } else { 1 };
         match self.not_before {
@@ -120,7 +121,7 @@ impl Sender {
         }
     }
 
-    /// One batch of each partition that has one ready, by leader.
+    /// Dequeues one batch from each partition that is ready to send, grouped by leader.
     fn take_ready(
         &mut self,
         now: Instant,

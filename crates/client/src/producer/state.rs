@@ -28,7 +28,7 @@ pub(super) struct State {
     pub(super) fatal: Option<ProduceError>,
     /// The last error from a metadata or producer id request.
     pub(super) trouble: Option<Box<ProduceError>>,
-    /// The number of incomplete batches per flush id.
+    /// The number of incomplete batches for each `Batch::flush_id`, which `flush` waits on.
     incomplete: BTreeMap<u64, usize>,
     next_flush_id: u64,
     flush_through: Option<u64>,
@@ -36,7 +36,7 @@ pub(super) struct State {
     pub(super) wait_for_room: usize,
     /// The producer no longer accepts records.
     pub(super) closing: bool,
-    /// The last handle is gone.
+    /// Whether every clone of the `Producer` has been dropped.
     pub(super) abandoned: bool,
 }
 
@@ -181,7 +181,8 @@ impl State {
         self.partitioner.leave(topic);
     }
 
-    /// Disables lingering for all queued batches and returns the last flush id.
+    /// Makes all queued batches skip `linger.ms`. Returns the newest batch's id for `flush` to
+    /// await.
     pub(super) fn hurry(&mut self) -> Option<u64> {
         let last = *self.incomplete.last_key_value()?.0;
         self.flush_through = self.flush_through.max(Some(last));
@@ -202,7 +203,8 @@ impl State {
         }
     }
 
-    /// Counts the extra batch created by a split.
+    /// Counts one more incomplete batch after a batch was split, so that `flush` awaits both
+    /// halves.
     pub(super) fn split(&mut self, flush_id: u64) {
         *self.incomplete.entry(flush_id).or_default() += 1;
     }

@@ -23,9 +23,9 @@ use crate::tail;
 /// How much of a log to verify when opening it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recover {
-    /// The whole log, because there is no recovery point.
+    /// Verify the whole log, because there is no recovery point.
     All,
-    /// The segments that extend past this recovery point.
+    /// Verify the segments that extend past this recovery point.
     From(Offset),
     /// Only the tail, because the log was closed cleanly. Holds the log end offset, if known.
     Closed(Option<Offset>),
@@ -224,7 +224,7 @@ struct Opening {
     /// The epochs read from the checkpoint file.
     known: LeaderEpochs,
     epochs: LeaderEpochs,
-    /// The offset that comes next, and the newest epoch so far.
+    /// The offset at which the next scanned batch is expected to start.
     next: Offset,
     epoch: LeaderEpoch,
 }

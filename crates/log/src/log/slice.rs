@@ -66,11 +66,11 @@ impl Truncations {
             later: later.clone(),
         };
         let noted = self.0.set(cut);
-        noted.expect("the log holds the tail of the truncation list");
+        noted.expect("only the newest, still unset node of the truncation list is written");
         *self = later;
     }
 
-    /// Starts watching the log prefix before `end` for truncation.
+    /// Returns a handle that detects whether the log is later truncated before `end`.
     pub(super) fn part(&self, end: LogPosition) -> LogPrefix {
         LogPrefix {
             end,
@@ -79,7 +79,8 @@ impl Truncations {
     }
 }
 
-/// A log prefix as of a point in time.
+/// A handle that detects whether the log was truncated before a given position since the handle was
+/// created.
 #[derive(Clone, Debug)]
 pub(super) struct LogPrefix {
     end: LogPosition,

@@ -22,11 +22,11 @@ pub struct Retention {
 /// The record found by a timestamp lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timestamped {
-    /// Its offset.
+    /// The record's offset.
     pub offset: Offset,
-    /// Its timestamp in milliseconds since the Unix epoch.
+    /// The record's timestamp in milliseconds since the Unix epoch.
     pub timestamp: i64,
-    /// The leader epoch of its batch.
+    /// The leader epoch of the record's batch.
     pub epoch: LeaderEpoch,
 }
 

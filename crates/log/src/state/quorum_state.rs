@@ -14,7 +14,7 @@ pub struct QuorumState {
     pub leader_id: Option<BrokerId>,
     /// The newest epoch that the node knows.
     pub leader_epoch: LeaderEpoch,
-    /// The node's vote in that epoch.
+    /// The vote that the node cast in `leader_epoch`, if any.
     pub voted: Option<Vote>,
     /// The voters, stored only in file version 0 (kraft.version 0). Their presence selects the
     /// version to write.

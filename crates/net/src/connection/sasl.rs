@@ -22,11 +22,11 @@ use crate::{Cause, NetError, ServerVersions};
 /// The version after which SASL messages travel in SaslAuthenticate requests (Kafka 1.0).
 const HANDSHAKE_VERSION: i16 = 1;
 
-/// The part of a session after which the next request triggers re-authentication.
+/// The percentage of a SASL session's lifetime after which a request triggers re-authentication.
 const REAUTHENTICATE_AT_PERCENT: u32 = 85;
 const REAUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Brokers reject re-authentications that are closer together.
+/// The minimum time between re-authentications; brokers reject more frequent ones.
 const MIN_REAUTHENTICATION_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Authenticator {
@@ -98,7 +98,8 @@ impl Connection {
 }
 
 impl Writer<'_> {
-    /// Idle connections are left alone: brokers allow re-authentication after a session has expired.
+    /// Renews the SASL session before a request, if renewal is due. Idle connections need no
+    /// renewal, because brokers allow re-authentication after a session has expired.
     pub(super) async fn reauthenticate_if_due(&mut self) -> Result<(), Cause> {
         match self
             .reauthentication
@@ -238,7 +239,7 @@ fn failure(message: impl Into<String>) -> Cause {
     Cause::Security(SecurityError::Authentication(message.into()))
 }
 
-/// Runs a step that may derive a key or contact an identity provider.
+/// Runs a SASL step that may block to derive a key or contact an identity provider.
 async fn blocking<T: Send + 'static>(
     deadline: Instant,
     step: impl FnOnce() -> Result<T, SecurityError> + Send + 'static,

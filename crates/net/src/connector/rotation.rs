@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-/// Age at which a failure may be forgotten.
+/// The age at which a failed connection attempt to an address may be forgotten.
 const RETENTION: Duration = Duration::from_secs(600);
 
 /// The last failure of each address. It is process-wide because `TcpConnector` is a `Copy` value,
@@ -34,7 +34,7 @@ pub(super) fn sort(addresses: &mut [SocketAddr]) {
 
 /// A connection attempt, which counts as failed unless the server responds.
 pub(super) struct Attempt {
-    /// `None` once the server has responded.
+    /// The address being tried; `None` once the server has responded.
     pending: Option<SocketAddr>,
 }
 
@@ -62,7 +62,7 @@ impl Drop for Attempt {
     }
 }
 
-/// A stream whose first received byte completes its [`Attempt`].
+/// A stream that marks its connection [`Attempt`] as successful on the first received byte.
 pub(super) struct TrackedStream {
     pub(super) stream: TcpStream,
     pub(super) attempt: Attempt,

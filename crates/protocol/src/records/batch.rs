@@ -41,7 +41,7 @@ impl RecordBatch {
     pub(super) fn new(bytes: Bytes) -> Self {
         let header = bytes.first_chunk().map(BatchHeader::from_bytes);
         Self {
-            header: header.expect("the length was checked"),
+            header: header.expect("the caller checked that the buffer holds a batch header"),
             bytes,
         }
     }
@@ -118,8 +118,8 @@ impl RecordBatch {
         }
     }
 
-    /// Encodes the header with `stamp` applied. Write it before [`RecordBatch::body`] to avoid
-    /// copying the records.
+    /// Encodes the header with the leader-assigned fields in `stamp`. Write the result before
+    /// [`RecordBatch::body`] to avoid copying the records.
     pub fn stamped_header(&self, stamp: &Stamp) -> [u8; BatchHeader::LEN] {
         let mut header = self.header;
         if !stamp.apply(&mut header) {
@@ -131,7 +131,7 @@ impl RecordBatch {
         header.to_bytes()
     }
 
-    /// Applies `stamp`, in place if the buffer is not shared and to a copy otherwise.
+    /// Sets the leader-assigned header fields in `stamp`, copying the buffer only if it is shared.
     pub fn restamped(self, stamp: &Stamp) -> Self {
         let header = self.stamped_header(stamp);
         let bytes = match self.bytes.try_into_mut() {

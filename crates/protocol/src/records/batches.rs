@@ -93,7 +93,7 @@ impl FusedIterator for Batches {}
 /// A partial batch at the end of a buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IncompleteTail {
-    /// Where it starts, in bytes.
+    /// The byte position at which the partial batch starts.
     pub position: usize,
     /// The number of bytes available.
     pub len: usize,

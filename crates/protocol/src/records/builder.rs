@@ -100,7 +100,7 @@ pub struct BatchBuilder {
     /// Room for the header, then the records.
     buf: Vec<u8>,
     count: i32,
-    /// -1 before the first record.
+    /// The last record's offset minus the base offset; -1 before the first record.
     last_offset_delta: i32,
     base_timestamp: i64,
     max_timestamp: i64,
@@ -135,7 +135,7 @@ impl BatchBuilder {
         self.buf.len()
     }
 
-    /// How many records it has.
+    /// The number of records appended so far.
     pub fn count(&self) -> usize {
         self.count as usize
     }

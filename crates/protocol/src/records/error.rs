@@ -21,7 +21,7 @@ pub enum RecordsError {
     BatchLength {
         /// Where the batch starts.
         at: usize,
-        /// Its length field: bytes after that field.
+        /// The batch's length field, which counts the bytes after that field.
         said: i32,
         /// The minimum valid length.
         least: usize,
@@ -130,7 +130,7 @@ pub enum RecordsError {
     InnerMagic {
         /// The zero-based index of the inner message.
         index: u32,
-        /// Its magic byte.
+        /// The inner message's magic byte.
         inner: i8,
         /// The wrapper's magic byte.
         outer: i8,
@@ -155,7 +155,7 @@ pub enum RecordsError {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum BuildError {
-    /// An offset that is not after the one before, or too far from the base offset.
+    /// A record's offset does not exceed the previous one, or is too far from the base offset.
     #[error("offset {offset} cannot follow {previous} in a batch with base offset {base}")]
     Offset {
         /// The invalid offset.

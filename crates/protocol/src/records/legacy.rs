@@ -29,7 +29,7 @@ pub struct LegacyBatch {
 impl LegacyBatch {
     /// Wraps a complete message, including its prefix, whose length and magic have been validated.
     pub(super) fn new(bytes: Bytes) -> Self {
-        Self::read(bytes).expect("the length was checked")
+        Self::read(bytes).expect("the caller checked that the buffer holds a message header")
     }
 
     fn read(bytes: Bytes) -> Result<Self, DecodeError> {
@@ -59,7 +59,7 @@ impl LegacyBatch {
         &self.bytes
     }
 
-    /// The offset: of the last message inside, if it is compressed.
+    /// The message's offset. A compressed wrapper has the offset of its last inner message.
     pub fn offset(&self) -> Offset {
         self.offset
     }
@@ -95,7 +95,7 @@ impl LegacyBatch {
         verify(self.offset, self.crc, &self.bytes[PREFIX_LEN..])
     }
 
-    /// The record, or the records inside, decompressed.
+    /// Returns the message's record, or the decompressed inner records of a wrapper message.
     pub fn records(&self, limit: DecompressLimit) -> Result<Records, RecordsError> {
         let set = Set {
             magic: self.magic,
@@ -269,7 +269,7 @@ fn prefix(reader: &mut Reader<'_>) -> Result<Option<(i64, usize)>, RecordsError>
     }
 }
 
-/// `message` starts with its CRC, which covers the rest.
+/// Checks the stored CRC `said` against `message`, whose leading CRC field covers the rest.
 fn verify(offset: Offset, said: u32, message: &[u8]) -> Result<(), RecordsError> {
     let computed = crc32fast::hash(&message[4..]);
     if said == computed {

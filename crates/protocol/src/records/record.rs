@@ -21,7 +21,7 @@ pub struct Records {
 
 #[derive(Clone, Debug)]
 enum Layout {
-    /// Magic 2.
+    /// The records of a v2 record batch.
     Batch { header: BatchHeader, count: u32 },
     /// Messages of magic 0 or 1, one after the other.
     Messages(legacy::Set),
@@ -331,7 +331,7 @@ impl<'a> Iterator for RecordsIter<'a> {
 
 impl FusedIterator for RecordsIter<'_> {}
 
-/// Reads a record after its length.
+/// Decodes the fields that follow a record's length prefix.
 #[inline]
 fn fields<'a>(
     reader: &mut Reader<'a>,

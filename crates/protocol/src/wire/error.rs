@@ -100,15 +100,16 @@ pub enum EncodeError {
     TooLong {
         /// The field, as `Struct.Field` with the schema's names, or `frame`.
         what: &'static str,
-        /// Its length, in bytes or elements.
+        /// The value's length, in bytes or elements.
         len: usize,
         /// The limit.
         limit: usize,
     },
-    /// The number of `elsewhere` entries differs from the number of records fields written.
+    /// The `elsewhere` list, which marks the records fields that are sent separately, does not have
+    /// exactly one entry per records field written.
     #[error("expected {said} records fields, but the message has {fields}")]
     Elsewhere {
-        /// The number of entries supplied.
+        /// The number of records fields that the caller described.
         said: usize,
         /// The number of records fields written.
         fields: usize,

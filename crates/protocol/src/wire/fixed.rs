@@ -35,7 +35,7 @@ impl<const N: usize> Fixed<N> {
         self.0[at..at + M].copy_from_slice(&part);
     }
 
-    /// A boolean.
+    /// Reads the boolean at byte position `at`.
     #[inline(always)]
     pub fn bool(&self, at: usize) -> bool {
         self.0[at] != 0
@@ -47,7 +47,7 @@ impl<const N: usize> Fixed<N> {
         self.0[at] = u8::from(value);
     }
 
-    /// A UUID.
+    /// Reads the UUID at byte position `at`.
     #[inline(always)]
     pub fn uuid(&self, at: usize) -> Uuid {
         Uuid::from_bytes(self.part(at))

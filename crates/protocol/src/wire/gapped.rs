@@ -10,9 +10,10 @@ use super::{EncodeError, Segments, Writer};
 /// file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Gapped {
-    /// For each gap, the possibly empty data before it and the gap's size in bytes.
+    /// For each records field that is sent separately, the possibly empty encoded data before the
+    /// records and their size in bytes.
     pub gaps: Vec<(Segments, usize)>,
-    /// The possibly empty data after the last gap.
+    /// The possibly empty encoded data after the last records that are sent separately.
     pub last: Segments,
 }
 
@@ -56,7 +57,7 @@ impl Gapped {
         Ok(Self { gaps, last })
     }
 
-    /// The whole length, in bytes, gaps included.
+    /// The frame length in bytes, including the records that are sent separately.
     #[expect(clippy::len_without_is_empty, reason = "a frame is never empty")]
     pub fn len(&self) -> usize {
         let before = self.gaps.iter().map(|(before, gap)| before.len() + gap);
@@ -64,7 +65,7 @@ impl Gapped {
     }
 }
 
-/// Tracks the gaps for external records during encoding.
+/// Tracks, during encoding, where separately sent records belong in the message.
 #[derive(Debug, Default)]
 pub(super) struct Elsewhere<'m> {
     lens: &'m [Option<usize>],
@@ -75,9 +76,9 @@ pub(super) struct Elsewhere<'m> {
 
 #[derive(Debug)]
 struct Gap {
-    /// The gap's position in the output buffer.
+    /// The position in the output buffer where the separately sent records belong.
     position: usize,
-    /// The number of shared buffers before the gap.
+    /// The number of zero-copy buffers that precede the separately sent records.
     shared: usize,
     len: usize,
 }
@@ -90,7 +91,7 @@ impl<'m> Elsewhere<'m> {
         }
     }
 
-    /// The size of the next records field, if its records are external.
+    /// Advances to the next records field and returns its size if it is sent separately.
     pub(super) fn next(&mut self) -> Option<usize> {
         let len = self.lens.get(self.fields).copied().flatten();
         self.fields += 1;
@@ -105,7 +106,7 @@ impl<'m> Elsewhere<'m> {
         });
     }
 
-    /// The length of all gaps.
+    /// The total size in bytes of the records that are sent separately.
     pub(super) fn len(&self) -> usize {
         self.gaps.iter().map(|gap| gap.len).sum()
     }

@@ -10,9 +10,10 @@ use super::{EncodeError, Writer};
 /// A message as a list of buffers, to be written one after the other.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Segments {
-    /// The encoded bytes, excluding shared buffers.
+    /// The encoded bytes, excluding the byte arrays that are referenced instead of copied.
     pub(super) buf: Bytes,
-    /// Shared buffers in order, each with its insertion position in `buf`.
+    /// The byte arrays that are referenced instead of copied, in order, each with its insertion
+    /// position in `buf`.
     pub(super) shared: Vec<(usize, Bytes)>,
 }
 
@@ -90,8 +91,8 @@ impl Segments {
     }
 }
 
-/// Writes an int32 length prefix and the output of `write`. Returns the position in the sink's
-/// block.
+/// Writes an int32 length prefix and the output of `write`. Returns the number of bytes still in
+/// the sink's staging buffer.
 #[inline(always)]
 pub(super) fn framed<'m>(
     sink: &mut Sink<'m>,
@@ -142,7 +143,7 @@ pub struct SegmentsIter<'a> {
     buf: &'a [u8],
     /// The number of bytes of `buf` already yielded.
     taken: usize,
-    /// The shared buffers not yet yielded.
+    /// The zero-copy buffers that the iterator has not yielded yet.
     shared: &'a [(usize, Bytes)],
 }
 

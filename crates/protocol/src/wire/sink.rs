@@ -9,27 +9,28 @@ use bytes::Bytes;
 use super::gapped::Elsewhere;
 use super::{EncodeError, Writer};
 
-/// The size of a sink's stack-allocated block, which holds most messages.
+/// The size of the encoder's staging buffer on the stack, which fits most messages.
 pub(super) const BLOCK: usize = 512;
 
-/// The maximum speculative reservation in bytes.
+/// The maximum number of bytes to preallocate from an estimate of the output size.
 const EXPECT_MAX: usize = 1 << 20;
 
 /// The output buffer of a [`Writer`].
 ///
-/// Bytes go into a fixed-size block, which is flushed to a heap buffer when full. Bounds checks
-/// compare against a constant, the buffer is never zeroed, and no sizing pass is needed.
+/// Bytes go into `block`, a fixed-size staging buffer that is flushed to a heap buffer when full.
+/// Bounds checks compare against a constant, the heap buffer is never zeroed, and no sizing pass is
+/// needed.
 #[derive(Debug)]
 pub struct Sink<'m> {
     pub(super) block: [u8; BLOCK],
-    /// The bytes already flushed from the block.
+    /// The heap buffer, which receives the encoded bytes when the staging buffer is flushed.
     buf: Vec<u8>,
     error: Option<EncodeError>,
-    /// The current size threshold for sharing instead of copying.
+    /// The size from which byte arrays are referenced instead of copied into the output.
     share_min: usize,
     /// Byte arrays and records that are not copied, each with its position in the buffer.
     shares: Vec<(usize, &'m Bytes)>,
-    /// The gaps for external records, if any.
+    /// The positions and sizes of records that are sent separately, such as from a file.
     elsewhere: Option<Box<Elsewhere<'m>>>,
 }
 
@@ -49,7 +50,8 @@ impl<'m> Sink<'m> {
         }
     }
 
-    /// Creates a sink that leaves gaps for external records.
+    /// Creates a sink that omits records that are sent separately. `lens` has one entry per
+    /// non-null records field: the size to omit, or `None` to encode the field.
     pub(super) fn around(lens: &'m [Option<usize>]) -> Self {
         Self {
             elsewhere: Some(Box::new(Elsewhere::new(lens))),
@@ -78,7 +80,7 @@ impl<'m> Sink<'m> {
         }
     }
 
-    /// Moves the first `at` bytes of the block into the buffer.
+    /// Moves the first `at` bytes of the staging buffer to the heap buffer.
     #[cold]
     #[inline(never)]
     pub(super) fn flush(&mut self, at: usize) {
@@ -88,7 +90,7 @@ impl<'m> Sink<'m> {
         self.buf.extend_from_slice(&self.block[..at]);
     }
 
-    /// Reserves memory for `len` bytes after the first `at` of the block.
+    /// Reserves heap capacity for the `at` bytes in the staging buffer and `len` more.
     pub(super) fn expect(&mut self, at: usize, len: usize) {
         let len = at + len.min(EXPECT_MAX);
         if len > BLOCK {
@@ -97,7 +99,7 @@ impl<'m> Sink<'m> {
         }
     }
 
-    /// Flushes the first `at` bytes of the block, then appends `bytes` to the buffer.
+    /// Appends the first `at` bytes of the staging buffer, and then `bytes`, to the heap buffer.
     #[cold]
     #[inline(never)]
     pub(super) fn append(&mut self, at: usize, bytes: &[u8]) {
@@ -105,13 +107,14 @@ impl<'m> Sink<'m> {
         self.buf.extend_from_slice(bytes);
     }
 
-    /// How many bytes came before those in the block.
+    /// The number of encoded bytes already moved to the heap buffer.
     #[inline]
     pub(super) fn flushed(&self) -> usize {
         self.buf.len()
     }
 
-    /// Widens the byte at `start` to `gap` bytes. The block must have been flushed.
+    /// Expands the one-byte placeholder at `start` to `gap` bytes and returns them, shifting later
+    /// output. The staging buffer must have been flushed.
     pub(super) fn widen(&mut self, start: usize, gap: usize) -> &mut [u8] {
         let end = self.buf.len();
         self.buf.resize(end + gap - 1, 0);
@@ -119,13 +122,13 @@ impl<'m> Sink<'m> {
         &mut self.buf[start..start + gap]
     }
 
-    /// Whether bytes of such a length are shared.
+    /// Whether a byte array of `len` bytes is referenced instead of copied into the output.
     #[inline(always)]
     pub(super) fn shares(&self, len: usize) -> bool {
         len >= self.share_min
     }
 
-    /// Inserts a shared buffer at position `at` of the block.
+    /// Inserts `bytes` into the output without copying, after `at` bytes of the staging buffer.
     #[inline(never)]
     pub(super) fn share(&mut self, at: usize, bytes: &'m Bytes) {
         if self.shares.len() == self.shares.capacity() {
@@ -135,20 +138,20 @@ impl<'m> Sink<'m> {
         self.shares.push((self.buf.len() + at, bytes));
     }
 
-    /// Whether the message may have external records.
+    /// Whether the message may have records that are sent separately, such as from a file.
     #[inline(always)]
     pub(super) fn has_elsewhere(&self) -> bool {
         self.elsewhere.is_some()
     }
 
-    /// The size of the next records field, if its records are external.
+    /// Advances to the next records field and returns its size if it is sent separately.
     pub(super) fn next_elsewhere(&mut self) -> Option<usize> {
         // Tagged fields contain neither shared buffers nor gaps.
         let is_tagged = self.share_min == usize::MAX;
         self.elsewhere.as_mut().filter(|_| !is_tagged)?.next()
     }
 
-    /// Leaves a gap of `len` bytes at position `at` of the block.
+    /// Notes that `len` bytes of separately sent records follow `at` bytes of the staging buffer.
     pub(super) fn leave(&mut self, at: usize, len: usize) {
         let (position, shared) = (self.buf.len() + at, self.shares.len());
         if let Some(elsewhere) = &mut self.elsewhere {
@@ -156,26 +159,27 @@ impl<'m> Sink<'m> {
         }
     }
 
-    /// Takes the recorded gaps.
+    /// Takes the positions and sizes of the records that are sent separately.
     pub(super) fn take_elsewhere(&mut self) -> Elsewhere<'m> {
         self.elsewhere
             .take()
             .map_or_else(Elsewhere::default, |it| *it)
     }
 
-    /// Sets the sharing threshold and returns the previous one.
+    /// Sets the size from which byte arrays are not copied, and returns the previous size.
     pub(super) fn set_share_min(&mut self, len: usize) -> usize {
         core::mem::replace(&mut self.share_min, len)
     }
 
-    /// The total length, including shared buffers, gaps and `at` bytes in the block.
+    /// The total output length, including zero-copy buffers, separately sent records and `at` bytes
+    /// in the staging buffer.
     pub(super) fn len(&self, at: usize) -> usize {
         let shared = self.shares.iter().map(|(_, bytes)| bytes.len());
         let elsewhere = self.elsewhere.as_ref().map_or(0, |it| it.len());
         self.buf.len() + at + shared.sum::<usize>() + elsewhere
     }
 
-    /// Overwrites the first four bytes.
+    /// Overwrites the first four bytes of the output, which hold a frame's length prefix.
     pub(super) fn set_start(&mut self, bytes: [u8; 4]) {
         let start = match self.buf.first_chunk_mut() {
             Some(start) => Some(start),
@@ -186,7 +190,8 @@ impl<'m> Sink<'m> {
         }
     }
 
-    /// Returns the encoded bytes, including `at` bytes from the block, and the shared buffers.
+    /// Returns the encoded bytes, including `at` bytes from the staging buffer, and the zero-copy
+    /// buffers with their insertion positions.
     #[inline(always)]
     pub(super) fn finish(&mut self, at: usize) -> (Bytes, Vec<(usize, &'m Bytes)>) {
         let bytes = if self.buf.is_empty() {

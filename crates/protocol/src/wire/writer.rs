@@ -17,7 +17,7 @@ const LEN_MAX: usize = i32::MAX as usize - 1;
 #[derive(Debug)]
 pub struct Writer<'w, 'm> {
     sink: &'w mut Sink<'m>,
-    /// The write position in the sink's block.
+    /// The write position in the sink's fixed-size staging buffer.
     at: usize,
 }
 
@@ -28,19 +28,19 @@ impl<'w, 'm> Writer<'w, 'm> {
         Self { sink, at: 0 }
     }
 
-    /// The write position in the sink's block.
+    /// The write position in the sink's fixed-size staging buffer.
     #[inline(always)]
     pub(super) fn at(self) -> usize {
         self.at
     }
 
-    /// The number of bytes written, excluding shared buffers.
+    /// The number of bytes written, excluding byte arrays that were referenced instead of copied.
     #[inline(always)]
     pub fn position(&self) -> usize {
         self.sink.flushed() + self.at
     }
 
-    /// Makes room for `N` bytes in the block.
+    /// Flushes the sink's staging buffer if it has no room for `N` more bytes.
     #[inline(always)]
     fn room<const N: usize>(&mut self) {
         const { assert!(N <= BLOCK) }
@@ -209,8 +209,8 @@ impl<'w, 'm> Writer<'w, 'm> {
         }
     }
 
-    /// Writes a byte array, or records, with the length. Long ones are shared. `what` names the
-    /// field in the error.
+    /// Writes a length-prefixed byte array or records field. Long values are referenced instead of
+    /// copied. `what` names the field in the error.
     #[inline(always)]
     pub fn bytes(&mut self, what: &'static str, compact: bool, value: &'m Bytes) {
         self.len(what, compact, value.len());
@@ -221,7 +221,7 @@ impl<'w, 'm> Writer<'w, 'm> {
         }
     }
 
-    /// Like [`Writer::bytes`], but leaves a gap for external records.
+    /// Like [`Writer::bytes`], but writes only the length of records that are sent separately.
     #[inline(always)]
     pub fn records(&mut self, what: &'static str, compact: bool, value: &'m Bytes) {
         if self.sink.has_elsewhere() {
@@ -243,7 +243,7 @@ impl<'w, 'm> Writer<'w, 'm> {
         }
     }
 
-    /// Writes a tagged field: its tag, its size, and what `field` writes. Nothing in it is shared.
+    /// Writes a tagged field: its tag, its size, and the output of `field`, which is always copied.
     #[inline]
     pub fn tagged(mut self, tag: u32, field: impl FnOnce(Self) -> Self) -> Self {
         self.unsigned_varint(tag);
@@ -256,7 +256,7 @@ impl<'w, 'm> Writer<'w, 'm> {
         writer.set_size(start)
     }
 
-    /// Sets the size in the byte at `start` to the number of bytes that follow it.
+    /// Fills in a tagged field's size placeholder at `start` with the number of bytes after it.
     fn set_size(mut self, start: usize) -> Self {
         let size = self.position() - start - 1;
         let gap = unsigned_varint_len(size as u32);
@@ -334,7 +334,7 @@ impl<'w, 'm> Writer<'w, 'm> {
     }
 }
 
-/// Writes integers at position `at` of the block and returns the new position.
+/// Writes integers at position `at` of the sink's staging buffer and returns the new position.
 #[inline(never)]
 fn many_i32s(sink: &mut Sink<'_>, mut at: usize, values: &[i32]) -> usize {
     for values in values.chunks(BLOCK / 8) {
@@ -357,7 +357,7 @@ fn many_i32s(sink: &mut Sink<'_>, mut at: usize, values: &[i32]) -> usize {
     at
 }
 
-/// Writes an unsigned varint at position `at` of the block and returns the new position.
+/// Writes an unsigned varint at `at` in the sink's staging buffer and returns the new position.
 #[inline(never)]
 fn long_varint(sink: &mut Sink<'_>, mut at: usize, value: u32) -> usize {
     if at > BLOCK - 5 {

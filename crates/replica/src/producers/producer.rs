@@ -11,7 +11,7 @@ use crate::ProduceError;
 pub struct Producer {
     /// The producer epoch. Batches with an older epoch are rejected.
     pub epoch: i16,
-    /// The epoch of the coordinator that ended its last transaction; -1 for none.
+    /// The epoch of the coordinator that ended the producer's last transaction; -1 for none.
     pub coordinator_epoch: i32,
     /// The timestamp of the last write, in milliseconds since the Unix epoch.
     pub last_timestamp: i64,

@@ -80,7 +80,7 @@ fn read_tagged(shape: &Shape<'_>, owner: &Struct, code: &mut Code) {
     code.line("})?;");
 }
 
-/// Reads a field that is present.
+/// Emits the code that decodes a field known to be present in the message.
 fn read_value(shape: &Shape<'_>, owner: &Struct, field: &Field, tagged: bool, code: &mut Code) {
     let reading = Reading {
         shape,
@@ -114,9 +114,9 @@ struct Reading<'a> {
 
 /// The destination of a non-null value.
 enum Target {
-    /// Into the field.
+    /// The decoded value is stored directly in the field.
     Plain,
-    /// Into the field, which is an `Option`.
+    /// The decoded value is stored as `Some` in an `Option` field.
     Option,
 }
 
@@ -182,7 +182,7 @@ impl Reading<'_> {
         code.line("}");
     }
 
-    /// Reads `count` elements into the list that `list` borrows.
+    /// Emits the code that decodes `count` array elements into the Rust expression `list`.
     fn elements(&self, element: &Type, list: &str, code: &mut Code) {
         let Self { what, compact, .. } = self;
         let (least, read) = match element {

@@ -22,7 +22,7 @@ pub(super) struct Run<'a> {
     since: i16,
 }
 
-/// A field of a run.
+/// One of a group of adjacent fixed-size fields that share a bounds check.
 pub(super) struct RunField<'a> {
     pub(super) field: &'a Field,
     /// The condition under which the field is present.
@@ -56,8 +56,8 @@ impl<'a> Run<'a> {
     }
 }
 
-/// Groups a struct's fields into steps. Fields that are never encoded in sequence come first, so
-/// that they do not split a run.
+/// Groups a struct's fields into read or write steps, merging adjacent fixed-size fields. Fields
+/// that are never encoded in sequence come first, so that they do not split a group.
 pub(super) fn steps<'a>(shape: &Shape<'_>, owner: &'a Struct) -> Vec<Step<'a>> {
     let mut absent = Vec::new();
     let mut steps = Vec::new();
@@ -81,7 +81,8 @@ pub(super) fn steps<'a>(shape: &Shape<'_>, owner: &'a Struct) -> Vec<Step<'a>> {
     absent.into_iter().chain(steps).collect()
 }
 
-/// Converts the run to a step. A single field does not form a run.
+/// Converts the adjacent fixed-size fields collected in `run` to one read or write step. A single
+/// field becomes `Step::One`.
 fn finish<'a>(run: &mut Run<'a>) -> Option<Step<'a>> {
     let mut run = std::mem::take(run);
     match run.fields.len() {

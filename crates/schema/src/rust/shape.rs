@@ -41,7 +41,7 @@ impl When {
         }
     }
 
-    /// As a Rust expression.
+    /// Returns the version condition as a Rust expression.
     pub(super) fn expression(&self) -> &str {
         match self {
             Self::Always => "true",
@@ -228,7 +228,7 @@ impl<'a> Shape<'a> {
     }
 }
 
-/// How many integers a list holds without an allocation.
+/// The number of elements that an integer array field stores without a heap allocation.
 fn inline_of(field: &Field) -> usize {
     if field.name.starts_with("Partition") {
         // Partition lists: fill one 64-byte cache line.

@@ -29,7 +29,7 @@ pub(super) fn request(schema: &Schema, code: &mut Code) {
     code.line("}");
 }
 
-/// A table of every message of a module tree.
+/// Emits the `CODECS` table, with one codec per schema.
 pub(super) fn codecs<'a>(schemas: impl Iterator<Item = &'a Schema>, root: &str, code: &mut Code) {
     code.line("");
     code.line("/// Every message of this module, in no particular order.");

@@ -146,7 +146,7 @@ fn write_tagged(shape: &Shape<'_>, owner: &Struct, code: &mut Code) {
     code.line("}");
 }
 
-/// Both conditions as one expression.
+/// Returns the Rust expression that is true when both `when` and `condition` hold.
 fn both(when: &When, condition: &str) -> String {
     match when {
         When::Always => condition.to_owned(),
@@ -168,7 +168,7 @@ fn write_tagged_field(shape: &Shape<'_>, owner: &Struct, field: &Field, tag: u32
     }
 }
 
-/// Writes a field that is present.
+/// Emits the code that encodes a field known to be present in the message.
 fn write_value(shape: &Shape<'_>, owner: &Struct, field: &Field, tagged: bool, code: &mut Code) {
     let name = field_name(field);
     if !field.is_nullable() {
@@ -259,7 +259,8 @@ fn write_type(
     }
 }
 
-/// A place expression as a reference: `value` and `element` are references already.
+/// Returns a Rust expression that borrows the given one. The generated variables `value` and
+/// `element` are references already.
 fn borrowed(value: &str) -> String {
     if value.starts_with("self.") {
         format!("&{value}")

@@ -98,7 +98,7 @@ impl Run {
         outcome
     }
 
-    /// Elects every partition that needs it, by name.
+    /// Finds the partitions that need an election in metadata, and requests their elections.
     async fn elect_from_metadata(&self, refusal: ClientError) -> Result<(), Abort> {
         if let (Bootstrap::Controllers(_), ClientError::Server { server, .. }) =
             (&self.client.config().bootstrap, refusal)

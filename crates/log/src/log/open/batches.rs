@@ -17,7 +17,7 @@ pub(super) struct End {
 }
 
 impl Opening {
-    /// Validates a segment's batches, from the start or from the end of `known`.
+    /// Validates a segment's batches, skipping the already indexed prefix `known`, if given.
     ///
     /// `ended` is an earlier log end offset, which no offset gap may span.
     pub(super) fn scan(

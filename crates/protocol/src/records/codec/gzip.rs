@@ -9,7 +9,7 @@ use flate2::write::GzEncoder;
 
 use super::{Fault, broken, buffer, grow};
 
-/// Reads one or more members, as Java's `GZIPInputStream` does.
+/// Decompresses one or more concatenated gzip members, as Java's `GZIPInputStream` does.
 pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, Fault> {
     // Read one extra byte to detect output that exceeds the limit.
     let most = limit.saturating_add(1);
@@ -59,7 +59,7 @@ fn check_extra_field(member: &[u8]) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Writes one member.
+/// Compresses `input` as one gzip member, after `head` zero bytes reserved for a header.
 pub(super) fn compress(input: &[u8], level: Option<i32>, head: usize) -> Result<Vec<u8>, String> {
     let level = level.map_or_else(flate2::Compression::default, |level| {
         flate2::Compression::new(level.unsigned_abs())

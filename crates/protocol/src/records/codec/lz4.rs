@@ -16,7 +16,7 @@ use twox_hash::XxHash32;
 use super::{Fault, broken, buffer, grow};
 
 const MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
-/// Version 1 in the two highest bits of the flags.
+/// The two highest bits of the LZ4 frame flags, which hold the format version (1).
 const VERSION_MASK: u8 = 0xc0;
 const VERSION: u8 = 0x40;
 const BLOCK_CHECKSUM: u8 = 0x10;
@@ -35,7 +35,7 @@ const FRAME_HEADER: [u8; 7] = [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82];
 const BLOCK_LEN: usize = 64 << 10;
 const END_MARK: [u8; 4] = [0; 4];
 
-/// Reads one frame; Apache Kafka too ignores what follows it.
+/// Decompresses one LZ4 frame. Trailing bytes are ignored, as in Apache Kafka.
 ///
 /// `any_header_checksum` is for messages of magic 0: Kafka computed their header checksum over too
 /// many bytes, so its readers never look at it (KAFKA-3160).

@@ -25,7 +25,7 @@ std::thread_local! {
     static ENCODER: Cell<Option<CCtx<'static>>> = const { Cell::new(None) };
 }
 
-/// Reads one or more frames in single passes.
+/// Decompresses one or more zstd frames with the single-pass (non-streaming) decoder.
 ///
 /// A single pass uses the output as its window. A streaming decoder would allocate the window that
 /// a frame's header asks for, up to 128 MiB for a batch of a few bytes, and refusing large windows
@@ -79,7 +79,7 @@ fn decompress_guessing(
     }
 }
 
-/// Writes one frame that states its size.
+/// Compresses `input` as one zstd frame that declares its uncompressed size.
 pub(super) fn compress(input: &[u8], level: Option<i32>, head: usize) -> Result<Vec<u8>, String> {
     let context = ENCODER.take().or_else(CCtx::try_create);
     let mut context = context.ok_or_else(|| "out of memory".to_string())?;

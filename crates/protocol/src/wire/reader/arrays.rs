@@ -53,7 +53,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Releases the reservation for the element about to be read.
+    /// Releases the `least` input bytes that `begin_array` reserved for the next array element.
     #[inline]
     pub(in crate::wire) fn begin_element(&mut self, least: usize) {
         self.promised = self.promised.saturating_sub(least);
@@ -95,7 +95,7 @@ fn many_i32s(chunks: &[[u8; 4]]) -> Vec<i32> {
     values.collect()
 }
 
-/// Fewer than `N` integers near the end of a frame.
+/// Decodes the fewer than `N` integers left at the end of a frame, padding with zeros.
 #[inline(never)]
 fn last_i32s<const N: usize>(chunks: &[[u8; 4]]) -> [i32; N] {
     let mut values = [0; N];
