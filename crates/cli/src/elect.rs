@@ -13,4 +13,5 @@ mod request;
 mod run;
 
 pub(crate) use args::ElectArgs;
+pub(crate) use request::PartitionSet;
 pub(crate) use run::run;

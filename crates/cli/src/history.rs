@@ -12,7 +12,6 @@ mod snapshot;
 pub(crate) use args::HistoryArgs;
 
 use crate::connect::Target;
-use crate::drill::page::PageFile;
 use crate::errors::Problem;
 use crate::exit::Exit;
 use crate::output::{Output, WriteError};
@@ -20,7 +19,7 @@ use crate::output::{Output, WriteError};
 pub(crate) fn run(args: &HistoryArgs, out: &Output) -> Result<Exit, Problem> {
     let filter = &args.filter;
     filter.validate()?;
-    let page_file = args.html.as_deref().map(PageFile::open).transpose()?;
+    let page_file = args.html.as_deref().map(page::open).transpose()?;
     let (history, read_error) = match &args.dir {
         Some(dir) => directory::read(dir, filter, out)?,
         None => {

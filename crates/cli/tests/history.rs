@@ -76,6 +76,16 @@ async fn failover_is_reported_from_before_the_latest_snapshot() {
     assert_eq!(outline(&fetched), expected);
     assert_eq!(history(&dir).await["changes"], fetched["changes"]);
 
+    for (partitions, expected) in [
+        ("0-2", &expected),
+        ("all", &expected),
+        ("1-2 --partition 0", &expected),
+        ("1-2,5", &json!([])),
+    ] {
+        let filtered = history(&format!("{dir} --partition {partitions}")).await;
+        assert_eq!(outline(&filtered), *expected, "{partitions}");
+    }
+
     let page = cluster.dir().join("history.html");
     let table = klamm(&format!("history {dir} --html {}", page.display())).await;
     let page = fs::read_to_string(page).unwrap();
@@ -165,5 +175,43 @@ async fn wrong_source_or_range_is_rejected() {
         let run = klamm(&format!("history {flags}")).await;
         assert_eq!(run.code, Some(code), "{flags}: {}", run.stderr);
         assert!(run.stderr.contains(message), "{flags}: {}", run.stderr);
+    }
+}
+
+#[tokio::test]
+async fn only_segment_names_count_as_a_log() {
+    for name in [
+        "1.log",
+        "0.log",
+        "2026-03-01.log",
+        "+0000000000000000000.log",
+        "00000000000000000000.copy.log",
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join(name), "").unwrap();
+        let run = klamm(&format!("history --dir {}", dir.path().display())).await;
+        assert_eq!(run.code, Some(2), "{name}: {run}");
+        assert!(run.stderr.contains("no metadata log segments"), "{run}");
+    }
+}
+
+#[tokio::test]
+async fn html_replaces_only_empty_files_and_pages() {
+    let dir = tempfile::tempdir().unwrap();
+    let (dir, page) = (dir.path(), dir.path().join("page.html"));
+    fs::write(dir.join("00000000000000000000.log"), "").unwrap();
+    let command = format!("history --dir {} --html {}", dir.display(), page.display());
+    for (content, code) in [
+        (&b""[..], 0),
+        (b"<!DOCTYPE html>", 0),
+        (b"\n<HTML>", 0),
+        (br#"{"klamm_plan_version":1}"#, 2),
+        (b"<?xml", 2),
+        (b"\0\xff", 2),
+    ] {
+        fs::write(&page, content).unwrap();
+        let run = klamm(&command).await;
+        assert_eq!(run.code, Some(code), "{run}");
+        assert_eq!(fs::read(&page).unwrap() == content, code == 2, "{run}");
     }
 }

@@ -213,7 +213,7 @@ impl PartitionSet {
         topics.iter().flat_map(each)
     }
 
-    fn contains(&self, partition: i32) -> bool {
+    pub(crate) fn contains(&self, partition: i32) -> bool {
         match self {
             Self::All => true,
             Self::Numbers(numbers) => numbers.binary_search(&partition).is_ok(),

@@ -7,6 +7,7 @@ use jiff::{Span, SpanRelativeTo, Timestamp, civil};
 
 use super::replay::Change;
 use crate::args::{ConnectionArgs, Format};
+use crate::elect::PartitionSet;
 use crate::errors::Problem;
 use crate::patterns::{TopicArg, any_matches};
 
@@ -63,10 +64,9 @@ pub(super) struct Filter {
     #[arg(long = "topic", value_name = "TOPIC")]
     pub(super) topics: Vec<TopicArg>,
 
-    /// Only these partition numbers.
-    #[arg(long = "partition", value_name = "N,...", value_delimiter = ',')]
-    #[arg(value_parser = value_parser!(i32).range(0..))]
-    partitions: Vec<i32>,
+    /// Only these partition numbers or ranges, such as 0,2,5-7.
+    #[arg(long = "partition", value_name = "N,...")]
+    partitions: Vec<PartitionSet>,
 
     /// Only changes in which one of these brokers gained or lost leadership.
     #[arg(long = "broker", value_name = "ID,...", value_delimiter = ',')]
@@ -101,10 +101,14 @@ impl Filter {
 
     pub(super) fn matches(&self, change: &Change) -> bool {
         any_matches(&self.topics, &change.topic)
-            && (self.partitions.is_empty() || self.partitions.contains(&change.partition))
+            && self.matches_partition(change.partition)
             && (self.matches_leader(change.previous_leader) || self.matches_leader(change.leader))
             && self.since.is_none_or(|since| change.time >= since)
             && self.until.is_none_or(|until| change.time < until)
+    }
+
+    fn matches_partition(&self, index: i32) -> bool {
+        self.partitions.is_empty() || self.partitions.iter().any(|set| set.contains(index))
     }
 
     pub(super) fn matches_leader(&self, leader: Option<i32>) -> bool {

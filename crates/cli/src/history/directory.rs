@@ -86,17 +86,25 @@ impl LogFiles {
         for entry in fs::read_dir(if nested.is_dir() { &nested } else { dir })? {
             let entry = entry?;
             let name = entry.file_name().display().to_string();
-            let Some(Ok(offset)) = name.split(['-', '.']).next().map(str::parse) else {
+            let Some((offset, suffix)) = split_offset(&name) else {
                 continue;
             };
-            if name.ends_with(".log") {
+            if suffix == ".log" {
                 files.segments.insert(offset, entry.path());
-            } else if name.ends_with(".checkpoint") {
+            } else if suffix.starts_with('-') && suffix.ends_with(".checkpoint") {
                 files.snapshots.insert(offset, entry.path());
             }
         }
         Ok(files)
     }
+}
+
+/// Splits the name of a segment or snapshot into its leading 20-digit offset and the rest.
+fn split_offset(name: &str) -> Option<(i64, &str)> {
+    let (digits, suffix) = name
+        .split_at_checked(20)
+        .filter(|(digits, _)| digits.bytes().all(|byte| byte.is_ascii_digit()))?;
+    Some((digits.parse().ok()?, suffix))
 }
 
 fn read_snapshot(path: &Path) -> Result<Image, Problem> {

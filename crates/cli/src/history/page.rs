@@ -2,6 +2,9 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
 
 use jiff::Timestamp;
 use klamm_client::BrokerId;
@@ -12,9 +15,31 @@ use super::cause::Cause;
 use super::replay::{Change, History};
 use super::report::{COLUMNS, cells, summary};
 use crate::drill::page::picture::{LANE, colour, heading, places, row, segment, svg, widen};
-use crate::drill::page::{MAX_PARTITIONS, head};
+use crate::drill::page::{MAX_PARTITIONS, PageFile, head};
+use crate::errors::Problem;
 
 const TITLE: &str = "Leader history";
+
+/// Opens the file for `--html`, unless writing it would destroy other content, such as a plan.
+pub(super) fn open(path: &Path) -> Result<PageFile, Problem> {
+    let refusal = |cause: String| {
+        Problem::misuse(format!("refusing to overwrite {}", path.display()))
+            .because(cause)
+            .next("choose another file for --html, or delete this one")
+    };
+    if path.is_file() && !is_empty_or_html(path).map_err(|error| refusal(error.to_string()))? {
+        return Err(refusal("the file is not an HTML page".to_owned()));
+    }
+    PageFile::open(path)
+}
+
+fn is_empty_or_html(path: &Path) -> io::Result<bool> {
+    let mut start = Vec::new();
+    File::open(path)?.take(1024).read_to_end(&mut start)?;
+    let text = String::from_utf8_lossy(&start).to_ascii_lowercase();
+    let text = text.trim_start_matches('\u{feff}').trim_start();
+    Ok(start.is_empty() || text.starts_with("<!doctype html") || text.starts_with("<html"))
+}
 
 pub(super) fn render(history: &History, filter: &Filter) -> String {
     let mut html = Html::new();

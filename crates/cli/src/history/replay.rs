@@ -31,6 +31,7 @@ pub(super) struct LogRange {
     pub(super) end_time: Option<Timestamp>,
 }
 
+/// A change of one partition's leader, including the partition's creation and deletion.
 #[derive(Debug, Serialize)]
 pub(super) struct Change {
     pub(super) time: Timestamp,
@@ -44,7 +45,8 @@ pub(super) struct Change {
     pub(super) isr: Vec<i32>,
     pub(super) cause: Cause,
     pub(super) unclean: bool,
-    /// Whether the next broker event may still supply the cause.
+    /// Whether the cause is still undetermined. A controller can write the record that fences or
+    /// unregisters a broker after the resulting leader changes, so a later record may supply it.
     #[serde(skip)]
     awaits_cause: bool,
 }
@@ -72,10 +74,11 @@ struct Entry {
     record: Record,
 }
 
+/// Rebuilds the cluster's metadata record by record, and collects the leader changes.
 pub(super) struct Replay<'a> {
     image: Image,
     /// Receives only the transaction markers, to validate them. A loader applies a transaction in
-    /// one step, whereas inference needs the image before each record.
+    /// one step, whereas inferring a cause needs the image before each record.
     markers: Loader,
     transaction: Vec<Entry>,
     collector: Collector<'a>,
