@@ -364,6 +364,10 @@ async fn overlapping_drains_must_be_restored_in_reverse_order() {
         f.run("drain 1 --plan @one").await;
         f.run("drain 2 --plan @two").await;
         if wrong_order_first {
+            let drained = f.partitions().await;
+            f.expect("drain 1 --plan @one", 1, "restore the later plan first")
+                .await;
+            assert_eq!(f.partitions().await, drained);
             f.expect("restore @one", 1, "in reverse order").await;
         }
         assert_eq!(f.counts().await, [1, 0, 6]);
@@ -465,9 +469,35 @@ async fn unusable_plans_and_arguments_change_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn unapplied_plan_can_be_replaced() {
+    let f = Fixture::new(EVEN).await;
+    for command in ["drain 1", "balance", "drain 3", "drain 2"] {
+        f.run(&format!("{command} --plan @p --dry-run")).await;
+    }
+    f.run("apply @p").await;
+    assert_eq!(f.counts().await, [3, 0, 3]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unknown_partition_fails_apply_and_restore() {
+    let f = Fixture::new(EVEN).await;
+    f.run("drain 1 --plan @p --dry-run").await;
+    let mut plan: Value = serde_json::from_slice(&fs::read(f.expand("@p")).unwrap()).unwrap();
+    plan["checksum"].take();
+    plan["partitions"][0]["partition"] = 99.into();
+    fs::write(f.expand("@p"), plan.to_string()).unwrap();
+    for command in ["apply @p", "restore @p"] {
+        f.expect(command, 1, "the topic has no such partition")
+            .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn check_reports_what_a_stop_would_break() {
     let mut f = Fixture::new(&[&[1, 2, 3]]).await;
     f.expect("check", 0, "healthy").await;
+    // Leading a partition does not make a stop unsafe.
+    assert_eq!(f.counts().await, [1, 0, 0]);
     f.expect("check --stop 1", 0, "safe to stop 1").await;
     f.expect(
         &format!("check --stop {}", EmbeddedCluster::CONTROLLER),

@@ -1,4 +1,5 @@
-//! Chooses a leader for each partition from its candidates.
+//! Chooses a leader for each partition from its *candidates*, the replicas that the planner allows
+//! to lead it.
 //!
 //! The solvers identify brokers by dense indexes, and return one broker per [`Item`].
 
@@ -23,6 +24,7 @@ pub(crate) struct Problem<'a> {
     candidates: Vec<usize>,
 }
 
+/// A partition as the solvers see it, with its topic and current leader given as indexes.
 struct Item {
     topic: usize,
     leader: usize,

@@ -46,6 +46,12 @@ pub enum PlanError {
     /// The plan would replace one that is still needed.
     #[error("the file holds an unrestored plan ({0}); restore it first, or choose another file")]
     Unrestored(Operation),
+    /// A stored plan cannot be continued, because another plan or tool has reordered this
+    /// partition, given as `topic-index`.
+    #[error(
+        "partition {0} was reordered outside this plan; restore the later plan first, or choose another file"
+    )]
+    Reordered(String),
     /// The plan only runs elections.
     #[error("an election plan changes no replica order, so it cannot be restored")]
     NotRestorable,

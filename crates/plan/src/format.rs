@@ -60,6 +60,8 @@ struct Entry {
     earlier_targets: Vec<Vec<i32>>,
     elect: bool,
     applied: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    restored: bool,
 }
 
 impl Plan {
@@ -154,6 +156,7 @@ impl Entry {
             earlier_targets: change.earlier_targets.iter().map(numbers).collect(),
             elect: change.elect,
             applied: change.applied,
+            restored: change.restored,
         }
     }
 
@@ -189,6 +192,7 @@ impl Entry {
             elect: self.elect,
             earlier_targets: self.earlier_targets.iter().map(ids).collect(),
             applied: self.applied,
+            restored: self.restored,
         })
     }
 }

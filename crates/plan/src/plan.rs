@@ -1,7 +1,8 @@
 //! A plan, its life cycle, and the decision of what each move still requires.
 //!
-//! Progress is derived from the cluster, not recorded wave by wave, so a plan that was saved before
-//! the first change remains valid wherever its execution stops.
+//! A *move* is the change to one partition. Progress within a run is derived from the cluster, so a
+//! plan that was saved before the first change remains valid wherever its execution stops. Finished
+//! moves are recorded after each run, because another plan can bring back an earlier replica order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -71,9 +72,12 @@ pub struct Move {
     /// The targets of earlier runs, any of which the partition may still have.
     pub(crate) earlier_targets: Vec<Vec<BrokerId>>,
     /// Whether `target` was observed and this plan has not begun to change it again. Any other
-    /// order is then a foreign change, even `original`: draining broker 1 and then broker 2 turns
-    /// `[1, 2]` back into `[1, 2]`.
+    /// order was then set by another plan or tool, even `original`: draining broker 1 and then
+    /// broker 2 turns `[1, 2]` back into `[1, 2]`.
     pub(crate) applied: bool,
+    /// Whether a restore has finished this move. Later restores ignore the partition, even if it has
+    /// the order `target` again.
+    pub(crate) restored: bool,
 }
 
 /// What a [`Move`] still requires.
@@ -98,6 +102,8 @@ pub enum Step {
 pub enum Obstacle {
     /// The topic was deleted or recreated.
     TopicDeleted,
+    /// The topic exists, but has no partition with this index.
+    UnknownPartition,
     /// A reassignment is in progress.
     Reassigning,
     /// The replica set differs from the plan's.
@@ -163,21 +169,29 @@ impl Plan {
     /// Prepares this new plan to replace `previous` without losing an original replica order.
     ///
     /// Repeating an operation continues it: the targets are new, because a broker may have failed
-    /// in between, and the originals are inherited. Any other unrestored plan is an error.
+    /// in between, and the originals are inherited. A plan with nothing to restore is discarded.
+    ///
+    /// Fails if `previous` is an unrestored plan for another operation, or if one of its partitions
+    /// has since been reordered. Continuing it then could put it both before and after another
+    /// plan, so that neither could be restored first.
     pub fn supersede(&mut self, previous: &Self, cluster: &Cluster) -> Result<(), PlanError> {
         if previous.state == State::Restored || previous.operation == Operation::Elect {
             return Ok(());
         }
         previous.verify_cluster(cluster)?;
-        if previous.operation != self.operation {
-            return Err(PlanError::Unrestored(previous.operation.clone()));
-        }
         if previous.state == State::Planned {
             return Ok(());
         }
+        if previous.operation != self.operation {
+            return Err(PlanError::Unrestored(previous.operation.clone()));
+        }
         let key = |change: &Move| (change.topic.clone(), change.partition);
-        let mut moves: BTreeMap<_, _> = self.moves.drain(..).map(|new| (key(&new), new)).collect();
-        for old in previous.moves.iter().filter(|old| old.reorders()) {
+        let mut moves: BTreeMap<_, _> = self
+            .moves
+            .iter()
+            .map(|new| (key(new), new.clone()))
+            .collect();
+        for old in previous.moves.iter().filter(|old| old.needs_restore()) {
             let merged = match (old.locate(cluster), moves.remove(&key(old))) {
                 (Ok(_), Some(new)) => old.retarget(new.target, new.elect),
                 (Ok(partition), None) => {
@@ -186,6 +200,10 @@ impl Plan {
                         && partition.replicas != old.original
                         && partition.leader.as_ref() == partition.replicas.first();
                     old.retarget(partition.replicas.clone(), was_elected)
+                }
+                (Err(Obstacle::Reordered), _) => {
+                    let partition = format!("{}-{}", old.topic, old.partition);
+                    return Err(PlanError::Reordered(partition));
                 }
                 (Err(obstacle), Some(new)) if obstacle.is_obsolete() => new,
                 (Err(_), _) => old.clone(),
@@ -197,10 +215,14 @@ impl Plan {
         Ok(())
     }
 
-    /// Directs the plan towards its targets. Save it before changing the cluster.
+    /// Directs the plan towards its targets, including those of restored moves. Save it before
+    /// changing the cluster.
     pub fn begin_apply(&mut self, cluster: &Cluster) -> Result<(), PlanError> {
         self.verify_cluster(cluster)?;
         self.state = State::Applying;
+        for change in &mut self.moves {
+            change.restored = false;
+        }
         Ok(())
     }
 
@@ -233,13 +255,14 @@ impl Plan {
             });
         for index in 0..self.moves.len() {
             let change = &self.moves[index];
+            let step = self.step(change, cluster);
             // A restore may have a request in flight for any partition that is not blocked.
-            let is_settled =
-                !self.is_restore() || matches!(self.step(change, cluster), Step::Blocked(_));
+            let is_settled = !self.is_restore() || matches!(step, Step::Blocked(_));
             let is_at_target = change
                 .locate(cluster)
                 .is_ok_and(|p| p.replicas == change.target);
             self.moves[index].applied |= is_settled && is_at_target;
+            self.moves[index].restored = self.is_restore() && step == Step::Done;
         }
         if is_complete {
             self.state = if self.is_restore() {
@@ -256,7 +279,7 @@ impl Plan {
     }
 
     fn try_step(&self, change: &Move, cluster: &Cluster) -> Result<Step, Obstacle> {
-        if self.is_restore() && !change.reorders() {
+        if self.is_restore() && !change.needs_restore() {
             return Ok(Step::Done);
         }
         let partition = change.locate(cluster)?;
@@ -333,6 +356,7 @@ impl Move {
             elect: false,
             earlier_targets: Vec::new(),
             applied: false,
+            restored: false,
         }
     }
 
@@ -343,7 +367,7 @@ impl Move {
         self
     }
 
-    /// Iterates over every order that the partition can have without a foreign change.
+    /// Iterates over every order that the partition can have if only this plan has changed it.
     pub(crate) fn orders(&self) -> impl Iterator<Item = &Vec<BrokerId>> {
         [&self.original, &self.target]
             .into_iter()
@@ -352,6 +376,10 @@ impl Move {
 
     pub(crate) fn reorders(&self) -> bool {
         self.orders().any(|order| *order != self.original)
+    }
+
+    fn needs_restore(&self) -> bool {
+        self.reorders() && !self.restored
     }
 
     pub(crate) fn has_replica_set(&self, replicas: &[BrokerId]) -> bool {
@@ -382,8 +410,9 @@ impl Move {
                     .zip(topic.id)
                     .is_none_or(|(old, new)| old == new)
             })
-            .and_then(|topic| topic.partition(self.partition))
-            .ok_or(Obstacle::TopicDeleted)?;
+            .ok_or(Obstacle::TopicDeleted)?
+            .partition(self.partition)
+            .ok_or(Obstacle::UnknownPartition)?;
         let is_expected = if self.applied {
             partition.replicas == self.target
         } else {
@@ -427,6 +456,7 @@ impl Obstacle {
     pub fn name(self) -> &'static str {
         match self {
             Self::TopicDeleted => "topic_deleted",
+            Self::UnknownPartition => "unknown_partition",
             Self::Reassigning => "reassigning",
             Self::Reassigned => "reassigned",
             Self::Reordered => "reordered",
@@ -435,9 +465,12 @@ impl Obstacle {
         }
     }
 
-    /// Whether the move's original order has lost its meaning.
+    /// Whether the partition or its original replica set is gone, leaving nothing to restore.
     fn is_obsolete(self) -> bool {
-        matches!(self, Self::TopicDeleted | Self::Reassigned)
+        matches!(
+            self,
+            Self::TopicDeleted | Self::UnknownPartition | Self::Reassigned
+        )
     }
 }
 
@@ -445,6 +478,7 @@ impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::TopicDeleted => "the topic was deleted or recreated, or is hidden from this user",
+            Self::UnknownPartition => "the topic has no such partition",
             Self::Reassigning => "a reassignment is in progress",
             Self::Reassigned => "the replica set has changed since the plan was created",
             Self::Reordered => "the replicas were reordered outside this plan",

@@ -94,7 +94,7 @@ fn demoted_brokers(cluster: &Cluster, previous: Option<&Plan>) -> BTreeSet<Broke
         .into_iter()
         .filter(|plan| plan.state != State::Restored)
         .flat_map(Plan::moves)
-        .filter(|change| change.locate(cluster).is_ok())
+        .filter(|change| !change.restored && change.locate(cluster).is_ok())
         .map(|change| ((&change.topic, change.partition), &change.original))
         .collect();
     let mut demoted: BTreeSet<_> = cluster.brokers.keys().copied().collect();

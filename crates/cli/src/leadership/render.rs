@@ -283,6 +283,7 @@ impl Row<'_> {
 fn advice(outcome: &Outcome) -> &'static str {
     match outcome {
         Outcome::Skipped(Obstacle::TopicDeleted) => "none, unless the topic should exist",
+        Outcome::Skipped(Obstacle::UnknownPartition) => "check the partition numbers in the plan",
         Outcome::Skipped(Obstacle::Reassigning) => {
             "repeat this command when the reassignment has finished"
         }

@@ -1,4 +1,5 @@
-//! Executes a plan wave by wave: read the cluster, reorder, elect, confirm.
+//! Executes a plan wave by wave: read the cluster, reorder, elect, confirm. A *wave* is a group of
+//! at most [`ExecuteOptions::batch_size`] partitions that are changed together.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
@@ -152,7 +153,8 @@ impl<'a> Executor<'a> {
         Ok(())
     }
 
-    /// Returns the result so far. Save its plan, so that a restore can detect foreign changes.
+    /// Returns the result so far. Save its plan, so that later runs neither repeat finished moves
+    /// nor undo the changes of other plans.
     pub fn finish(self) -> Execution {
         self.execution(self.current.clone())
     }

@@ -55,6 +55,7 @@ pub(super) fn balance(problem: &Problem<'_>, per_topic: bool) -> Vec<usize> {
     leaders
 }
 
+/// A group of brokers and partitions that can be balanced independently of the rest.
 struct Tier<'a> {
     problem: &'a Problem<'a>,
     /// Whether each broker belongs to the tier.
@@ -63,18 +64,20 @@ struct Tier<'a> {
     items: Vec<usize>,
 }
 
-/// One topic on one broker.
+/// The partitions of one topic that one broker can lead.
 #[derive(Clone, Copy, Default)]
 struct Slot {
+    /// The node that stands for the broker in the topic's flow network.
     node: usize,
     /// The number of partitions that only this broker can lead.
     fixed: i64,
-    /// The number of other partitions that it can lead.
+    /// The number of partitions that either this broker or another can lead.
     optional: i64,
 }
 
 impl Slot {
-    /// The number of optional partitions that brings the slot closest to `count` leaders.
+    /// Returns how many partitions the broker must take, beyond those that only it can lead, to
+    /// come closest to leading `count` partitions of the topic.
     fn fill_to(self, count: i64) -> i64 {
         (count - self.fixed).clamp(0, self.optional)
     }
@@ -99,6 +102,7 @@ impl Tier<'_> {
             + REORDER_COST * i64::from(broker != self.problem.candidates(item)[0])
     }
 
+    /// Returns the brokers whose entry in `cut` equals `side`, with the partitions that they lead.
     fn side_of(&self, cut: &[bool], side: bool, leaders: &[usize]) -> Self {
         Self {
             problem: self.problem,
@@ -117,8 +121,9 @@ impl Tier<'_> {
         }
     }
 
-    /// Creates a network in which each member absorbs the average count, rounded either way, and
-    /// assigns the partitions that have no choice. A broker's node has the broker's index.
+    /// Creates a network in which each broker of the tier absorbs the average leader count, rounded
+    /// either way, and assigns the partitions that have only one candidate.
+    /// A broker's node has the broker's index.
     fn broker_network(&self) -> Network {
         let size = self.members.iter().filter(|&&member| member).count();
         let (share, remainder) = (self.items.len() / size, self.items.len() % size);
@@ -186,8 +191,8 @@ impl Tier<'_> {
         self.solve(network, first_arcs, leaders)
     }
 
-    /// Builds one topic's network, and returns it with the broker of each slot. The slots are its
-    /// first nodes, and a sink that stands for all brokers is the last.
+    /// Builds one topic's network, and returns it with the brokers that its first nodes stand for.
+    /// The partitions' nodes follow, and a sink that stands for all brokers is the last.
     fn topic_network(
         &self,
         items: &[usize],
@@ -246,7 +251,7 @@ impl Tier<'_> {
     }
 
     /// Solves a network and reads off the leaders, even if it is infeasible. `first_arcs` locates
-    /// the arcs of each partition that has a choice.
+    /// the arcs of each partition that has several candidates.
     fn solve(
         &self,
         mut network: Network,

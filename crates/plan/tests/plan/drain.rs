@@ -1,3 +1,5 @@
+use std::collections::{BTreeMap, BTreeSet};
+
 use fastrand::Rng;
 use klamm_plan::{BrokerId, Cluster, Goal, Obstacle, Plan, PlanError, State, Step, transfer};
 
@@ -218,4 +220,75 @@ fn blocked_restore_still_detects_a_later_drain() {
     let both = apply(&mut drain(&one, &[2]), &one);
     restore(&mut first, &both);
     assert_eq!(steps(&first, &both), [Step::Blocked(Obstacle::Reordered)]);
+}
+
+#[test]
+fn overlapped_drain_cannot_be_continued() {
+    let before = cluster(4, &[&[3, 2, 1], &[4, 1, 2], &[2, 1, 4]]);
+    let mut first = drain(&before, &[1]);
+    let one = apply(&mut first, &before);
+    let both = apply(&mut drain(&one, &[2]), &one);
+    assert_eq!(
+        drain(&both, &[1]).supersede(&first, &both),
+        Err(PlanError::Reordered("t-1".into()))
+    );
+}
+
+#[test]
+fn repeated_restore_leaves_restored_partitions_alone() {
+    let before = cluster(2, &[&[1, 2], &[1, 2]]);
+    let mut plan = drain(&before, &[1]);
+    let mut now = apply(&mut plan, &before);
+    now.partition_mut("t", 1).unwrap().isr = ids(&[2]);
+    now = restore(&mut plan, &now);
+    now = apply(&mut transfer(&now, "t", 0, BrokerId(2)).unwrap(), &now);
+    assert_eq!(restore(&mut plan, &now), now);
+}
+
+#[test]
+fn any_sequence_of_drains_and_restores_can_be_undone() {
+    for seed in 0..300 {
+        let rng = &mut Rng::with_seed(seed);
+        let before = healthy(rng, 8);
+        let mut now = before.clone();
+        // For each broker, its plan and the positions of the partitions that it has to restore.
+        let mut files = BTreeMap::<i32, (Plan, BTreeSet<usize>)>::new();
+        let random = (0..12).map(|_| (rng.i32(1..=3), rng.u8(..3) > 0));
+        // Each round of restores completes at least the latest plan.
+        let restores = [(1, false), (2, false), (3, false)].repeat(3);
+        for (broker, is_drain) in random.chain(restores) {
+            let (stored, changed) = files
+                .entry(broker)
+                .or_insert_with(|| (drain(&now, &[broker]), BTreeSet::new()));
+            let after = if is_drain {
+                let mut plan =
+                    klamm_plan::drain(&now, &ids(&[broker]), &ids(&[]), Some(stored)).unwrap();
+                if let Err(error) = plan.supersede(stored, &now) {
+                    assert!(matches!(error, PlanError::Reordered(_)), "seed {seed}");
+                    continue;
+                }
+                *stored = plan;
+                apply(stored, &now)
+            } else if stored.state() == State::Planned {
+                files.remove(&broker);
+                continue;
+            } else {
+                restore(stored, &now)
+            };
+            let pairs = partitions(&now).zip(partitions(&after)).enumerate();
+            for (position, _) in pairs.filter(|(_, (old, new))| old != new) {
+                let is_first_execution = if is_drain {
+                    changed.insert(position)
+                } else {
+                    changed.remove(&position)
+                };
+                assert!(is_first_execution, "seed {seed}");
+            }
+            now = after;
+        }
+        assert_eq!(now, before, "seed {seed}");
+        for (plan, _) in files.values() {
+            assert_eq!(plan.state(), State::Restored, "seed {seed}");
+        }
+    }
 }
