@@ -188,6 +188,12 @@ impl Tier<'_> {
             topic.solve()?;
             join(&mut network, &topic, &brokers);
         }
+        // A search that starts from fewer brokers visits less of the network. After a restart, for
+        // example, a few brokers lack leaders and all others have too many.
+        let signs = network.nodes.iter().map(|node| node.excess.signum());
+        if signs.sum::<i64>() > 0 {
+            network.reverse();
+        }
         self.solve(network, first_arcs, leaders)
     }
 

@@ -50,6 +50,17 @@ impl Network {
         });
     }
 
+    /// Reverses every arc and exchanges excesses with deficits. Each arc keeps its reduced cost and
+    /// the optimal flows stay the same, but the solver searches from the opposite end.
+    pub(super) fn reverse(&mut self) {
+        for node in &mut self.nodes {
+            (node.excess, node.potential) = (-node.excess, -node.potential);
+        }
+        for arc in &mut self.arcs {
+            (arc.tail, arc.head) = (arc.head, arc.tail);
+        }
+    }
+
     /// Routes all excesses to deficits at minimum cost. If that is infeasible, the error marks the
     /// nodes that the remaining excess can reach, which form one side of a minimum cut.
     pub(super) fn solve(&mut self) -> Result<(), Vec<bool>> {
