@@ -33,7 +33,8 @@ Reference: docs/leadership.md"
 #[command(after_long_help = epilogue("drain 1 --plan drain-1.json"))]
 pub(crate) struct DrainArgs {
     /// Ids of the brokers to drain.
-    #[arg(value_name = "BROKER", value_delimiter = ',', value_parser = node_id, required_unless_present = "rack")]
+    #[arg(value_name = "BROKER", value_delimiter = ',', value_parser = node_id)]
+    #[arg(required_unless_present = "rack")]
     pub(super) brokers: Vec<BrokerId>,
 
     /// Drain all brokers in this rack; may be repeated.

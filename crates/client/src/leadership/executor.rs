@@ -323,7 +323,10 @@ impl<'a> Executor<'a> {
                 {
                     old.clone_from(new);
                 }
-                matches!(self.plan.step(change, &seen), Step::Change { reorder, .. } if reorder || elections.contains(&id(change)))
+                match self.plan.step(change, &seen) {
+                    Step::Change { reorder, .. } => reorder || elections.contains(&id(change)),
+                    _ => false,
+                }
             });
         }
         Ok(())

@@ -18,8 +18,8 @@ pub(super) const SMALL_REQUEST_BYTES: usize = 32 << 10;
 /// Kafka's default `request.timeout.ms` has given up.
 pub(super) const HOLD_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The APIs that keep a cluster running and whose requests grow with the number of partitions. They have
-/// their own pool, because a Produce request holds its memory until the followers have fetched.
+/// The APIs that keep a cluster running and whose requests grow with the number of partitions. They
+/// have their own pool, because a Produce request holds its memory until the followers have fetched.
 const REPLICATION_APIS: [ApiKey; 4] = [
     ApiKey::FETCH,
     ApiKey::OFFSET_FOR_LEADER_EPOCH,
