@@ -15,7 +15,7 @@ pub(crate) fn plural(count: usize, noun: &str) -> String {
     }
 }
 
-/// Wraps a paragraph to the terminal width and indents every line.
+/// Wraps a paragraph to the terminal width, at most 100 columns, and indents every line.
 pub(crate) fn wrapped(text: &str, indent: &str, width: Option<usize>) -> String {
     const MAX_WIDTH: usize = 100;
     const MIN_WIDTH: usize = 20;

@@ -30,7 +30,7 @@ pub struct ClientBuilder {
     pub config: ClientConfig,
     /// TLS and SASL.
     pub security: ClientSecurity,
-    /// The properties that have no effect, for the application to log.
+    /// Warnings about the properties, such as ignored keys, for the application to log.
     pub warnings: Vec<Warning>,
 }
 

@@ -28,7 +28,7 @@ pub(crate) struct Call {
     pub(crate) reason: Option<&'static str>,
 }
 
-/// Whether a response completes the call.
+/// What to do with a response: return it to the caller, or retry the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     /// Return the response.
@@ -91,8 +91,8 @@ impl Call {
     }
 
     /// Runs the call with retries. `build` receives the version and the server-side `timeout_ms` of
-    /// each attempt, and `judge` decides whether to retry. At the deadline, the last response is
-    /// returned regardless.
+    /// each attempt, and `judge` decides whether to retry. When time or retries run out, the final
+    /// attempt's response is returned even if `judge` asked for a retry.
     pub(crate) async fn make<R: ClientRequest>(
         &self,
         client: &Client,

@@ -55,8 +55,8 @@ struct Known {
 }
 
 impl Client {
-    /// Connects to the first working bootstrap server, in random order. With brokers, the first
-    /// call discovers the other nodes.
+    /// Connects to the first working bootstrap server, in random order. Controllers are discovered
+    /// immediately; brokers are discovered later, by the first call that needs them.
     pub(crate) async fn connect(
         config: ClientConfig,
         connector: Arc<dyn Connector>,
@@ -209,9 +209,9 @@ impl Client {
         })
     }
 
-    /// Runs `attempt` on each server in turn, starting the next after a failure or a head start,
-    /// and returns the first success. At least one server is tried even after the deadline, so that
-    /// there is an error to report.
+    /// Runs `attempt` on each server in turn, and returns the first success. The next attempt
+    /// starts when one fails, or in parallel after `HEAD_START`. At least one server is tried even
+    /// after the deadline, so that there is an error to report.
     async fn first<T, F>(
         &self,
         servers: &[ServerAddress],

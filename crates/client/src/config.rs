@@ -7,8 +7,8 @@ use klamm_net::{DEFAULT_MAX_FRAME_BYTES, ServerAddress, TcpConnector};
 pub enum Bootstrap {
     /// Brokers, Kafka's `bootstrap.servers`.
     Brokers(Vec<ServerAddress>),
-    /// Controllers, Kafka's `bootstrap.controllers` (KIP-919). Calls go directly to the active
-    /// controller, which serves neither Metadata nor leader addresses.
+    /// Controllers, Kafka's `bootstrap.controllers` (KIP-919). Calls bypass the brokers.
+    /// Controllers do not serve Metadata, so the client cannot describe topics, produce or consume.
     Controllers(Vec<ServerAddress>),
 }
 

@@ -26,7 +26,7 @@ use position::Position;
 use requests::{Done, Kind};
 use session::Session;
 
-/// Reads the partitions that it is assigned, without a group.
+/// A consumer that reads manually assigned partitions. It does not join a consumer group.
 ///
 /// ```no_run
 /// use std::time::Duration;

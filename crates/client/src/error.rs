@@ -10,13 +10,13 @@ use thiserror::Error;
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum ClientError {
-    /// No server of the bootstrap list could be used.
+    /// Every server that was tried failed, during bootstrap or a later metadata refresh.
     #[error("{}", no_server_text(.failures))]
     NoServer {
         /// The last error from each server.
         failures: Vec<ClientError>,
     },
-    /// A connection failed with an error that is not retriable.
+    /// Connecting to a server or exchanging a request with it failed.
     #[error(transparent)]
     Net(#[from] NetError),
     /// The call's deadline passed, or all retries were used.
@@ -30,7 +30,7 @@ pub enum ClientError {
         attempts: u32,
         /// Whether the retries were used up before the deadline passed.
         out_of_retries: bool,
-        /// The last error.
+        /// The error of the last attempt, or `None` if the deadline passed before the first.
         last: Option<Box<ClientError>>,
         /// Whether a mutating request may have been applied.
         outcome_unknown: bool,
@@ -51,7 +51,7 @@ pub enum ClientError {
     Unsupported {
         /// The request's API.
         api: ApiKey,
-        /// The server.
+        /// The server that lacks the API or version.
         server: ServerAddress,
         /// The versions that the server supports.
         offered: VersionRange,
@@ -65,7 +65,7 @@ pub enum ClientError {
     NotAuthorized {
         /// The request's API.
         api: ApiKey,
-        /// The server.
+        /// The server that denied the request.
         server: ServerAddress,
         /// One of the authorization error codes.
         code: ErrorCode,
@@ -77,7 +77,7 @@ pub enum ClientError {
     Server {
         /// The request's API.
         api: ApiKey,
-        /// The server.
+        /// The server that returned the error.
         server: ServerAddress,
         /// The error code.
         code: ErrorCode,
@@ -98,7 +98,7 @@ pub enum ClientError {
         /// The server that supplied the metadata.
         server: ServerAddress,
     },
-    /// The client shut down during the call.
+    /// The call was cancelled, or the async runtime shut down, before the call completed.
     #[error("the client was stopped before the call completed")]
     Stopped,
 }
@@ -211,7 +211,7 @@ macro_rules! item_error {
         }
 
         impl $name {
-            /// `Ok` for the code of success.
+            /// Converts an error code from a response to a result; NONE becomes `Ok`.
             pub(crate) fn check(code: i16, message: Option<SmallString>) -> Result<(), Self> {
                 match ErrorCode(code) {
                     ErrorCode::NONE => Ok(()),

@@ -15,7 +15,7 @@ pub(crate) const METADATA_MAX_AGE: Duration = Duration::from_secs(300);
 #[derive(Debug, Default)]
 pub(crate) struct Leaders {
     topics: HashMap<SmallString, Result<Topic, ItemError>>,
-    /// The names of the topics that have ids.
+    /// Maps topic ids to names, for responses that identify topics only by id.
     names: HashMap<Uuid, SmallString>,
     /// Topics whose metadata needs a refresh.
     stale: BTreeSet<SmallString>,
@@ -146,8 +146,8 @@ impl Leaders {
         }
     }
 
-    /// Applies a leader hint from a response (KIP-951). Returns false unless it is newer than the
-    /// cache.
+    /// Caches the new leader that a response names (KIP-951), if its leader epoch is newer than the
+    /// cached one. Returns whether the cache was updated.
     pub(crate) fn moved(&mut self, partition: &TopicPartition, to: Leadership) -> bool {
         let Some(Ok(topic)) = self.topics.get_mut(&partition.topic) else {
             return false;

@@ -62,10 +62,11 @@ pub enum LeadershipError {
         /// Why it is missing.
         cause: String,
     },
-    /// The cluster got worse between two waves.
+    /// The cluster's health degraded during the run, so the remaining partitions were not changed.
     #[error("the cluster got worse: {0}")]
     Degraded(Finding),
-    /// The controller accepted changes that the brokers' metadata does not show.
+    /// The controller accepted changes, but they did not appear in the brokers' metadata within
+    /// this timeout.
     #[error("the accepted changes did not appear in the brokers' metadata within {0:?}")]
     Unconfirmed(Duration),
 }

@@ -10,11 +10,11 @@ use crate::api::ClientRequest;
 use crate::pool::Peer;
 use crate::{Bootstrap, ClientError};
 
-/// DescribeCluster's endpoint type of controllers (KIP-919).
+/// The DescribeCluster `endpoint_type` that requests controllers instead of brokers (KIP-919).
 pub(crate) const CONTROLLER_ENDPOINTS: i8 = 2;
 
-/// The Metadata versions that include the controller ID. Version 0 also treats an empty list as all
-/// topics.
+/// The Metadata versions that report the controller id and can request an empty list of topics.
+/// Version 0 does neither.
 pub(crate) const NAMES_CONTROLLER: VersionRange = VersionRange::new(1, i16::MAX);
 
 /// The cluster's nodes, as reported by one server.

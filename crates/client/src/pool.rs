@@ -53,7 +53,8 @@ pub(crate) struct Pool {
     gates: Mutex<HashMap<ServerAddress, Arc<tokio::sync::Mutex<Gate>>>>,
 }
 
-/// Locked while connecting to a server, so that concurrent calls share one connection.
+/// One server's reconnect backoff state. It is locked while connecting, so that concurrent calls
+/// share one connection.
 #[derive(Debug, Default)]
 struct Gate {
     has_connected: bool,
@@ -166,7 +167,8 @@ impl Pool {
         }
     }
 
-    /// Records that a server has served a request, so the listener accepts this client.
+    /// Records that a server responded to a request other than ApiVersions, which rules out missing
+    /// SASL settings as the cause of later disconnects.
     pub(crate) fn record_response(&self) {
         self.may_need_sasl.store(false, Ordering::Relaxed);
     }

@@ -71,7 +71,7 @@ struct Shared {
     client: Client,
     options: ProducerOptions,
     state: Mutex<State>,
-    /// Bytes of the buffer that are free.
+    /// One permit for each free byte of `buffer.memory`.
     room: Semaphore,
     /// Wakes the sender task.
     wake: Notify,

@@ -29,7 +29,7 @@ impl Backoff {
         }
     }
 
-    /// The delay after this many consecutive failures, starting at 1.
+    /// The delay after `failures` consecutive failures. One failure gives the initial backoff.
     pub(crate) fn after(&self, failures: u32) -> Duration {
         // 2^31 ms exceeds any configurable maximum.
         let doubled = self
@@ -93,7 +93,7 @@ impl Deadline {
         error
     }
 
-    /// The deadline of a step that has its own `timeout`.
+    /// Returns the earlier of this deadline and `timeout` from now, for one step of the call.
     pub(crate) fn within(&self, timeout: Duration) -> Instant {
         self.at.min(Instant::now() + timeout.min(Self::LONGEST))
     }

@@ -39,8 +39,8 @@ impl SingleFlight {
         self.is_running
     }
 
-    /// Records completion. `settled` resets the backoff, and `due` is the time until the next
-    /// periodic run.
+    /// Records that the request has finished. The backoff is reset if `settled` (no retry is
+    /// needed), and grows otherwise. `due` is the time until the next periodic run.
     pub(crate) fn ended(&mut self, settled: bool, backoff: &Backoff, due: Duration) {
         let now = Instant::now();
         self.is_running = false;

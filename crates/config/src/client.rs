@@ -207,7 +207,8 @@ fn is_security_key(key: &str) -> bool {
     key.starts_with("ssl.") || key.starts_with("sasl.")
 }
 
-/// Returns the properties without the SSL and SASL keys, which are validated separately.
+/// Returns the properties without the `ssl.*` and `sasl.*` keys, so that those are not reported as
+/// unknown.
 fn without_security_keys(properties: &Properties) -> Properties {
     properties.filtered(|entry| !is_security_key(&entry.key))
 }

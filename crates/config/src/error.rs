@@ -5,7 +5,7 @@ use crate::properties::{OVERRIDE_LINE, PropertiesError};
 /// All errors in a configuration, so that they can be fixed together.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
-    /// The file is not a properties file.
+    /// The file has a syntax error.
     #[error(transparent)]
     Syntax(#[from] PropertiesError),
     /// Invalid or missing entries; never empty.
@@ -18,9 +18,10 @@ pub enum ConfigError {
 pub struct Problem {
     /// The name of the properties file, for messages.
     pub file: String,
-    /// The line of the entry; the first line is 1. `None` where the file lacks the key.
+    /// The entry's line number, starting at 1. It is 0 for an override, and `None` if the key is
+    /// missing.
     pub line: Option<u32>,
-    /// The key.
+    /// The property key that is invalid or missing.
     pub key: String,
     /// The value as written, or `None` if it is secret or missing.
     pub value: Option<String>,
@@ -50,9 +51,9 @@ impl fmt::Display for Problem {
 pub struct Warning {
     /// The name of the properties file, for messages.
     pub file: String,
-    /// The line of the entry; the first line is 1.
+    /// The entry's line number, starting at 1, or 0 for an override.
     pub line: u32,
-    /// The key.
+    /// The property key that the warning is about.
     pub key: String,
     /// The message, which follows the key when displayed.
     pub what: String,

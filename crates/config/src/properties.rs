@@ -17,7 +17,7 @@ pub(crate) const OVERRIDE_LINE: u32 = 0;
 pub struct Properties {
     file: String,
     pub(crate) entries: Vec<Property>,
-    /// The keys whose values refer to config providers.
+    /// The outcome of resolving config provider references, for each key whose value has any.
     pub(crate) resolutions: BTreeMap<String, Resolution>,
 }
 
@@ -42,7 +42,7 @@ pub struct Property {
     pub key: String,
     /// The value, unescaped; trailing blanks included.
     pub value: String,
-    /// The line that the entry begins on; the first line is 1.
+    /// The line that the entry begins on, starting at 1, or 0 for an override.
     pub line: u32,
 }
 
@@ -73,7 +73,7 @@ pub struct PropertiesError {
 /// The kinds of syntax error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PropertiesErrorKind {
-    /// A `\u` that four hexadecimal digits do not follow.
+    /// A `\u` that is not followed by four hexadecimal digits.
     #[error("\\u must be followed by four hexadecimal digits (a backslash itself is written \\\\)")]
     UnicodeEscape,
     /// Half of a UTF-16 surrogate pair.
@@ -127,7 +127,7 @@ impl Properties {
         });
     }
 
-    /// The entries that a predicate keeps.
+    /// Returns a copy with only the entries for which `keep` returns true.
     #[must_use]
     pub fn filtered(&self, keep: impl Fn(&Property) -> bool) -> Self {
         let entries = self

@@ -70,7 +70,8 @@ impl Properties {
         resolved
     }
 
-    /// The value of `key` as written, if a provider supplied part of it.
+    /// The value of `key` before its config provider references were substituted, or `None` if
+    /// nothing was substituted.
     pub fn template(&self, key: &str) -> Option<&str> {
         match self.resolutions.get(key)? {
             Resolution::Resolved { template } => Some(template),
@@ -78,7 +79,7 @@ impl Properties {
         }
     }
 
-    /// Why a reference in the value of `key` could not be resolved, if one could not.
+    /// The error, if a config provider reference in the value of `key` failed to resolve.
     pub fn resolution_error(&self, key: &str) -> Option<&str> {
         match self.resolutions.get(key)? {
             Resolution::Resolved { .. } => None,

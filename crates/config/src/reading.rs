@@ -115,7 +115,8 @@ impl<'a> Reading<'a> {
     }
 }
 
-/// Explains an invalid value that was written as in a shell script or an INI file.
+/// Returns a hint if an invalid value has quotes or a trailing comment, which properties files
+/// treat as part of the value.
 fn syntax_hint(value: &str) -> Option<&'static str> {
     if value.starts_with(['"', '\'']) {
         Some(" (quotes are part of the value: remove them)")

@@ -7,7 +7,7 @@ use crate::providers::Resolution;
 use crate::reading::Reading;
 use crate::values::Values;
 
-/// A key of a properties file.
+/// The definition of a configuration key: its name, type, default and description.
 #[derive(Clone, Copy, Debug)]
 pub struct Key {
     /// Kafka's name, such as `request.timeout.ms`.
@@ -37,7 +37,7 @@ pub enum Kind {
         /// The largest allowed value.
         max: i64,
     },
-    /// A number of milliseconds, bounds included; Kafka writes them as plain numbers.
+    /// A duration, written as a number of milliseconds, with inclusive bounds.
     Millis {
         /// The smallest allowed value.
         min: u32,
@@ -46,13 +46,13 @@ pub enum Kind {
     },
     /// Any text.
     String,
-    /// Text that is never shown.
+    /// Secret text, which is omitted from error messages.
     Password,
     /// A comma-separated list.
     List,
-    /// `true` or `false`, in any case.
+    /// `true` or `false`, case-insensitive.
     Bool,
-    /// One of these words, in any case.
+    /// One of these words, case-insensitive.
     Enum(&'static [&'static str]),
 }
 
@@ -76,7 +76,8 @@ pub enum Value {
 }
 
 impl Kind {
-    /// Parses a value. The error describes the valid values and completes "must be".
+    /// Parses a value. The error is a phrase such as "true or false", which the caller appends to
+    /// "the value must be".
     pub fn parse(self, text: &str) -> Result<Value, String> {
         let text = text.trim();
         match self {
@@ -114,8 +115,8 @@ where
     }
 }
 
-/// Whether a key's value must never be shown. The rule goes by name, so that it also holds for keys
-/// that no table has.
+/// Whether a key's value must never be shown. Only the name is checked, so unknown keys are covered
+/// too.
 pub fn is_secret(key: &str) -> bool {
     const PARTS: [&str; 6] = [
         "password",
@@ -130,8 +131,8 @@ pub fn is_secret(key: &str) -> bool {
     PARTS.iter().any(|part| key.contains(part)) || NAMES.contains(&key.as_str())
 }
 
-/// Splits a value at the `=` of a secret property that a stray backslash or a missing line break
-/// has joined to it.
+/// Detects a secret property that a stray backslash or a missing line break has joined to `value`.
+/// Returns the text before that property's `=`, which is safe to show, and the secret after it.
 pub(crate) fn split_joined_secret(value: &str) -> Option<(&str, &str)> {
     let mut start = 0;
     for (at, _) in value.match_indices('=') {

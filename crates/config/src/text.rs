@@ -45,7 +45,7 @@ pub fn decode_text(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
     Ok(text)
 }
 
-/// Like [`decode_text`], but reads input that it rejects as UTF-8 or ISO-8859-1.
+/// Like [`decode_text`], but falls back to UTF-8 or ISO-8859-1 instead of returning an error.
 ///
 /// Prefer [`decode_text`]: a misread configuration file loses its settings.
 pub fn decode(bytes: &[u8]) -> Cow<'_, str> {

@@ -25,7 +25,7 @@ impl Values {
         self.lines.get(name).copied()
     }
 
-    /// Whether the file has this key.
+    /// Whether the key was explicitly set to a valid value, rather than left at its default.
     pub fn is_given(&self, name: &str) -> bool {
         self.lines.contains_key(name)
     }
@@ -83,7 +83,7 @@ impl Values {
         }
     }
 
-    /// The items of a key of kind [`Kind::List`]; none where it has no value.
+    /// The items of a key of kind [`Kind::List`]; empty if the key has no value.
     pub fn list(&self, name: &str) -> &[String] {
         match self.value(name) {
             Some(Value::List(items)) => items,

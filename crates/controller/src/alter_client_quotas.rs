@@ -24,7 +24,7 @@ pub(crate) const USER: &str = "user";
 pub(crate) const CLIENT_ID: &str = "client-id";
 pub(crate) const IP: &str = "ip";
 
-/// The user and client quota keys. Integer-valued quotas have a maximum.
+/// The quota keys for users and client ids, each with its maximum value if it must be an integer.
 const USER_QUOTAS: &[(&str, Option<f64>)] = &[
     ("consumer_byte_rate", Some(i64::MAX as f64)),
     ("controller_mutation_rate", None),
@@ -34,7 +34,8 @@ const USER_QUOTAS: &[(&str, Option<f64>)] = &[
 /// The IP quota keys.
 const IP_QUOTAS: &[(&str, Option<f64>)] = &[("connection_creation_rate", Some(i32::MAX as f64))];
 
-/// The maximum of an INT quota. Other integer quotas are LONG.
+/// The maximum value of a quota of Kafka's type INT. Error messages call any other integer quota a
+/// LONG.
 const INT_LIMIT: f64 = i32::MAX as f64;
 
 /// The tolerance when checking that a value is an integer.

@@ -26,7 +26,7 @@ pub struct AlterPartition<'a> {
     pub version: i16,
 }
 
-/// A partition's new ISR, parsed.
+/// The ISR and leader recovery state that a leader proposes for a partition.
 struct NewIsr {
     brokers: Vec<BrokerState>,
     recovery: LeaderRecoveryState,
@@ -123,8 +123,8 @@ impl AlterPartition<'_> {
         }
     }
 
-    /// Validates the sender and its epochs. An epoch newer than the controller's suggests that this
-    /// controller is no longer active.
+    /// Checks that the sender is the leader and has the current leader and partition epochs. An
+    /// epoch newer than the controller's suggests that this controller is no longer active.
     fn check_epochs(
         &self,
         partition: &Partition,

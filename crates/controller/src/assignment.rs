@@ -15,10 +15,11 @@ mod tests;
 
 /// The maximum number of records per request when metadata transactions are available.
 const MAX_RECORDS: usize = 100_000;
-/// The maximum without metadata transactions, equal to Apache Kafka's limit.
+/// The maximum number of records per request without metadata transactions, as in Apache Kafka.
 const MAX_RECORDS_IN_ONE_BATCH: usize = 10_000;
 
-/// Rejects a part of a request that would exceed the limit on metadata records per request.
+/// Fails with POLICY_VIOLATION if adding `more` metadata records to the `records` that a request
+/// has already generated would exceed the per-request limit.
 pub(crate) fn check_size(view: &View<'_>, records: usize, more: usize) -> Result<(), Refusal> {
     let limit = match view.metadata_version().allows_transactions() {
         true => MAX_RECORDS,

@@ -17,7 +17,7 @@ mod tests;
 pub struct ChangeRules {
     /// The finalized `metadata.version`.
     pub metadata_version: MetadataVersion,
-    /// Whether partitions have eligible leader replicas.
+    /// Whether the eligible leader replicas (ELR) feature is enabled (KIP-966).
     pub elr_enabled: bool,
     /// The topic's `min.insync.replicas`, capped at the replication factor of its first partition.
     pub min_isr: usize,
@@ -43,7 +43,7 @@ pub struct WantedChange<'a> {
 /// A partition change record and the election result behind it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Change {
-    /// The record.
+    /// The record to append to the metadata log.
     pub record: PartitionChangeRecord,
     /// The outcome of the election.
     pub election: Election,

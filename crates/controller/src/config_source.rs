@@ -59,8 +59,8 @@ impl<'a> View<'a> {
             .map(|value| &**value)
     }
 
-    /// The source and value that a topic or group inherits for `key`. `of_node` looks up a node key
-    /// in one source.
+    /// The source and value that a topic or group inherits when it does not set `key` itself.
+    /// `of_node` looks up a broker-level synonym of `key` in one source.
     pub(crate) fn inherited(
         &self,
         key: &ConfigKey,

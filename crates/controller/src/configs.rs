@@ -118,7 +118,8 @@ impl<'a> ConfigChanges<'a> {
         }
     }
 
-    /// Atomically applies incremental changes to a resource.
+    /// Validates incremental changes to a resource and adds their records. If any change is
+    /// invalid, no record is added.
     pub(crate) fn change(
         &mut self,
         resource: &ConfigResource,
@@ -351,7 +352,8 @@ fn invalid(text: impl Into<String>) -> Refusal {
     Refusal::new(ErrorCode::INVALID_REQUEST, text)
 }
 
-/// A resource's configs, excluding keys unknown to this release, which are kept but ignored.
+/// A resource's dynamic configs. Except for broker resources, keys unknown to this release are
+/// skipped, although they remain in the metadata.
 pub(crate) fn supported<'a>(
     view: View<'a>,
     resource: &ConfigResource,

@@ -164,7 +164,7 @@ impl CreateTopics<'_> {
     }
 }
 
-/// The records of a topic's configs.
+/// Validates a new topic's configs and builds their metadata records.
 fn configs(view: &View<'_>, topic: &CreatableTopic) -> Result<Vec<Record>, Refusal> {
     let unset = topic.configs.iter().filter(|config| config.value.is_none());
     let unset: Vec<&str> = unset.map(|config| &*config.name).collect();
@@ -316,7 +316,7 @@ fn collision(name: &str, other: &str) -> Refusal {
     Refusal::new(ErrorCode::INVALID_TOPIC_EXCEPTION, text)
 }
 
-/// Replaces '.' with '_', as Kafka does when it uses a topic name in a metric name.
+/// Replaces '.' with '_', as Kafka does in metric names. Topic names with the same result collide.
 fn unified(name: &str) -> String {
     name.replace('.', "_")
 }

@@ -13,7 +13,7 @@ pub struct Decision<R> {
     /// Whether the records must be applied atomically. If they exceed one batch, the caller must
     /// wrap them in a transaction.
     pub atomic: bool,
-    /// The response.
+    /// The response to send once the records are committed.
     pub response: R,
     /// The leader changes that the records cause, for logs and metrics.
     pub leader_changes: Vec<LeaderChange>,
@@ -32,7 +32,7 @@ pub struct LeaderChange {
     pub epoch: LeaderEpoch,
     /// The rule by which the leader was selected.
     pub how: How,
-    /// The reason for a leader change.
+    /// The event that triggered this change.
     pub why: Why,
 }
 
@@ -45,7 +45,7 @@ pub enum Why {
     UncleanRequested,
     /// A broker's session expired.
     SessionTimedOut,
-    /// A broker lost its connections and did not reconnect in time.
+    /// A broker lost its connections to the controller and did not reconnect in time.
     ConnectionLost,
     /// A broker asked to be fenced.
     FenceRequested,

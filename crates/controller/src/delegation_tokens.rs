@@ -94,7 +94,8 @@ impl std::fmt::Debug for DelegationTokenConfig {
 pub struct TokenRequester<'a> {
     /// The client's principal, such as `User:alice`.
     pub principal: &'a str,
-    /// Whether the client authenticated by means other than a delegation token.
+    /// Whether the client may send token requests, which requires that it authenticated by means
+    /// other than a delegation token.
     pub is_allowed: bool,
     /// The current time in Unix milliseconds.
     pub now_ms: i64,
@@ -176,7 +177,7 @@ pub fn remove_expired_tokens(view: &View<'_>, now_ms: i64) -> Decision<bool> {
     decision
 }
 
-/// The token with this HMAC.
+/// Checks that token requests are allowed, then returns the id and the token that match `hmac`.
 fn find<'a>(
     view: &View<'a>,
     hmac: &[u8],
@@ -259,7 +260,7 @@ fn with_record<R>(response: R, record: Record) -> Decision<R> {
     decision
 }
 
-/// The type and the name of a principal.
+/// Splits a principal such as `User:alice` into its type and name. The default type is `User`.
 fn parts(principal: &str) -> (SmallString, SmallString) {
     let (kind, name) = principal.split_once(':').unwrap_or((USER, principal));
     (kind.into(), name.into())

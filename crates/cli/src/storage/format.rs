@@ -37,8 +37,8 @@ fn request(args: &FormatArgs) -> Result<Request, Problem> {
     })
 }
 
-/// Converts a storage format error to a user-facing error. The original text already names the
-/// directory or flag, the cause and the next step.
+/// Converts an error from formatting the log directories to a user-facing error. The original text
+/// already names the directory or flag, the cause and the next step.
 fn refused(error: &FormatError) -> Problem {
     let what = "failed to format the directories";
     let problem = if error.is_misuse() {

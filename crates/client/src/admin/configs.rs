@@ -27,7 +27,7 @@ pub struct ConfigResource {
 }
 
 impl ConfigResource {
-    /// A topic's configuration.
+    /// Creates the resource that identifies a topic's configuration.
     pub fn topic(name: impl Into<SmallString>) -> Self {
         Self {
             kind: ConfigResourceKind::Topic,
@@ -35,7 +35,7 @@ impl ConfigResource {
         }
     }
 
-    /// A node's configuration.
+    /// Creates the resource that identifies one broker's or controller's configuration.
     pub fn broker(node: BrokerId) -> Self {
         Self {
             kind: ConfigResourceKind::Broker,
@@ -43,7 +43,7 @@ impl ConfigResource {
         }
     }
 
-    /// The dynamic default of all brokers.
+    /// Creates the resource that identifies the cluster-wide dynamic defaults for brokers.
     pub fn broker_default() -> Self {
         Self {
             kind: ConfigResourceKind::Broker,
@@ -84,9 +84,9 @@ pub enum ConfigResourceKind {
     BrokerLogger,
     /// A client metrics subscription.
     ClientMetrics,
-    /// A group.
+    /// A group, such as a consumer group or share group.
     Group,
-    /// A kind that this release does not know.
+    /// The wire code of a resource type that this release does not know.
     Other(i8),
 }
 
@@ -147,7 +147,7 @@ pub enum ConfigSource {
     ClientMetrics,
     /// The group's own configuration.
     Group,
-    /// A source that this release does not know, or none.
+    /// The wire code of a source that this release does not know, or 0 for Kafka's `UNKNOWN`.
     Other(i8),
 }
 
@@ -192,7 +192,7 @@ pub struct ConfigSynonym {
     pub name: SmallString,
     /// The value in this source.
     pub value: Option<SmallString>,
-    /// The source.
+    /// Where this value is defined.
     pub source: ConfigSource,
 }
 
@@ -225,7 +225,7 @@ pub enum ConfigOperation {
 /// A change of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigChange {
-    /// The key.
+    /// The configuration key, such as `retention.ms`.
     pub name: SmallString,
     /// The operation to apply.
     pub operation: ConfigOperation,
@@ -362,7 +362,8 @@ impl Admin {
     }
 }
 
-/// Groups resources by the server that must receive their request.
+/// Groups resources by the server that must receive their request. Resources that are not
+/// node-specific use the route `other`.
 fn by_route(resources: &[ConfigResource], other: Route) -> Vec<(Route, Vec<ConfigResource>)> {
     let mut groups: Vec<(Route, Vec<ConfigResource>)> = Vec::new();
     for resource in resources {

@@ -26,9 +26,10 @@ pub const MAX_ELECTIONS_PER_REQUEST: usize = 5_000;
 /// The type of a leader election (KIP-460).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ElectionType {
-    /// The preferred leader, the first replica of the assignment, if it is in sync.
+    /// Elects the preferred leader, the first replica of the assignment, if it is in sync.
     Preferred,
-    /// Any live replica, if no in-sync replica is live. Records that it lacks are lost.
+    /// Elects any live replica if no in-sync replica is live. Records that the new leader lacks are
+    /// lost.
     Unclean,
 }
 
@@ -84,19 +85,19 @@ pub enum ElectLeadersError {
          the ALTER permission on the cluster is required"
     )]
     NotAuthorized {
-        /// The server.
+        /// The server that rejected the request.
         server: ServerAddress,
         /// The authorization error code, CLUSTER_AUTHORIZATION_FAILED.
         code: ErrorCode,
     },
-    /// The election exceeds the controller's limit, and cannot be split because controllers do not
-    /// serve topic metadata. No leader was elected.
+    /// A cluster-wide election exceeds the controller's record limit. The client cannot split it,
+    /// because it is connected to controllers, which do not list topics. No leader was elected.
     #[error(
         "{server}: too many partitions for one cluster-wide election; \
          connect to a broker, or list the partitions"
     )]
     TooManyPartitions {
-        /// The server.
+        /// The controller that rejected the request.
         server: ServerAddress,
     },
     /// One partition's election failed.
@@ -111,10 +112,10 @@ pub enum ElectLeadersError {
     /// does not exist.
     #[error("{0} is not in the result: it was not requested, needs no election, or does not exist")]
     NotInResult(TopicPartition),
-    /// The call failed.
+    /// A whole request failed, for example with a timeout or a top-level error code.
     #[error("{cause}{}", decided_text(.decided))]
     Call {
-        /// The cause.
+        /// Why the request failed.
         cause: ClientError,
         /// The results received before the failure. These elections remain in effect.
         decided: BTreeMap<TopicPartition, Result<(), PartitionError>>,

@@ -118,7 +118,7 @@ impl PartitionDescription {
         replicas.filter(|id| !self.isr.contains(id))
     }
 
-    /// Whether a replica is out of sync.
+    /// Whether any assigned replica is missing from the ISR.
     pub fn is_under_replicated(&self) -> bool {
         self.out_of_sync().next().is_some()
     }

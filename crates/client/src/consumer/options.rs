@@ -12,7 +12,8 @@ use crate::{ClientError, TopicPartition};
 /// Which records of transactions a consumer sees.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum IsolationLevel {
-    /// `read_uncommitted`: all, up to the high watermark.
+    /// `read_uncommitted`: all records up to the high watermark, including those of open and
+    /// aborted transactions.
     #[default]
     ReadUncommitted,
     /// `read_committed`: committed and non-transactional records, up to the last stable offset
@@ -50,15 +51,15 @@ pub enum SeekTo {
     Beginning,
     /// After the last record that can be read.
     End,
-    /// The first record with this timestamp or a later one, in milliseconds since the Unix epoch;
-    /// the end where there is none.
+    /// The first record with this timestamp or a later one, in milliseconds since the Unix epoch.
+    /// If there is no such record, the end of the log.
     Timestamp(i64),
 }
 
 /// Consumer configuration. Names and defaults follow Apache Kafka 4.4.0.
 #[derive(Clone, Debug)]
 pub struct ConsumerOptions {
-    /// `isolation.level`.
+    /// `isolation.level`: controls whether records of open and aborted transactions are returned.
     pub isolation: IsolationLevel,
     /// `auto.offset.reset`; also the initial position of an assigned partition.
     pub offset_reset: OffsetReset,
@@ -94,7 +95,8 @@ impl Default for ConsumerOptions {
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum ConsumeError {
-    /// The consumer failed to connect, or a broker does not support a required API.
+    /// The consumer failed to connect or is not authorized, or a broker does not support a required
+    /// API.
     #[error(transparent)]
     Client(#[from] ClientError),
     /// The partition is not assigned.
@@ -116,15 +118,15 @@ pub enum ConsumeError {
         .diverges_at.map(|at| format!("; it diverges at offset {at}")).unwrap_or_default()
     )]
     Truncated {
-        /// The partition. Consumption resumes at the divergence point, or stops until a seek if
-        /// `auto.offset.reset` is `none`.
+        /// The truncated partition. If `auto.offset.reset` is `none`, consumption stops until a
+        /// seek. Otherwise it resumes at `diverges_at`, or resets the offset if that is unknown.
         partition: TopicPartition,
         /// The position before the truncation.
         position: Offset,
         /// The first divergent offset, if known.
         diverges_at: Option<Offset>,
     },
-    /// A batch cannot be read.
+    /// A record batch cannot be decoded or has a wrong checksum.
     #[error("{partition}: at offset {offset}: {error}")]
     Corrupt {
         /// The partition, which is not read until a seek.
@@ -134,7 +136,7 @@ pub enum ConsumeError {
         /// The decoding error.
         error: RecordsError,
     },
-    /// The leader rejected the request.
+    /// The leader returned a non-retriable error for the partition.
     #[error("{partition}: {server} returned {code}")]
     Refused {
         /// The partition, which is not read until a seek.

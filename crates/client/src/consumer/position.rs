@@ -12,10 +12,11 @@ pub(super) struct Position {
     at: At,
     /// The leader epoch of the last consumed batch, if any.
     last_epoch: Option<LeaderEpoch>,
-    /// The leader epoch in which the position was last validated.
+    /// The leader epoch in which the position was last checked for log truncation.
     validated_epoch: Option<LeaderEpoch>,
     not_before: Option<Instant>,
-    /// The seek generation. Responses to requests from an earlier generation are ignored.
+    /// A number that changes with every seek, so that responses to requests sent before the seek
+    /// can be ignored.
     pub(super) seek: u64,
 }
 

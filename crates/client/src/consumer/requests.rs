@@ -29,7 +29,8 @@ use crate::{ClientError, ItemError, TopicPartition};
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 
-/// A request type. At most one request of each type is in flight per broker.
+/// A request type: Fetch, ListOffsets (`Seek`) or OffsetForLeaderEpoch (`Compare`). At most one
+/// request of each type is in flight per broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Fetch,
@@ -76,7 +77,8 @@ pub(super) enum Done {
 }
 
 impl Consumer {
-    /// Sends the requests that a leader's partitions need.
+    /// Sends a leader the ListOffsets, OffsetForLeaderEpoch and Fetch requests that are due for its
+    /// partitions.
     pub(super) fn ask(&mut self, leader: BrokerId, now: Instant) {
         let may_seek = self.may_ask(leader, Kind::Seek);
         let may_compare = self.may_ask(leader, Kind::Compare);

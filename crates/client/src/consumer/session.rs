@@ -65,8 +65,8 @@ impl Session {
         self.known = if id == 0 { Arc::default() } else { wanted };
     }
 
-    /// Resets a session that is or may be invalid. The next request creates a new one, and closes
-    /// this one if it still exists.
+    /// Resets a session that is or may be invalid, so that the next request creates a new one.
+    /// `is_known` means that the broker may still have the old session, which is then closed.
     pub(super) fn lost(&mut self, is_known: bool) {
         if !is_known {
             self.id = 0;
@@ -77,7 +77,7 @@ impl Session {
 }
 
 impl FetchDraft {
-    /// Whether topics can be named by their ids.
+    /// Whether the id of every topic is known, as Fetch version 13 and later require.
     pub(super) fn has_ids(&self) -> bool {
         let mut all = self.wanted.values().chain(self.session.known.values());
         all.all(|asked| asked.what.topic_id.is_some())

@@ -17,14 +17,14 @@ use crate::{
     MAX_ELECTIONS_PER_REQUEST, PartitionError, TopicPartition, TopicSelection,
 };
 
-/// How long a slow or unreachable broker may delay the end of a run.
+/// How long the end of a run waits for the changes to appear in every broker's metadata.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Options of [`Executor::run`].
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct ExecuteOptions {
-    /// The number of partitions per wave. The default is 1,000.
+    /// The number of partitions that are changed together, in one wave. The default is 1,000.
     pub batch_size: NonZeroUsize,
     /// The pause between waves.
     pub pause: Duration,
@@ -42,7 +42,7 @@ impl Default for ExecuteOptions {
     }
 }
 
-/// The result of one move.
+/// The result of the planned change to one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// The partition reached the planned state.
@@ -73,7 +73,7 @@ pub struct Execution {
     pub outcomes: Vec<Outcome>,
 }
 
-/// Executes a [`Plan`] in its current direction.
+/// Applies or reverts a [`Plan`], depending on which of the two was begun on the plan.
 #[derive(Debug)]
 pub struct Executor<'a> {
     admin: &'a Admin,
@@ -82,12 +82,13 @@ pub struct Executor<'a> {
     current: Cluster,
     /// Whether `current` has passed [`Self::verify`]. Progress is recorded only then.
     is_verified: bool,
-    /// The partitions named in a request so far, and the error that each received.
+    /// The partitions included in a request so far, each with the controller's error, if any.
     requested: BTreeMap<TopicPartition, Option<PartitionError>>,
 }
 
 impl<'a> Executor<'a> {
-    /// Creates an executor. `cluster` is the snapshot on which the plan was begun.
+    /// Creates an executor. `cluster` must be the cluster state that was used to begin the plan,
+    /// for example with `Plan::begin_apply`.
     pub fn new(admin: &'a Admin, plan: Plan, cluster: Cluster) -> Self {
         Self {
             admin,
@@ -104,8 +105,9 @@ impl<'a> Executor<'a> {
         self.execution(self.plan.forecast(&self.current))
     }
 
-    /// Changes the cluster. Errors of single partitions do not stop the run; see
-    /// [`Executor::finish`]. Dropping the future cancels the run, and a later run completes it.
+    /// Reorders replicas and elects leaders as planned. Per-partition errors do not stop the run;
+    /// [`Executor::finish`] reports them. Dropping the future cancels the run, and a later run
+    /// makes the remaining changes.
     pub async fn run(
         &mut self,
         options: ExecuteOptions,

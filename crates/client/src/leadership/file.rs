@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use klamm_plan::Plan;
 use thiserror::Error;
 
-/// Enough for a million partitions with long topic names.
+/// The maximum size of a plan file: enough for a million partitions with long topic names.
 const MAX_BYTES: u64 = 512 << 20;
 
 /// A plan file, locked against other processes for as long as this value exists. Its methods block.
@@ -18,7 +18,7 @@ pub struct PlanFile {
     stored: Option<(File, Plan)>,
 }
 
-/// Why a plan file cannot be used. The caller knows the path.
+/// Why a plan file cannot be used. The messages omit the path, which the caller should add.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum PlanFileError {

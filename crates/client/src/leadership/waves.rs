@@ -1,4 +1,5 @@
-//! Pacing: waves of changes, and polling for their effect.
+//! Splits partition changes into waves (groups that are changed together), and paces the polling
+//! for their effect.
 
 use std::num::NonZeroUsize;
 use std::slice::Chunks;
@@ -14,7 +15,7 @@ use crate::retry::Deadline;
 pub enum Event {
     /// This many partitions wait for a replica to catch up.
     Waiting(usize),
-    /// The work was divided into waves.
+    /// The partitions were divided into waves: groups that are changed together.
     Scheduled {
         /// The number of waves.
         waves: usize,
@@ -29,7 +30,7 @@ pub enum Event {
     WaveFinished {
         /// The number of partitions in the wave.
         partitions: usize,
-        /// How many of them failed.
+        /// The number of partitions in the wave that did not reach the requested state.
         failed: usize,
     },
 }
@@ -94,7 +95,7 @@ impl Poller {
     const MIN_INTERVAL: Duration = Duration::from_millis(1);
     const MAX_INTERVAL: Duration = Duration::from_secs(1);
 
-    /// Starts the timeout.
+    /// Creates a poller whose deadline is `timeout` from now.
     pub fn new(timeout: Duration) -> Self {
         Self {
             deadline: Deadline::after(timeout),

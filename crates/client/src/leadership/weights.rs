@@ -1,4 +1,4 @@
-//! Measures partition weights on their leaders.
+//! Weighs partitions for leader balancing, by querying their leaders for log size or write rate.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -20,7 +20,7 @@ pub(super) struct Origin {
 }
 
 impl Origin {
-    /// A producer without idempotence.
+    /// The sentinel values in batches from a producer without idempotence.
     pub(super) const NONE: Self = Self {
         producer_id: NO_PRODUCER_ID,
         producer_epoch: NO_PRODUCER_EPOCH,
@@ -62,8 +62,9 @@ pub(super) struct Batch {
     pub(super) buffered: usize,
     pub(super) opened: Instant,
     pub(super) attempts: u32,
-    /// The number of batches sent to the partition before this batch's first attempt. Kept while
-    /// the batch may have been written.
+    /// The number of batches sent to the partition before this batch's first attempt. It keeps
+    /// retries within the leader's five-batch deduplication window. `None` until the batch is sent,
+    /// and again after it is split or renumbered.
     pub(super) first_sent: Option<u64>,
     pub(super) not_before: Option<Instant>,
     /// The most recent error.
@@ -166,8 +167,8 @@ impl Batch {
         }
     }
 
-    /// Rebuilds the batch with a new producer id, epoch and sequence. It must not have been
-    /// written.
+    /// Rebuilds the batch with a new producer id, epoch and sequence. The leader must not have
+    /// appended the batch, or its records would be duplicated.
     pub(super) fn renumber(&mut self, origin: Origin) {
         let rebuilt = self.rebuilt(0, self.records(), origin);
         self.origin = origin;

@@ -13,18 +13,18 @@ use crate::{ClientError, ItemError, TopicPartition};
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum ProduceError {
-    /// The producer failed to connect or to obtain a producer id.
+    /// Connecting failed, or a Metadata, InitProducerId or Produce request failed as a whole.
     #[error(transparent)]
     Client(#[from] ClientError),
     /// The options are invalid or conflict with each other.
     #[error("invalid producer options: {0}")]
     Options(&'static str),
-    /// The record is larger than is allowed.
+    /// The record is larger than `max.request.size`.
     #[error("a record of {bytes} bytes is more than max.request.size ({limit}); raise it")]
     TooLarge {
-        /// The record's size.
+        /// The record's size in bytes, including estimated overhead.
         bytes: usize,
-        /// The limit.
+        /// The value of `max.request.size`.
         limit: usize,
     },
     /// The record cannot be put into a batch.
@@ -37,9 +37,9 @@ pub enum ProduceError {
         seconds(*.after)
     )]
     BufferFull {
-        /// `buffer.memory`.
+        /// The buffer size in bytes (`buffer.memory`).
         limit: usize,
-        /// `max.block.ms`.
+        /// How long `send` waited (`max.block.ms`).
         after: Duration,
     },
     /// Waiting for topic metadata or a producer id timed out.
@@ -51,12 +51,12 @@ pub enum ProduceError {
     NotReady {
         /// The record's topic.
         topic: SmallString,
-        /// `max.block.ms`.
+        /// How long `send` waited (`max.block.ms`).
         after: Duration,
         /// The most recent error.
         cause: Option<Box<ProduceError>>,
     },
-    /// The topic cannot be used.
+    /// The topic's metadata has an error, such as TOPIC_AUTHORIZATION_FAILED.
     #[error("{topic}: {error}")]
     Topic {
         /// The record's topic.
@@ -92,7 +92,7 @@ pub enum ProduceError {
     Expired {
         /// The partition.
         partition: TopicPartition,
-        /// `delivery.timeout.ms`.
+        /// The timeout that expired (`delivery.timeout.ms`).
         after: Duration,
         /// The number of send attempts.
         attempts: u32,

@@ -10,12 +10,12 @@ pub enum Acks {
     /// `acks=all`: every replica in sync.
     #[default]
     All,
-    /// `acks=1`: the leader alone. A record may be lost with the leader.
+    /// `acks=1`: only the leader. The record is lost if the leader fails before replicating it.
     Leader,
 }
 
 impl Acks {
-    /// The wire value.
+    /// The value of the `acks` field in a Produce request.
     pub(super) fn wire(self) -> i16 {
         match self {
             Self::All => -1,
@@ -27,7 +27,7 @@ impl Acks {
 /// Producer configuration. Names and defaults follow Apache Kafka 4.4.0.
 #[derive(Clone, Debug)]
 pub struct ProducerOptions {
-    /// `acks`.
+    /// `acks`: the replicas that must have a record before it is acknowledged.
     pub acks: Acks,
     /// `enable.idempotence`: brokers enforce ordering and discard duplicates (KIP-98). Requires
     /// [`Acks::All`]. Without idempotence, a lost response can duplicate records.

@@ -29,7 +29,8 @@ pub(super) struct PartitionQueue {
     next: Option<Origin>,
     /// A batch failed permanently, which may have left a sequence gap.
     gap: bool,
-    /// The leader has confirmed a sequence gap.
+    /// The leader rejected the oldest batch as out of sequence, so the queued batches must be
+    /// renumbered in a new producer epoch.
     stuck: bool,
     /// A batch has been acknowledged in this producer epoch. Until then a leader may accept any
     /// sequence number as the first, so batches are sent one at a time.
@@ -52,7 +53,7 @@ pub(super) enum Idle {
 pub(super) struct LingerOverride {
     /// The id of the newest batch that a `flush` waits for. Batches up to it skip `linger.ms`.
     pub(super) flush_through: Option<u64>,
-    /// Records wait for room in the buffer.
+    /// Whether a `send` is waiting for buffer space. If so, all batches skip `linger.ms`.
     pub(super) for_room: bool,
 }
 
@@ -117,7 +118,7 @@ impl PartitionQueue {
         self.known = false;
     }
 
-    /// The next batch to send, if one is to be sent now.
+    /// Dequeues the next batch and marks it as in flight, or returns why none can be sent now.
     pub(super) fn take(
         &mut self,
         options: &ProducerOptions,

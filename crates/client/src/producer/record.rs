@@ -16,7 +16,8 @@ use crate::TopicPartition;
 pub struct ProducerRecord {
     /// The topic.
     pub topic: SmallString,
-    /// The partition. If `None`, it is derived from the key, or chosen randomly if there is no key.
+    /// The target partition. If `None`, the producer hashes the key, or uses sticky partitioning if
+    /// there is no key.
     pub partition: Option<PartitionIndex>,
     /// The key.
     pub key: Option<Bytes>,
@@ -105,7 +106,7 @@ impl ProducerRecord {
     }
 }
 
-/// Milliseconds since the Unix epoch.
+/// The current time in milliseconds since the Unix epoch.
 pub(super) fn now_millis() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     since.map_or(0, |since| {

@@ -303,7 +303,8 @@ impl Sender {
     }
 }
 
-/// Whether retrying the producer id request cannot succeed.
+/// Whether a failed InitProducerId or Produce request must not be retried, because the server
+/// rejected it permanently or does not support it.
 pub(super) fn is_final(error: &ClientError) -> bool {
     matches!(
         error,

@@ -20,7 +20,7 @@ pub(super) struct State {
     pub(super) leaders: Leaders,
     partitioner: Partitioner,
     pub(super) queues: HashMap<TopicPartition, PartitionQueue>,
-    /// The partitions with something in their queue.
+    /// The partitions that may have batches waiting to be sent.
     pub(super) waiting: BTreeSet<TopicPartition>,
     /// The initial producer id, epoch and sequence for new partitions, once known.
     pub(super) origin: Option<Origin>,
@@ -40,7 +40,7 @@ pub(super) struct State {
     pub(super) abandoned: bool,
 }
 
-/// Whether a record for a topic can be put into a batch.
+/// The result of checking whether the producer can start batching a topic's records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Readiness {
     Ready,
@@ -99,8 +99,8 @@ impl State {
         Ok(Readiness::Asking)
     }
 
-    /// Appends a record to its partition's batch. Returns `true` if the sender must be woken,
-    /// because a batch was opened or filled.
+    /// Appends a record to its partition's batch. Returns the receiver for the delivery result, and
+    /// whether the sender task must be woken because a batch was opened or filled.
     pub(super) fn append(
         &mut self,
         options: &ProducerOptions,

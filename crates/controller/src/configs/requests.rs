@@ -14,7 +14,8 @@ pub(crate) struct Request<'a, T> {
     pub(crate) resources: &'a [T],
     pub(crate) forwarded: bool,
     pub(crate) validate_only: bool,
-    /// Whether the API supports logger resources, which get one result per occurrence.
+    /// Whether the API recognizes BROKER_LOGGER resources, as IncrementalAlterConfigs does. If so,
+    /// a repeated logger resource gets one result per occurrence instead of a duplicate error.
     pub(crate) knows_loggers: bool,
 }
 
@@ -92,7 +93,7 @@ pub(crate) fn resource(kind: i8, name: &str) -> Result<ConfigResource, Refusal> 
     }
 }
 
-/// Whether the client may change the configs of a resource.
+/// Checks that the client is authorized to alter the configs of a resource.
 pub(crate) fn authorize(
     resource: &ConfigResource,
     may_alter: &dyn Fn(ResourceType, &str) -> bool,

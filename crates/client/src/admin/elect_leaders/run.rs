@@ -279,7 +279,8 @@ fn verdict(response: &ElectLeadersResponse) -> Verdict {
     }
 }
 
-/// Version 0 has no top-level error code, and reports an authorization failure on each partition.
+/// Returns CLUSTER_AUTHORIZATION_FAILED if it is reported per partition, as in version 0, which has
+/// no top-level error code.
 fn partition_authorization_error(response: &ElectLeadersResponse) -> Option<ErrorCode> {
     if response.error_code != 0 {
         return None;
