@@ -16,7 +16,8 @@ pub(crate) use machine::{host_name, random_bytes, random_id};
 
 /// Waits for a task and propagates its panic.
 ///
-/// Never returns if the task is cancelled: its runtime is shutting down and will drop the caller too.
+/// Never returns if the task is cancelled: its runtime is shutting down and will drop the caller
+/// too.
 pub(crate) async fn joined<T>(task: JoinHandle<T>) -> T {
     match task.await.map_err(JoinError::try_into_panic) {
         Ok(output) => output,

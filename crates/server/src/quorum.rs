@@ -1,9 +1,9 @@
 //! Drives Raft with real files, for a controller or for a broker's metadata observer.
 //!
-//! A writer thread appends to the log and fsyncs whenever its queue is empty. The latest records stay
-//! in memory and serve followers that are caught up; other followers are served from the files, off
-//! the Raft thread. Snapshots are written on a separate thread from a copy of the image. An error on
-//! the log stops the node, because the contents of the disk are then unknown.
+//! A writer thread appends to the log and fsyncs whenever its queue is empty. The latest records
+//! stay in memory and serve followers that are caught up; other followers are served from the
+//! files, off the Raft thread. Snapshots are written on a separate thread from a copy of the image.
+//! An error on the log stops the node, because the contents of the disk are then unknown.
 
 mod disk;
 mod last_errors;
@@ -72,7 +72,8 @@ pub(crate) struct Quorum {
 }
 
 impl Quorum {
-    /// Starts the writer thread. The caller must pass `events` to [`Quorum::handle_disk_event`].
+    /// Creates the Raft state machine and starts the log writer thread. The caller must pass every
+    /// event that is sent on `events` to [`Quorum::handle_disk_event`].
     pub(crate) fn start(
         settings: Settings,
         start: Start,

@@ -1,8 +1,8 @@
 //! The server side of the Kafka protocol, shared by controllers and brokers.
 //!
-//! A listener accepts connections within its limits and runs each on its own task. The connection reads
-//! a frame and passes it to the node's [`Service`], which looks the API up in its route table and runs
-//! the handler. Responses are written in request order.
+//! A listener accepts connections within its limits and runs each on its own task. The connection
+//! reads a frame and passes it to the node's [`Service`], which looks the API up in its route table
+//! and runs the handler. Responses are written in request order.
 
 mod client;
 mod connection;

@@ -73,7 +73,7 @@ pub struct ControllerSettings {
     pub delete_topics: bool,
     /// The ACL authorizer's settings, if `authorizer.class.name` is set.
     pub authorizer: Option<AuthorizerConfig>,
-    /// Delegation tokens.
+    /// Delegation token settings.
     pub tokens: TokenSettings,
 }
 

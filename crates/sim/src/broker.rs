@@ -9,7 +9,7 @@ use klamm_protocol::{BrokerId, Offset, PartitionEpoch, Uuid};
 use klamm_replica::testing::MemoryLog;
 use klamm_replica::{ProposedIsr, Replica, Settings, WaiterId};
 
-/// A broker.
+/// A simulated broker: its storage, which survives restarts, and its current process state.
 #[derive(Debug, Default)]
 pub(crate) struct Broker {
     /// All log directories, including failed ones.
@@ -30,7 +30,7 @@ pub(crate) struct Broker {
 #[derive(Debug, Default)]
 pub(crate) struct Incarnation {
     pub(crate) incarnation: Uuid,
-    /// The previous broker epoch, if the shutdown was clean.
+    /// The broker epoch before the last shutdown if that was clean, or else -1.
     pub(crate) previous_epoch: i64,
     /// The broker's view of the committed metadata.
     pub(crate) loader: Loader,
@@ -40,14 +40,14 @@ pub(crate) struct Incarnation {
     pub(crate) epoch: Option<i64>,
     pub(crate) unfenced: bool,
     pub(crate) stopping: bool,
-    /// In-flight requests.
+    /// In-flight controller requests, by request id.
     pub(crate) open: BTreeMap<u64, RequestKind>,
     pub(crate) next_beat: Duration,
-    /// Consecutive responses that rejected the registration as stale.
+    /// The number of consecutive heartbeats that failed with `STALE_BROKER_EPOCH`.
     pub(crate) disowned: u32,
-    /// The ISRs proposed by the in-flight request.
+    /// The ISRs proposed by the in-flight AlterPartition request.
     pub(crate) proposed: BTreeMap<Place, ProposedIsr>,
-    /// In-flight fetches and their deadlines.
+    /// The deadline of the in-flight follower fetch to each leader.
     pub(crate) fetching: BTreeMap<BrokerId, Duration>,
 }
 

@@ -14,7 +14,7 @@ pub(crate) use self::model::{State, place};
 pub(crate) use self::truth::Truth;
 use crate::disk::{Disk, Entry};
 
-/// Safety invariants. The checkers observe disks and state machine outputs, not internal state.
+/// Checks Raft's safety invariants from disks and state machine outputs, not from internal state.
 #[derive(Debug, Default)]
 pub(crate) struct Checker {
     leaders: BTreeMap<LeaderEpoch, BrokerId>,
@@ -151,7 +151,7 @@ impl Checker {
         Ok(())
     }
 
-    /// Checks that a snapshot contains exactly the committed records.
+    /// Checks that the snapshot that a node has installed is a prefix of the committed log.
     pub(crate) fn installed(&self, node: BrokerId, disk: &Disk) -> Result<(), String> {
         let count = disk.entries(0, disk.end()).count();
         match self.committed.get(..count) {

@@ -34,7 +34,7 @@ use crate::checker::{Answers, Checker, Truth};
 use crate::plan::Plan;
 use crate::{Failure, Report, RuntimeFault};
 
-/// The listener of the controllers.
+/// The name of the controller listener.
 const LISTENER: &str = "CONTROLLER";
 
 /// A run with more events than this is in a livelock.
@@ -61,9 +61,10 @@ pub(crate) struct Cluster {
     producers: Producers,
     truth: Truth,
     answers: Answers,
-    /// High watermarks that brokers have yet to replay up to.
+    /// Pending metadata high watermark updates: each node's broker has yet to replay the log up to
+    /// the given offset.
     commits: VecDeque<(BrokerId, Offset)>,
-    /// The last request id.
+    /// The id of the most recent controller request.
     tickets: u64,
 }
 
@@ -97,7 +98,8 @@ impl Cluster {
         }
     }
 
-    /// Runs to the end: first with faults, then without, when the cluster has to recover.
+    /// Runs the fault injection phase and then the recovery phase. Returns the result and the event
+    /// trace, which is empty unless tracing is enabled.
     pub(crate) fn run(mut self) -> (Result<Report, Failure>, Vec<String>) {
         let ids: Vec<BrokerId> = self.nodes.keys().copied().collect();
         for id in &ids {

@@ -48,7 +48,7 @@ impl Disk {
         }
     }
 
-    /// The state loaded at startup.
+    /// Builds the state that Raft loads from this disk at startup.
     pub(crate) fn start(&self) -> Start {
         let mut log = LogShape::new(self.start);
         let mut control = Vec::new();
@@ -166,7 +166,7 @@ impl Disk {
         self.durable = kept.max(self.durable / 2);
     }
 
-    /// Loses records that were not flushed, all or some of them.
+    /// Simulates a crash: drops a random, possibly empty suffix of the unflushed batches.
     pub(crate) fn crash(&mut self, rng: &mut Rng) {
         // Records in a snapshot are durable.
         let last = self.snapshots.last_key_value();

@@ -1,22 +1,22 @@
 //! Deterministic simulation of KRaft, the controller and partition replicas, with injected faults.
 //!
-//! One seed decides everything, so `cargo run -p klamm-sim -- --seed N` replays a failure. A run has
-//! two phases. In the first, faults occur while independent checkers verify safety. Then the faults
-//! stop, and the cluster must recover and commit new records on every node.
+//! One seed decides everything, so `cargo run -p klamm-sim -- --seed N` replays a failure. A run
+//! has two phases. In the first, faults occur while independent checkers verify safety. Then the
+//! faults stop, and the cluster must recover and commit new records on every node.
 //!
 //! # Quorum runs
 //!
-//! Nodes crash between any two outputs, and disks lose unflushed writes. The network drops, duplicates
-//! and delays messages, and partitions. Raft messages pass through the codec in the versions of
-//! different releases.
+//! Nodes crash between any two outputs, and disks lose unflushed writes. The network drops,
+//! duplicates and delays messages, and partitions. Raft messages pass through the codec in the
+//! versions of different releases.
 //!
 //! # Cluster runs (`--controller`)
 //!
-//! Each voter drives the production [`klamm_controller::runtime::Runtime`], sometimes with a request
-//! backlog. Each observer is a broker with a [`klamm_replica::Replica`] and an in-memory log per
-//! partition; the code that routes requests to those replicas is the simulator's own. Brokers shut
-//! down, crash with or without power loss, and lose directories and connections. Clients change
-//! topics, assignments, configs and leaders, and idempotent producers retry.
+//! Each voter drives the production [`klamm_controller::runtime::Runtime`], sometimes with a
+//! request backlog. Each observer is a broker with a [`klamm_replica::Replica`] and an in-memory
+//! log per partition; the code that routes requests to those replicas is the simulator's own.
+//! Brokers shut down, crash with or without power loss, and lose directories and connections.
+//! Clients change topics, assignments, configs and leaders, and idempotent producers retry.
 //!
 //! The checkers build their own model from the committed records, and verify that:
 //!
@@ -61,7 +61,7 @@ pub struct Report {
     pub truncations: u64,
     /// How many fetched snapshots were installed.
     pub installs: u64,
-    /// How many batches were appended by leaders.
+    /// How many test batches Raft leaders appended; 0 in runs with controllers.
     pub proposals: u64,
     /// The committed offset of the metadata log.
     pub committed: Offset,
@@ -77,7 +77,7 @@ pub struct Report {
     pub unclean: u64,
     /// How many batches leaders have acknowledged with acks=all.
     pub acknowledged: u64,
-    /// How often a replica lost records with its disk.
+    /// How often a replica lost records through a power loss or a log directory failure.
     pub lost: u64,
     /// How often a replica truncated a diverging log.
     pub cuts: u64,

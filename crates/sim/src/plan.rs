@@ -33,13 +33,13 @@ pub struct Plan {
     pub crash_every: Option<Duration>,
     /// The average time between network partition changes.
     pub partition_every: Option<Duration>,
-    /// The average time between requests to the leader to resign.
+    /// The average time between forced resignations of the Raft leader; `None` disables them.
     pub resign_every: Option<Duration>,
     /// The average time between snapshots; `None` disables them.
     pub snapshot_every: Option<Duration>,
     /// Whether a crash loses flushed writes. No quorum tolerates this; it tests the checkers.
     pub forgetful: bool,
-    /// The average time between appends.
+    /// The average time between the leader's appends in a Raft-only simulation.
     pub append_every: Duration,
     /// The broker and client parameters. If set, voters run controllers and observers run brokers;
     /// `None` simulates only Raft.

@@ -42,13 +42,13 @@ pub(crate) enum Party {
 
 macro_rules! requests {
     ($($name:ident($request:ident, $response:ty),)+) => {
-        /// A request.
+        /// A request from a broker or the admin client to a controller.
         #[derive(Clone, Debug)]
         pub(crate) enum Request {
             $($name($request),)+
         }
 
-        /// A response.
+        /// A controller's response.
         #[derive(Clone, Debug)]
         #[allow(dead_code, reason = "the client ignores most response bodies")]
         pub(crate) enum Response {

@@ -64,7 +64,7 @@ pub(crate) fn encode_request(
     Ok(Frame { key, version, body })
 }
 
-/// Decodes a request. Requests from the state machine must always decode.
+/// Decodes a Raft request. Panics on failure, because the simulator encoded the frame itself.
 pub(crate) fn decode_request(frame: &Frame) -> Request {
     match frame.key.0 {
         1 => Request::Fetch(read(frame)),

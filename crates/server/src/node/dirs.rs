@@ -15,7 +15,7 @@ use crate::settings::NodeSettings;
 #[derive(Debug)]
 pub(crate) struct LockedDir {
     pub(crate) path: PathBuf,
-    /// The `directory.id`.
+    /// The `directory.id` from the directory's `meta.properties`.
     pub(crate) directory: Uuid,
     pub(crate) meta: MetaProperties,
     _lock: DirLock,

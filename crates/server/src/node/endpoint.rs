@@ -19,7 +19,7 @@ use crate::metrics::Scrape;
 use crate::rpc::{BoundListener, ListenerRegistry};
 use crate::settings::ControllerSettings;
 
-/// How long the controller may take to respond.
+/// How long a health check or metrics scrape waits for the controller before it returns 503.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// HTTP connections are limited separately from those of the Kafka listeners.
@@ -38,7 +38,8 @@ const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 pub(crate) struct Endpoint {
     handle: Handle,
     listener_registry: ListenerRegistry,
-    /// The broker of a combined node.
+    /// The state of a combined node's broker, which `/readyz` also checks; `None` on a
+    /// controller-only node.
     broker: Option<Arc<Signals>>,
     started_ms: i64,
 }

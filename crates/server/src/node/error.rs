@@ -14,7 +14,7 @@ use crate::quorum::StoreError;
 /// A node cannot be started.
 #[derive(Debug, Error)]
 pub enum StartError {
-    /// The directory cannot be used.
+    /// An I/O operation on a log directory or the metadata log directory failed.
     #[error("{}: {source}; check metadata.log.dir and log.dirs", path.display())]
     Dir {
         /// The directory.
@@ -22,7 +22,7 @@ pub enum StartError {
         /// The underlying error.
         source: io::Error,
     },
-    /// Another process has locked the directory.
+    /// A directory cannot be locked: another process holds the lock, or an I/O error occurred.
     #[error(transparent)]
     Lock(#[from] LockError),
     /// A file such as `meta.properties` cannot be read or written.
@@ -79,22 +79,22 @@ pub enum StartError {
     /// A listener cannot be bound.
     #[error("listener {name} cannot listen on {address}: {source}; check listeners")]
     Bind {
-        /// The listener.
+        /// The listener's name.
         name: String,
         /// The address that could not be bound.
         address: ServerAddress,
         /// The underlying error.
         source: io::Error,
     },
-    /// The node is not the only voter, which is not supported yet.
+    /// The metadata quorum has voters other than this node, which is not supported yet.
     #[error(
         "the metadata quorum has the voters {voters:?}, but this release of klamm requires \
          node {node_id} to be the only voter"
     )]
     NotAlone {
-        /// The voters.
+        /// The node IDs of the quorum's voters.
         voters: Vec<i32>,
-        /// This node.
+        /// The configured `node.id`.
         node_id: BrokerId,
     },
     /// The HTTP endpoint cannot be bound.

@@ -28,8 +28,8 @@ pub enum ServerFatal {
 
 /// A running node: a controller, a broker, or both in one process.
 ///
-/// A combined node has one metadata log, which the controller writes and the broker reads. If either
-/// role fails, the node fails.
+/// A combined node has one metadata log, which the controller writes and the broker reads. If
+/// either role fails, the node fails.
 ///
 /// Dropping the node stops it like a crash.
 #[derive(Debug)]
@@ -100,7 +100,8 @@ impl ServerNode {
         }
     }
 
-    /// The bound addresses of the broker's listeners, in configuration order. Empty without a broker.
+    /// The bound addresses of the broker's listeners, in configuration order. Empty without a
+    /// broker.
     pub fn broker_addresses(&self) -> &[SocketAddr] {
         self.broker.as_ref().map_or(&[], BrokerNode::addresses)
     }
@@ -116,7 +117,8 @@ impl ServerNode {
         self.controller.as_ref()?.http_address()
     }
 
-    /// Waits until the broker serves requests or the node fails. Returns immediately without a broker.
+    /// Waits until the broker serves requests or the node fails. Returns immediately without a
+    /// broker.
     pub async fn ready(&mut self) -> Result<(), ServerFatal> {
         let Some(broker) = &mut self.broker else {
             return Ok(());
@@ -162,7 +164,8 @@ impl ServerNode {
         if let Some(broker) = self.broker.take() {
             broker.kill().await;
         }
-        // Everything a controller has acknowledged is durable, so stopping it is equivalent to a crash.
+        // Everything a controller has acknowledged is durable, so stopping it is equivalent to a
+        // crash.
         let _ = self.stop_controller().await;
     }
 

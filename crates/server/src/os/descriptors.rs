@@ -1,4 +1,5 @@
-//! Divides the process's file descriptor limit (`RLIMIT_NOFILE`) into budgets that all its nodes share.
+//! Divides the process's file descriptor limit (`RLIMIT_NOFILE`) into budgets that all its nodes
+//! share.
 
 use std::sync::{Arc, LazyLock};
 
@@ -20,8 +21,8 @@ const MAX_OPEN_FILES: usize = 2_048;
 /// The maximum number of segment file ranges that pending responses hold for zero-copy transfer.
 const MAX_FILE_REGIONS: usize = 256;
 
-/// Raises the process's open file limit as far as the system allows, and warns if it remains low. Call
-/// this before starting the first node.
+/// Raises the process's open file limit as far as the system allows, and warns if it remains low.
+/// Call this before starting the first node.
 pub fn raise_limit() {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     for cap in [MAX_LIMIT, OPEN_MAX] {
@@ -57,9 +58,9 @@ pub(crate) struct Descriptors {
     pub(crate) connections: Arc<Semaphore>,
     /// One permit per segment file range that a pending response holds for zero-copy transfer.
     pub(crate) file_regions: Arc<Semaphore>,
-    /// The total number of file region permits.
+    /// The total number of permits in `file_regions`, including those in use.
     pub(crate) max_file_regions: usize,
-    /// The cache of partition log files.
+    /// The cache of open file handles for partition logs.
     pub(crate) open_files: Arc<OpenFiles>,
 }
 
@@ -71,7 +72,8 @@ impl Descriptors {
         &OF_PROCESS
     }
 
-    /// Gives half of the unreserved descriptors to connections, and a quarter to log files.
+    /// Divides an open file limit. Of the unreserved descriptors, connections get half, log files
+    /// up to a quarter, and zero-copy transfers up to a sixteenth.
     pub(crate) fn within(limit: usize) -> Self {
         let counted = limit - RESERVED.min(limit / 2);
         let max_file_regions = (counted / 16).min(MAX_FILE_REGIONS);

@@ -7,8 +7,8 @@ use std::sync::LazyLock;
 use klamm_metadata::directory;
 use klamm_protocol::Uuid;
 
-/// The canonical host name, which is advertised for a listener without a host. The first call blocks
-/// on the system's resolver.
+/// The canonical host name, which is advertised for a listener without a host. The first call
+/// blocks on the system's resolver.
 pub(crate) fn host_name() -> String {
     static NAME: LazyLock<String> = LazyLock::new(|| {
         let system = rustix::system::uname();
@@ -29,7 +29,8 @@ pub(crate) fn host_name() -> String {
 }
 
 /// Finds the name that Java's `getCanonicalHostName` returns: that of the host's first address,
-/// preferring IPv4, if it resolves back to the address. `localhost` is useless to peers and is ignored.
+/// preferring IPv4, if it resolves back to the address. `localhost` is useless to peers and is
+/// ignored.
 fn canonical_name(
     host: &str,
     resolve: impl Fn(&str) -> Vec<IpAddr>,
@@ -57,7 +58,7 @@ pub fn random_uuid() -> io::Result<Uuid> {
     }
 }
 
-/// Generates an id from a fast, non-cryptographic source, such as a topic or incarnation id.
+/// Generates an id, such as a topic or incarnation id, from a fast, non-cryptographic source.
 pub(crate) fn random_id() -> Uuid {
     std::iter::repeat_with(|| uuid(fastrand::u128(..).to_be_bytes()))
         .flatten()
@@ -65,8 +66,8 @@ pub(crate) fn random_id() -> Uuid {
         .expect("the iterator is infinite")
 }
 
-/// Builds a version 4 UUID, which is never one of Kafka's reserved ids. Returns `None` if it starts
-/// with a dash, which command-line tools would parse as an option.
+/// Builds a version 4 UUID, which is never one of Kafka's reserved ids. Returns `None` if its
+/// base64 form starts with a dash, which command-line tools would parse as an option.
 fn uuid(mut bytes: [u8; 16]) -> Option<Uuid> {
     bytes[6] = bytes[6] & 0x0f | 0x40;
     bytes[8] = bytes[8] & 0x3f | 0x80;

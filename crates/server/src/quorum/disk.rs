@@ -52,7 +52,7 @@ enum Job {
     Append(Append, i64),
     /// Remove the log and the snapshots before a snapshot.
     Trim(SnapshotId),
-    /// Signal when all earlier appends are durable.
+    /// Reply on the channel once all earlier appends have reached the configured durability.
     Barrier(SyncSender<()>),
 }
 
@@ -94,7 +94,7 @@ impl Disk {
         self.send(Job::Trim(id));
     }
 
-    /// Blocks until all earlier appends are durable.
+    /// Blocks until all earlier appends are written and, with `Durability::Flushed`, fsynced.
     pub(crate) fn barrier(&self) -> Result<(), StoreError> {
         let (done, is_done) = sync_channel(1);
         self.send(Job::Barrier(done));

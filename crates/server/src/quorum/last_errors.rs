@@ -23,14 +23,16 @@ impl LastErrors {
             .collect()
     }
 
-    /// Marks a controller as unresponsive until the first request to it completes.
+    /// Records "no response yet" for a controller that is being connected to, unless an earlier
+    /// error is already recorded.
     pub(super) fn connecting(&self, server: &ServerAddress) {
         if !self.lock().contains_key(server) {
             self.record(server, Some("no response yet".to_owned()));
         }
     }
 
-    /// Records the result of a request.
+    /// Records the error of the latest request to `server`. `None` means success and clears the
+    /// previous error.
     pub(super) fn record(&self, server: &ServerAddress, error: Option<String>) {
         let mut all = self.lock();
         match error {
@@ -52,7 +54,8 @@ impl LastErrors {
     }
 }
 
-/// Describes the error in a Fetch response.
+/// Describes the error in a Fetch response. Returns `None` for other APIs, for success, and for a
+/// redirect to a known leader.
 pub(super) fn response_error(response: &Response) -> Option<String> {
     let Response::Fetch(response) = response else {
         return None;

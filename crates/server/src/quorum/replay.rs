@@ -12,7 +12,7 @@ pub enum ReplayError {
     /// The batch is corrupt.
     #[error("failed to read the batch at offset {offset}: {source}")]
     Batch {
-        /// The batch's first offset.
+        /// The batch's base offset, or -1 if its header is unreadable.
         offset: Offset,
         /// The cause.
         source: RecordsError,

@@ -42,7 +42,8 @@ impl ActiveController {
 /// The committed state of the metadata log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Progress {
-    /// Records before this offset are committed, and in the files.
+    /// Records before this offset are committed and flushed locally, so the broker can read them
+    /// from the log files.
     pub(crate) committed: Offset,
     /// The level of `kraft.version`.
     pub(crate) kraft_version: i16,
@@ -59,7 +60,7 @@ pub(crate) struct LocalLogPublisher {
     active: watch::Sender<Option<ActiveController>>,
 }
 
-/// A combined node's broker's read access to the local controller's metadata log.
+/// The handle through which the broker of a combined node reads its controller's metadata log.
 #[derive(Clone, Debug)]
 pub(crate) struct LocalLog {
     pub(crate) store: Arc<Store>,

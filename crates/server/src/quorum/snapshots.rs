@@ -31,10 +31,10 @@ pub(crate) fn snapshot_policy(settings: &MetadataLogSettings) -> SnapshotPolicy 
 /// Writing a snapshot failed. This is not fatal.
 #[derive(Debug, Error)]
 pub(crate) enum SnapshotError {
-    /// The files cannot be written.
+    /// An operation on the snapshot file failed.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// The files cannot be read.
+    /// Flushing the metadata log, or reading it and its snapshots to apply retention, failed.
     #[error(transparent)]
     Store(#[from] StoreError),
     /// A record cannot be encoded.
@@ -156,7 +156,7 @@ impl Store {
         Ok(trim_to)
     }
 
-    /// The size of the log between two batch boundaries.
+    /// The size in bytes of the log between two offsets, which must be batch boundaries.
     fn log_len(&self, from: Offset, to: Offset) -> Result<u64, StoreError> {
         let log = self.log();
         let mut len = 0;

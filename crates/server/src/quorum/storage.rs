@@ -51,7 +51,8 @@ impl LogStorage {
         })
     }
 
-    /// Finds the records of a response, in memory if possible.
+    /// Returns the records for a Fetch or FetchSnapshot response if they are cached in memory, or
+    /// else the file read that the caller must perform.
     pub(super) fn locate(&self, read: Read) -> Records {
         if let Read::Log { from, max_bytes } = read
             && let Some(records) = self.tail.read(from, max_bytes as usize)

@@ -23,7 +23,7 @@ use crate::format::METADATA_DIR;
 
 /// The name of the file in which Apache Kafka up to 4.0 stored the bootstrap records.
 const OLD_BOOTSTRAP: &str = "bootstrap.checkpoint";
-/// Segment files of the metadata log that are open at a time.
+/// The maximum number of metadata log files that are kept open.
 const OPEN_FILES: usize = 16;
 /// How many bytes a replay reads at once.
 const REPLAY_BYTES: usize = 4 << 20;
@@ -235,7 +235,8 @@ impl Store {
         }
     }
 
-    /// The control records of a snapshot and of the log after it.
+    /// Reads the Raft control records in snapshot `from` and in the log after it. Records from the
+    /// snapshot are given the last offset that it covers.
     pub(super) fn control(
         &self,
         from: SnapshotId,
@@ -264,7 +265,8 @@ impl Store {
         ControlRecord::read(batch).map_err(|source| StoreError::Control { path, source })
     }
 
-    /// Loads the metadata at an offset from the latest snapshot before it and the log after that.
+    /// Rebuilds the metadata as of offset `up_to`: loads the latest snapshot that ends at or before
+    /// that offset, then replays the log from there.
     pub(crate) fn load(&self, up_to: Offset) -> Result<Loaded, StoreError> {
         let ids = self.snapshots.list()?;
         let latest = ids.into_iter().rev().find(|id| id.end <= up_to);
@@ -285,7 +287,8 @@ impl Store {
         Ok(Loaded { loader, log_bytes })
     }
 
-    /// The bootstrap records of a new cluster.
+    /// Reads the records that formatting stored to initialize a new cluster, from the bootstrap
+    /// snapshot or else from the legacy `bootstrap.checkpoint`.
     pub(crate) fn bootstrap(&self) -> Result<Vec<klamm_metadata::Record>, StoreError> {
         let mut found = Vec::new();
         let mut take = |batch: &RecordBatch| {
@@ -418,7 +421,8 @@ pub(super) fn offset_and_epoch(SnapshotId { end, epoch }: SnapshotId) -> OffsetA
     OffsetAndEpoch { epoch, offset: end }
 }
 
-/// Logs that the log end moves from one offset to another.
+/// Logs a warning that the metadata log is being truncated or reset. `from` and `to` are the old
+/// and new log end offsets.
 pub(super) fn log_truncation(from: Offset, to: Offset, reason: &str) {
     let partition = METADATA_DIR;
     tracing::warn!(%partition, %from, %to, reason, "truncating the metadata log");

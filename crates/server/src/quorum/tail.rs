@@ -45,7 +45,7 @@ impl Tail {
         }
     }
 
-    /// Drops the records at or after `end`.
+    /// Drops every cached append that has records at or after `end`.
     pub(crate) fn truncate(&mut self, end: Offset) {
         while let Some(last) = self.chunks.back()
             && last.end > end
@@ -91,7 +91,8 @@ fn batches_from(chunk: &Append, from: Offset) -> Option<Bytes> {
     None
 }
 
-/// The size of the leading batches that fit in `max_bytes`, at least one.
+/// The total size of the leading batches that fit in `max_bytes`. The first batch is included even
+/// if it is larger.
 fn whole_batches(bytes: &Bytes, max_bytes: usize) -> usize {
     let lens = batches(bytes.clone()).map_while(|batch| Some(batch.ok()?.bytes().len()));
     let mut end = 0;

@@ -105,7 +105,7 @@ impl Transport {
                     Err(failed.into())
                 }
             };
-            // The node may be describe to stop.
+            // The node may be shutting down.
             let _ = outcomes.send(Outcome {
                 id: send.id,
                 response,

@@ -10,7 +10,7 @@ const ANONYMOUS: &str = "User:ANONYMOUS";
 /// The identity that a request is authorized for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Client {
-    /// For example `User:alice`.
+    /// The client's principal, such as `User:alice`.
     pub(crate) principal: String,
     pub(crate) host: IpAddr,
     /// Whether the client authenticated with a delegation token.

@@ -38,11 +38,11 @@ struct Received {
 }
 
 enum CloseReason {
-    /// The peer closed the connection, or it broke.
+    /// The peer closed the connection, the connection broke, or a handler asked to close it.
     Disconnected,
     /// The peer neither sent a request nor read a response for `connections.max.idle.ms`.
     Idle,
-    /// The peer sent something that cannot be served.
+    /// The peer sent a request that cannot be served, or held request memory for too long.
     BadRequest(String),
     /// The records of a partly sent response were truncated or are unreadable.
     FileError(io::Error),

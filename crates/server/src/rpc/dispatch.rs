@@ -22,7 +22,8 @@ pub(crate) type RequestResult = Result<Option<Response>, RequestError>;
 /// A request in progress.
 pub(crate) type ResponseFuture = Pin<Box<dyn Future<Output = RequestResult> + Send>>;
 
-/// Why a request gets no response. This closes the connection, unless the request is in an Envelope.
+/// Why a request gets no response. This closes the connection, unless the request is in an
+/// Envelope.
 #[derive(Debug, Error)]
 pub(crate) enum RequestError {
     #[error("failed to decode the request header: it {0}")]
@@ -48,11 +49,13 @@ pub(crate) enum RequestError {
 pub(crate) enum Authorization {
     /// Any client may send the request.
     Open,
-    /// The client needs this operation on the cluster. It is checked before the handler runs.
+    /// The client needs permission for this operation on the cluster resource, which is checked
+    /// before the handler runs.
     Cluster(Operation),
     /// The handler authorizes each resource that the request names.
     InHandler,
-    /// The broker forwards the request with the client's principal, and the controller authorizes it.
+    /// The broker forwards the request with the client's principal, and the controller authorizes
+    /// it.
     ByController,
 }
 

@@ -8,7 +8,8 @@ use klamm_protocol::{ErrorCode, Request, SmallString};
 
 /// A request that can fail as a whole.
 pub(crate) trait ErrorResponse: Request {
-    /// Builds a response that carries only an error. `text` is dropped if the API has no field for it.
+    /// Builds a response that fails the whole request with `error`. `text` is the error message,
+    /// which some APIs omit.
     fn error_response(&self, version: i16, error: ErrorCode, text: Option<&str>) -> Self::Response;
 }
 

@@ -21,7 +21,7 @@ pub(crate) struct NodeVersions {
     pub(crate) supported: Vec<(&'static str, VersionRange)>,
     /// The level of `kraft.version`, which is not part of the metadata image.
     pub(crate) kraft_version: i16,
-    /// The last committed offset, which is the epoch of the finalized features.
+    /// The last committed metadata offset, which is reported as the finalized features epoch.
     pub(crate) last: Offset,
 }
 
@@ -70,8 +70,8 @@ fn served((key, versions): (ApiKey, VersionRange)) -> ApiVersion {
     }
 }
 
-/// Responds to an unsupported version of ApiVersions with the supported range, encoded in version 0,
-/// which every client can read (KIP-511).
+/// Responds to an unsupported version of ApiVersions with the supported range, encoded in version
+/// 0, which every client can read (KIP-511).
 pub(super) fn unsupported_version(frame: &Bytes, known: VersionRange) -> RequestResult {
     // All header versions start with the same fields.
     let header = RequestHeader {

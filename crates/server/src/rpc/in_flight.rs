@@ -34,7 +34,8 @@ impl<F: Future> InFlight<F> {
         self.waiting.is_empty()
     }
 
-    /// Whether a request may start now.
+    /// Whether the next request may start now. Either nothing is in flight, or it and all in-flight
+    /// requests may overlap and `MAX_IN_FLIGHT` is not reached.
     pub(super) fn admits(&self, next: Pipelining) -> bool {
         let overlaps = self.last == Pipelining::Overlapping && next == Pipelining::Overlapping;
         self.is_empty() || overlaps && self.waiting.len() < MAX_IN_FLIGHT

@@ -27,13 +27,14 @@ pub(crate) struct Origin {
     pub(crate) peer: Peer,
 }
 
-/// Whether a request may overlap with others on its connection. Responses are always sent in order.
+/// How a request is scheduled relative to others on its connection. Responses are always sent in
+/// request order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pipelining {
-    /// The request runs alone.
+    /// The request starts after all earlier responses are sent, and later requests wait for it.
     Exclusive,
-    /// The request takes effect on its first poll and then only waits, so the next overlapping request
-    /// may start meanwhile.
+    /// The request takes effect on its first poll and then only waits, so the next overlapping
+    /// request may start meanwhile.
     Overlapping,
 }
 
@@ -97,7 +98,8 @@ impl BoundListener {
         })
     }
 
-    /// Suspends requests and responses while the signal is true.
+    /// Makes the listener's connections stop handling requests and sending responses while
+    /// `is_paused` is true.
     pub(crate) fn with_pause_signal(mut self, is_paused: Option<watch::Receiver<bool>>) -> Self {
         self.is_paused = is_paused;
         self
@@ -138,8 +140,8 @@ impl BoundListener {
                     continue;
                 }
             };
-            // A dual-stack socket reports IPv4 clients as IPv4-mapped addresses, but ACLs and limits
-            // use the plain form.
+            // A dual-stack socket reports IPv4 clients as IPv4-mapped addresses, but ACLs and
+            // limits use the plain form.
             let address = SocketAddr::new(address.ip().to_canonical(), address.port());
             let Some(permit) = limits.admit(address.ip()) else {
                 tracing::warn!(%address, "connection refused: too many connections");
@@ -175,7 +177,8 @@ impl BoundListener {
     }
 }
 
-/// Starts serving the listeners, which share one request memory limit, and registers them for metrics.
+/// Starts serving the listeners, which share one request memory limit, and registers them for
+/// metrics.
 pub(crate) fn listen<S: Service>(
     bound: Vec<BoundListener>,
     service: &S,

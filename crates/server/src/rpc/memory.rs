@@ -1,7 +1,8 @@
 //! Bounds the memory held by requests (`queued.max.request.bytes`).
 //!
-//! A large request reserves its whole size before its body is read, so partly read requests never wait
-//! for each other. Reservations are granted in order of arrival and held until the response is ready.
+//! A large request reserves its whole size before its body is read, so partly read requests never
+//! wait for each other. Reservations are granted in order of arrival and held until the response is
+//! ready.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,12 +15,13 @@ use tokio::time::sleep;
 /// bound their memory.
 pub(super) const SMALL_REQUEST_BYTES: usize = 32 << 10;
 
-/// How long a request or a response may take while others wait for its memory. By then a client with
-/// Kafka's default `request.timeout.ms` has given up.
+/// How long a connection may hold request memory that others need before it is closed. By then a
+/// client with Kafka's default `request.timeout.ms` has given up.
 pub(super) const HOLD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The APIs that keep a cluster running and whose requests grow with the number of partitions. They
-/// have their own pool, because a Produce request holds its memory until the followers have fetched.
+/// have their own pool, because a Produce request holds its memory until the followers have
+/// fetched.
 const REPLICATION_APIS: [ApiKey; 4] = [
     ApiKey::FETCH,
     ApiKey::OFFSET_FOR_LEADER_EPOCH,
@@ -27,7 +29,7 @@ const REPLICATION_APIS: [ApiKey; 4] = [
     ApiKey::ASSIGN_REPLICAS_TO_DIRS,
 ];
 
-/// The request memory of one broker or controller. Clones share it.
+/// The memory budget for the large requests of one broker or controller. Clones share it.
 #[derive(Clone, Debug)]
 pub(crate) struct RequestMemory {
     general: Pool,
@@ -99,8 +101,8 @@ impl Account {
         Reservation { pool, _permit }
     }
 
-    /// Completes when [`HOLD_TIMEOUT`] has passed and the connection has a reservation in an exhausted
-    /// pool. Never completes if it has no reservation when first polled.
+    /// Completes when [`HOLD_TIMEOUT`] has passed and the connection has a reservation in an
+    /// exhausted pool. Never completes if it has no reservation when first polled.
     pub(super) async fn expired(&self) {
         let pools = [&self.general, &self.replication];
         let is_used = |pool: &Arc<Pool>| Arc::strong_count(pool) > 1;

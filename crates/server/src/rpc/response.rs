@@ -37,8 +37,8 @@ impl<T: AsyncWrite> ResponseSink for WriteHalf<T> {}
 pub(crate) trait FileRegion: fmt::Debug + Send + Sync {
     fn len(&self) -> usize;
 
-    /// Calls `sendfile`, starting `from` bytes into the region. Returns the number of bytes sent, which
-    /// is 0 if the file was truncated. An error may come from the socket or the file.
+    /// Calls `sendfile`, starting `from` bytes into the region. Returns the number of bytes sent,
+    /// which is 0 if the file was truncated. An error may come from the socket or the file.
     fn send(&self, socket: BorrowedFd<'_>, from: usize) -> io::Result<usize>;
 
     /// Reads at most `max` bytes, starting `from` bytes into the region.
@@ -58,7 +58,7 @@ pub(crate) struct Response {
 pub(super) enum WriteError {
     /// The connection broke.
     Disconnected,
-    /// The peer stopped reading.
+    /// The write timed out because the peer stopped reading.
     Idle,
     /// A file region cannot be read.
     Unreadable(io::Error),
@@ -157,8 +157,8 @@ async fn send(
             Ok(count) => count,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             Err(error) if error.kind() == io::ErrorKind::TimedOut => return Err(error.into()),
-            // Not every file system supports `sendfile`. Any other error recurs in the read or in the
-            // write, which shows whether the file or the socket failed.
+            // Not every file system supports `sendfile`. Any other error recurs in the read or in
+            // the write, which shows whether the file or the socket failed.
             Err(_) => {
                 let bytes = region
                     .read(sent, READ_BYTES)

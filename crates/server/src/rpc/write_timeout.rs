@@ -8,13 +8,14 @@ use std::time::Duration;
 use tokio::io::AsyncWrite;
 use tokio::time::{Sleep, sleep, timeout};
 
-/// A writer that fails when it makes no progress, because a pending response holds memory and files.
+/// A writer that times out when a write stays blocked. Otherwise a peer that stops reading would
+/// hold its response's memory and open files forever.
 #[derive(Debug)]
 pub(super) struct WriteTimeout<W> {
     stream: W,
     /// How long a write may be blocked; `None` disables the timeout.
     max_idle: Option<Duration>,
-    /// Set while a write is blocked.
+    /// The timer for the currently blocked write; `None` if no write is blocked.
     deadline: Option<Pin<Box<Sleep>>>,
 }
 

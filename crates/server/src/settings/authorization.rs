@@ -12,8 +12,9 @@ use super::{flag, long, long_millis};
 /// Delegation token settings (KIP-48).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TokenSettings {
-    /// `delegation.token.secret.key`, which enables tokens, `delegation.token.max.lifetime.ms` and
-    /// `delegation.token.expiry.time.ms`.
+    /// The signing key (`delegation.token.secret.key`), maximum lifetime
+    /// (`delegation.token.max.lifetime.ms`) and renewal period (`delegation.token.expiry.time.ms`)
+    /// of tokens. Tokens are disabled if no key is set.
     pub config: DelegationTokenConfig,
     /// `delegation.token.expiry.check.interval.ms`: how often expired tokens are removed.
     pub expiry_check_interval: Duration,

@@ -105,7 +105,8 @@ pub(super) struct Checked {
     pub(super) connections: ConnectionSettings,
 }
 
-/// Keys with a fixed value, because klamm's brokers lack the feature.
+/// Config keys for features that klamm's brokers lack, each with the value that DescribeConfigs
+/// reports regardless of `server.properties`.
 const NEVER: [(&str, &str); 1] = [("auto.create.topics.enable", "false")];
 
 /// Rejects node settings that are invalid for a broker-only node.

@@ -18,9 +18,9 @@ pub struct ConnectionSettings {
     pub max_per_ip: usize,
     /// `max.connections.per.ip.overrides`: limits for specific host names or addresses.
     pub max_per_ip_overrides: BTreeMap<String, usize>,
-    /// `socket.request.max.bytes`: the largest request.
+    /// `socket.request.max.bytes`: the maximum size of a request.
     pub max_request_bytes: usize,
-    /// `socket.listen.backlog.size`: how many connections wait to be accepted.
+    /// `socket.listen.backlog.size`: how many connections may wait to be accepted.
     pub listen_backlog: u32,
 }
 
@@ -46,8 +46,8 @@ impl ConnectionSettings {
     }
 }
 
-/// Returns `queued.max.request.bytes` from a node's validated properties. Unlike in Apache Kafka, the
-/// default is bounded.
+/// Returns `queued.max.request.bytes` from a node's validated properties. Unlike in Apache Kafka,
+/// the default is bounded.
 pub(crate) fn max_request_memory(properties: &BTreeMap<String, String>) -> usize {
     let value = properties.get("queued.max.request.bytes");
     match value.and_then(|value| value.parse::<i64>().ok()) {

@@ -72,8 +72,8 @@ const NOT_ON_CONTROLLER: &str =
 const STATIC_ONLY: &str = "is read only at startup: set it in the node's file and restart";
 const NO_COMPACTION: &str = "includes compact, but klamm's brokers do not compact logs";
 
-/// Validates the topic defaults in a node's file, and warns about entries that `table` accepts but
-/// that have no effect on this node.
+/// Validates the topic defaults in `server.properties`, and warns about entries that `table`
+/// accepts but that have no effect on this node.
 pub(super) fn check_file(node: &NodeSettings, table: &KeyTable, reading: &mut Reading<'_>) {
     let is_broker = node.roles.contains(&Role::Broker);
     let authorizer = reading.values().string("authorizer.class.name");

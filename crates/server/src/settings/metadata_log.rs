@@ -10,9 +10,10 @@ use super::{bounded_millis, int, long, long_millis, millis};
 /// Segment, retention and snapshot settings of the metadata log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetadataLogSettings {
-    /// `metadata.log.segment.bytes` and `metadata.log.segment.ms`.
+    /// The log's options, with the segment size and roll time from `metadata.log.segment.bytes` and
+    /// `metadata.log.segment.ms`.
     pub options: LogOptions,
-    /// `internal.metadata.max.batch.size.in.bytes`: the largest batch.
+    /// `internal.metadata.max.batch.size.in.bytes`: the maximum size of a metadata batch.
     pub max_batch_bytes: u32,
     /// `metadata.max.retention.bytes`: the size above which segments and snapshots covered by a
     /// newer snapshot are deleted; `None` is unlimited.

@@ -38,8 +38,8 @@ pub struct NodeSettings {
     pub broker_listeners: Vec<Listener>,
     /// Controller quorum settings.
     pub quorum: QuorumSettings,
-    /// `unstable.feature.versions.enable`: whether feature levels that are not for production may be
-    /// used.
+    /// `unstable.feature.versions.enable`: whether feature levels that are not for production may
+    /// be used.
     pub unstable_features: bool,
 }
 

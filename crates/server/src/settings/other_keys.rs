@@ -1,4 +1,4 @@
-//! Apache Kafka keys that klamm recognizes but does not apply.
+//! Apache Kafka keys that klamm's controllers recognize but do not apply.
 
 /// Keys that affect Apache Kafka's controller but not klamm's.
 pub(super) const UNUSED: &[&str] = &[
@@ -23,8 +23,8 @@ pub(super) const UNUSED: &[&str] = &[
     "unstable.api.versions.enable",
 ];
 
-/// The broker, thread and buffer keys of Apache Kafka 4.4.0. Formatting a directory skips them;
-/// `effects::check_file` reports them when a controller starts.
+/// The broker, thread and buffer keys of Apache Kafka 4.4.0. Formatting accepts them without a
+/// warning; `effects::check_file` warns about them when a controller-only node starts.
 pub(super) const SILENT: &[&str] = &[
     "add.partitions.to.txn.retry.backoff.max.ms",
     "add.partitions.to.txn.retry.backoff.ms",

@@ -13,7 +13,7 @@ use super::{NodeSettings, configured, int, long_millis, millis};
 pub struct ReplicaSettings {
     /// `log.dirs`, or else `log.dir`, without duplicates.
     pub dirs: Vec<PathBuf>,
-    /// The raw entries of `server.properties`, from which topics inherit defaults.
+    /// The non-secret entries of `server.properties`, from which topics inherit defaults.
     pub properties: BTreeMap<String, String>,
     /// `replica.lag.time.max.ms`: how long a follower may lag before it is removed from the ISR.
     pub lag_time_max: Duration,

@@ -14,7 +14,8 @@ use klamm_protocol::{Offset, Uuid};
 use super::model::{Model, State, place};
 use crate::requests::{Request, Response};
 
-/// The outcomes that controller responses reported, kept to check that they are never lost.
+/// The topic creations and deletions that controllers acknowledged, kept to check that they are
+/// never lost.
 #[derive(Debug, Default)]
 pub(crate) struct Answers {
     /// Topics reported as created. They must exist until a client requests deletion.

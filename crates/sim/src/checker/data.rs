@@ -20,21 +20,22 @@ pub(crate) struct Data {
 
 #[derive(Debug, Default)]
 struct Partition {
-    /// Acknowledged batches by offset, with the first acknowledging epoch. Later leaders must have
-    /// them.
+    /// Acknowledged batches by base offset, each with the leader epoch in which it was first
+    /// acknowledged. Leaders of later epochs must have these batches.
     acknowledged: BTreeMap<Offset, (Entry, LeaderEpoch)>,
     /// Every batch that some replica had below its high watermark.
     committed: Vec<Entry>,
     /// The number of committed batches already verified for each replica.
     seen: BTreeMap<BrokerId, usize>,
-    /// Each producer's sequence number in the committed batches.
+    /// The last committed sequence number of each producer id.
     sequences: BTreeMap<i64, i32>,
     /// The high watermark returned to clients, with its leader epoch.
     told: (LeaderEpoch, Offset),
     /// The first leader epoch whose writes must survive. Earlier writes may have been lost in an
     /// unclean election.
     from_epoch: LeaderEpoch,
-    /// Whether more replicas lost data than the cluster can tolerate.
+    /// Whether a replica lost data while ELR was disabled. This suspends the durability checks
+    /// until the next unclean election.
     is_lost: bool,
     /// How often the partition may have lost records, through replica data loss or an unclean
     /// election.
@@ -126,7 +127,8 @@ impl Data {
         Ok(())
     }
 
-    /// Checks the truncation of a replica to its first `left` batches.
+    /// Checks that a replica that truncated its log to `left` batches kept all batches that were
+    /// below its high watermark.
     pub(crate) fn cut(
         &mut self,
         place: Place,
@@ -149,7 +151,7 @@ impl Data {
         }
     }
 
-    /// Records that a replica was created or reopened.
+    /// Records that a replica was created or reopened, so that its log is verified from the start.
     pub(crate) fn opened(&mut self, place: Place, broker: BrokerId) {
         let partition = self.partitions.entry(place).or_default();
         partition.seen.remove(&broker);
@@ -189,7 +191,8 @@ impl Data {
         }
     }
 
-    /// Permits data loss after an unclean election.
+    /// Permits data loss after an unclean election: forgets the partition's history and checks only
+    /// leader epochs from `epoch` on.
     pub(crate) fn forgive(&mut self, place: Place, epoch: LeaderEpoch) {
         let partition = self.partitions.entry(place).or_default();
         *partition = Partition {
@@ -212,7 +215,8 @@ impl Data {
         partition.map_or(0, |partition| partition.losses)
     }
 
-    /// Checks that the leader and in-sync replicas have all acknowledged records.
+    /// Checks that `log`, which belongs to the leader or another ISR member, has every batch that
+    /// was acknowledged in leader epoch `epoch` or earlier.
     pub(crate) fn check(
         &self,
         place: Place,

@@ -11,14 +11,15 @@ use super::model::{Changed, Model, Registered, State};
 /// Context outside the metadata log that affects leader changes.
 #[derive(Debug, Default)]
 pub(crate) struct Asked {
-    /// The epoch and start offset of each client-requested unclean election.
+    /// The quorum epoch and metadata log end offset at which each client request for an unclean
+    /// election was handled. They identify the resulting batch.
     pub(crate) unclean: BTreeSet<(LeaderEpoch, Offset)>,
     /// The epoch and start offset of the metadata batch being checked.
     pub(crate) batch: (LeaderEpoch, Offset),
     /// Proposed ISRs: partition, partition epoch and members.
     pub(crate) isr: BTreeSet<(Place, i32, Vec<i32>)>,
     /// Brokers fenced for a lost connection before their session expired, each with its broker
-    /// epoch and its deadline for reconnecting.
+    /// epoch and the time until which automatic unclean elections must wait for it.
     pub(crate) uncertain: BTreeMap<i32, (i64, Duration)>,
     /// The current simulated time.
     pub(crate) now: Duration,
@@ -43,7 +44,8 @@ impl Asked {
 }
 
 impl Model {
-    /// Validates a partition change against the cluster state after the batch.
+    /// Validates a partition change against the cluster state after its metadata batch, and returns
+    /// the kind of election that the change represents.
     pub(crate) fn judge(&self, changed: &Changed, asked: &Asked) -> Result<Election, String> {
         let (place, after) = (changed.place, &changed.after);
         let fail = |what: &str| Err(format!("{place}: {what}: {changed:?}"));

@@ -21,7 +21,7 @@ pub(crate) struct Truth {
     pub(crate) data: Data,
     /// The production metadata loader, which receives the same records as the reference model.
     loader: Loader,
-    /// The records of the transaction that is open.
+    /// The records of the open metadata transaction, withheld from the model until it ends.
     open: Option<Vec<Record>>,
     /// The leader of each partition in each epoch.
     leaders: BTreeMap<(Place, LeaderEpoch), BrokerId>,
@@ -35,7 +35,7 @@ impl Truth {
         self.loader.image()
     }
 
-    /// Applies a committed batch.
+    /// Applies a committed metadata batch, and checks its elections and the resulting state.
     pub(crate) fn committed(&mut self, batch: &RecordBatch) -> Result<(), String> {
         let base = batch.header().base_offset;
         let mut effective = Vec::new();

@@ -23,9 +23,9 @@ use super::Cluster;
 use super::events::Event;
 use crate::requests::{Party, Request, Response};
 
-/// The maximum number of topics that the admin client creates.
+/// The number of topic names from which the admin client's random requests choose.
 const TOPICS: usize = 5;
-/// How many partitions a topic has at most.
+/// The partition count at which the admin client stops adding partitions to a topic.
 const MAX_PARTITIONS: i32 = 6;
 
 /// The state of the simulated admin client.

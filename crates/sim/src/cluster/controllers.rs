@@ -26,7 +26,7 @@ pub(super) struct Controller {
     closed: BTreeSet<ConnectionId>,
     /// When the last heartbeat of each broker id and epoch was handled.
     heartbeats: BTreeMap<(i32, i64), Duration>,
-    /// How far the runtime has replayed the log as a standby.
+    /// The offset up to which this controller's image was last checked as a standby.
     pub(super) applied: Offset,
 }
 
@@ -43,7 +43,7 @@ struct Inbound {
 pub(super) struct PendingResponse {
     inbound: Inbound,
     response: Response,
-    /// The log end before the request was handled.
+    /// The metadata log end offset before the request was handled.
     base: Offset,
 }
 
@@ -272,7 +272,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// A standby's image must equal the committed log.
+    /// Checks that a standby controller's metadata image matches the committed log.
     pub(super) fn check_standby(&mut self, id: BrokerId) -> Result<(), String> {
         let node = &self.nodes[&id];
         if let (Some(runtime), Some(raft)) = (&node.runtime, &node.raft)

@@ -81,7 +81,7 @@ impl Cluster {
         }
     }
 
-    /// Takes a snapshot on a random node.
+    /// Takes a metadata snapshot on a random running node, unless that node runs a controller.
     pub(super) fn snapshot_one(&mut self) {
         if self.healed {
             // Deleting snapshots faster than followers fetch them would prevent recovery.

@@ -11,7 +11,7 @@ use super::Cluster;
 use super::events::Event;
 use crate::requests::{Party, Request, Response};
 
-/// The request timeout.
+/// How long a broker or the admin client waits for a controller's response.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(1_000);
 
 /// A non-Raft message between clients, brokers and controllers.
@@ -24,7 +24,7 @@ pub(super) enum Mail {
         ticket: u64,
         ask: Request,
     },
-    /// A controller response, or `None` if the connection closed.
+    /// A controller response. `reply` is `None` if the request timed out or the controller is down.
     Response {
         to: Party,
         ticket: u64,
@@ -94,7 +94,7 @@ impl Party {
 }
 
 impl Cluster {
-    /// Sends a request to a controller.
+    /// Sends a request to a controller, schedules its timeout and returns its request id.
     pub(super) fn ask(&mut self, from: Party, to: BrokerId, ask: Request) -> u64 {
         self.tickets += 1;
         let ticket = self.tickets;
@@ -118,7 +118,7 @@ impl Cluster {
         ticket
     }
 
-    /// Puts a message into the network.
+    /// Sends a message, or drops it if a network partition separates the two nodes.
     pub(super) fn post(&mut self, from: BrokerId, to: BrokerId, mail: Mail) {
         if self.connects(from, to) {
             self.transmit(from, to, Event::Mail(mail));

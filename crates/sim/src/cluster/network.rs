@@ -18,7 +18,7 @@ pub(super) struct Network {
     parts: BTreeMap<BrokerId, u8>,
 }
 
-/// A message in transit on the simulated network.
+/// A Raft message in transit on the simulated network.
 #[derive(Clone, Debug)]
 pub(super) enum Delivery {
     Request {
@@ -158,7 +158,8 @@ impl Cluster {
         }
     }
 
-    /// Delivers a message, unless the recipient is down or cut off by a network partition.
+    /// Delivers a Raft message. A request is dropped if it crosses a network partition, and refused
+    /// if its recipient is down.
     pub(super) fn deliver(&mut self, delivery: Delivery) {
         match delivery {
             Delivery::Request { to, asked } => {
@@ -200,7 +201,7 @@ impl Cluster {
                 if self.nodes[&to].generation == generation {
                     self.node(to).sent.remove(&request);
                 }
-                // Connectivity is checked when the request is sent.
+                // Connectivity was checked when the request was delivered.
                 let result = result.map(|frame| decode_response(&frame));
                 self.with_raft(to, generation, |raft, now| {
                     raft.handle_response(request, result, now);

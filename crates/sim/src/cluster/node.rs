@@ -36,7 +36,7 @@ pub(super) struct RaftRequest {
     pub(super) by: BrokerId,
     pub(super) generation: u64,
     pub(super) request: RequestId,
-    /// The connection number, if the sender is a broker.
+    /// The sending broker's connection counter, which changes on each reset; 0 for other senders.
     pub(super) connection: u64,
     pub(super) frame: Frame,
 }

@@ -30,7 +30,7 @@ struct Producer {
     id: i64,
     next_sequence: i32,
     batches: u64,
-    /// Unacknowledged batches, by number.
+    /// Unacknowledged batches, oldest first, each with its index among this producer's batches.
     sent: VecDeque<(u64, RecordBatch)>,
     /// The latest leader epoch in which one of this producer's batches was acknowledged.
     epoch: LeaderEpoch,

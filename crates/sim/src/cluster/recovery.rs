@@ -117,7 +117,8 @@ impl Cluster {
         None
     }
 
-    /// Describes how in-sync replicas lag behind the leader.
+    /// Describes why a partition's ISR has not caught up with its leader; `None` if it has, or if
+    /// there is no leader.
     fn behind(&self, place: Place, state: &State) -> Option<&'static str> {
         let replica = |id: &i32| {
             let broker = self.brokers.get(&BrokerId(*id))?;
@@ -162,7 +163,8 @@ impl Cluster {
         (is_left && can_end).then_some("is still being reassigned")
     }
 
-    /// Describes a partition that is not on its preferred leader.
+    /// Describes what recovery still waits for: the creation of `LAST_TOPIC`, or a partition whose
+    /// preferred replica could lead but does not.
     fn away(&mut self) -> Option<String> {
         if self.truth.image().topics().by_name(LAST_TOPIC).is_none() {
             return Some("the last topic is not there".into());

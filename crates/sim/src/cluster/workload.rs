@@ -5,7 +5,7 @@ use super::Cluster;
 use super::events::Event;
 
 impl Cluster {
-    /// Appends records on a node that believes it is the leader.
+    /// Appends a batch on every node that believes it is the Raft leader.
     pub(super) fn propose(&mut self) {
         let wait = self.up_to(self.plan.append_every * 2);
         self.queue.push(self.now + wait, Event::Propose);

@@ -25,9 +25,9 @@ pub struct BrokerPlan {
     pub lag: Duration,
     /// `unclean.leader.election.interval.ms`.
     pub unclean_every: Duration,
-    /// `leader.imbalance.check.interval.seconds`; none without automatic preferred elections.
+    /// `leader.imbalance.check.interval.seconds`; `None` disables automatic preferred elections.
     pub rebalance_every: Option<Duration>,
-    /// The average time between requests of the client.
+    /// The average time between admin client requests.
     pub request_every: Duration,
     /// The average time between batches of the producers, and between reads of the consumer.
     pub produce_every: Duration,
@@ -64,7 +64,7 @@ pub enum Flaw {
     LeadsUninvited,
     /// A leader does not report log divergence to followers.
     HidesDivergence,
-    /// A leader reports divergence at the start of the log.
+    /// A leader sometimes falsely reports that a follower's log diverges at offset 0.
     SaysAllDiverges,
     /// A leader returns its high watermark before it is established, or in the wrong epoch.
     TellsOffsetsEarly,

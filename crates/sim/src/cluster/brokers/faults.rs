@@ -36,8 +36,8 @@ impl Cluster {
         }
     }
 
-    /// Records data loss on a replica. Without ELR, the last ISR member is elected regardless of
-    /// loss, and a pending ISR proposal may make this replica that member.
+    /// Records that a replica lost data. Without ELR, this suspends the partition's durability
+    /// checks: the replica may be or become the last ISR member, which is elected despite the loss.
     fn replica_lost(&mut self, place: Place) {
         self.report.lost += 1;
         if !self.truth.model.elr_enabled {

@@ -20,7 +20,8 @@ struct PartitionUpdate {
 }
 
 impl Cluster {
-    /// Applies the metadata once the broker has caught up.
+    /// Creates, updates and removes a broker's replicas to match its metadata image. Does nothing
+    /// until the image includes the broker's own registration.
     pub(super) fn publish(&mut self, id: BrokerId) {
         if !self.brokers[&id].is_ready() {
             return;
@@ -161,7 +162,8 @@ fn min_isr(image: &Image, topic: &Topic, id: BrokerId) -> usize {
     value.and_then(|value| value.parse().ok()).unwrap_or(1)
 }
 
-/// Chooses a new replica's log directory: the one assigned in the metadata, or else a random one.
+/// Chooses a new replica's log directory: the one assigned in the metadata, or else a random online
+/// one. Returns `None` if the assigned directory may have failed.
 fn choose_dir(broker: &Broker, assigned: Option<Uuid>, pick: usize) -> Option<Uuid> {
     let online: Vec<Uuid> = broker.online_dirs().collect();
     let assigned = assigned.filter(|id| !directory::is_reserved(*id));

@@ -18,8 +18,8 @@ use crate::plan::Flaw;
 const PRODUCE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 impl Cluster {
-    /// Passes an input to a running replica and executes its outputs. Returns `None` if the broker
-    /// crashes meanwhile.
+    /// Passes an input to a replica and executes its outputs. Returns `None` if the replica is not
+    /// running, its log directory is offline, or the broker crashes meanwhile.
     pub(super) fn with_replica<T>(
         &mut self,
         id: BrokerId,
@@ -103,7 +103,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Handles a produce request, which needs a leader and enough in-sync replicas.
+    /// Handles a produce request on broker `id`. With `acks=all`, the response is delayed until the
+    /// batch is committed.
     pub(in crate::cluster) fn produced(
         &mut self,
         id: BrokerId,
@@ -178,7 +179,7 @@ impl Cluster {
         }
     }
 
-    /// A leader acknowledges a batch with acks=all.
+    /// Checks that an `acks=all` batch is on enough replicas, and sends the successful response.
     fn acknowledge(
         &mut self,
         id: BrokerId,

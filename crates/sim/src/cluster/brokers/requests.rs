@@ -13,11 +13,11 @@ use crate::cluster::Cluster;
 use crate::controller::CLUSTER_ID;
 use crate::requests::{Party, Request, Response};
 
-/// The number of stale-registration errors after which a broker is restarted.
+/// A broker is restarted after more than this many consecutive `STALE_BROKER_EPOCH` errors.
 const MAX_DISOWNED: u32 = 5;
 
 impl Cluster {
-    /// Sends a request to the broker's last known controller.
+    /// Sends a broker's request to the quorum leader, or to a random voter if no leader is known.
     pub(super) fn go_on(&mut self, id: BrokerId, kind: RequestKind, ask: Request) {
         let node = &self.nodes[&id];
         let leader = node.raft.as_ref().and_then(|raft| raft.leader());
