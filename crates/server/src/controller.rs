@@ -1,8 +1,9 @@
 //! Drives the controller [`Runtime`] with real time, sockets and files.
 //!
 //! One task, on its own thread, owns the runtime and the quorum, so no handler takes a lock.
-//! Connections submit work as closures through the bounded queue of a [`Handle`]. This module decides
-//! nothing: it passes inputs to the runtime, and turns its outputs into I/O, log lines and metrics.
+//! Connections submit work as closures through the bounded queue of a [`Handle`]. This module
+//! decides nothing: it passes inputs to the runtime, and turns its outputs into I/O, log lines and
+//! metrics.
 
 mod active;
 mod apis;
@@ -38,10 +39,12 @@ pub(crate) use status::Readiness;
 
 /// The most requests that the controller handles before it checks its timers again.
 const MAX_BATCH: usize = 100;
-/// The most broker ids whose rejected registrations are tracked. Peers choose the ids.
+/// The most broker ids tracked for rate-limiting the warning about rejected registrations. Peers
+/// choose the ids, so their number needs a bound.
 const MAX_REJECTED_BROKERS: usize = 1_000;
 
-/// Sends a pending response. Its argument is false if the controller stepped down before the commit.
+/// Sends a pending response. Its argument is false if the controller stepped down before the
+/// commit.
 pub(crate) struct Responder(Box<dyn FnOnce(bool) + Send>);
 
 impl std::fmt::Debug for Responder {
@@ -57,10 +60,11 @@ pub(crate) struct Controller {
     node: Arc<NodeInfo>,
     runtime: Runtime<Responder>,
     quorum: Quorum,
-    /// Publishes the log's progress to the broker of a combined node.
+    /// Publishes the metadata log's committed offset to the broker of a combined node.
     local_log: Option<LocalLogPublisher>,
     metrics: MetricsRecorder,
-    /// Rate-limits the log, because a rejected broker retries several times a second.
+    /// Rate-limits the warning about a rejected registration, because the broker retries several
+    /// times a second.
     rejected_registrations: LogLimiter<BrokerId, (Uuid, ErrorCode)>,
 }
 
@@ -86,8 +90,8 @@ impl Controller {
     /// Runs until shutdown or a fatal error.
     pub(crate) async fn run(mut self, mut inputs: Inputs) -> Result<(), Fatal> {
         self.drain_outputs()?;
-        // Only a sole voter is active this early, and it needs only its disk to commit. Wait for that,
-        // so that the first ApiVersions response has the finalized features.
+        // Only a sole voter is active this early, and it needs only its disk to commit. Wait for
+        // that, so that the first ApiVersions response has the finalized features.
         while self.runtime.is_activating()
             && let Some(event) = inputs.disk.recv().await
         {
@@ -205,7 +209,8 @@ impl Controller {
         &self.quorum
     }
 
-    /// Attributes a connection to the broker that sent a Fetch request on it.
+    /// Attributes a connection to the broker that sent a Fetch or FetchSnapshot request on it, so
+    /// that the active controller can detect when that broker disconnects.
     pub(crate) fn broker_fetched(&mut self, peer: &Peer, broker: BrokerId) {
         if let Some(connection) = peer.id_if_open()
             && let Some(mut active) = self.active()
@@ -227,7 +232,8 @@ impl Controller {
         )
     }
 
-    /// Calls `respond` with true when the high watermark reaches `at`, or with false on a step-down.
+    /// Calls `respond` with true when the high watermark reaches `at`, or with false on a
+    /// step-down.
     pub(crate) fn respond_after(
         &mut self,
         at: Offset,

@@ -160,13 +160,15 @@ impl EmbeddedCluster {
         self.ready(id).await
     }
 
-    /// Stops a broker with a controlled shutdown, which first moves its leadership.
+    /// Stops a broker with a controlled shutdown, which first moves leadership of its partitions to
+    /// other brokers.
     pub async fn stop_broker(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
         let stopped = self.take_broker(id)?.stop().await;
         stopped.map_err(|source| EmbeddedError::Broker { id, source })
     }
 
-    /// Stops a broker like a crash.
+    /// Stops a broker as a crash would: without a controlled shutdown, and without flushing its
+    /// logs.
     pub async fn kill_broker(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
         self.take_broker(id)?.kill().await;
         Ok(())
@@ -278,8 +280,9 @@ impl EmbeddedCluster {
         self.set_paused(id, false)
     }
 
-    /// Partitions the network between two nodes, one of which may be [`EmbeddedCluster::CONTROLLER`].
-    /// Clients still reach both. The partition lasts until it is healed, even across restarts.
+    /// Partitions the network between two nodes, one of which may be
+    /// [`EmbeddedCluster::CONTROLLER`]. Clients still reach both. The partition lasts until it is
+    /// healed, even across restarts.
     pub fn part(&mut self, a: BrokerId, b: BrokerId) -> Result<(), EmbeddedError> {
         self.check_pair(a, b)?;
         self.links.part(a, b);
@@ -396,7 +399,8 @@ impl EmbeddedCluster {
             CONTROLLER => "controller".to_owned(),
             id => format!("broker-{id}"),
         };
-        // A bootstrap address must not have port 0. The controller never connects to this placeholder.
+        // A bootstrap address must not have port 0. The controller never connects to this
+        // placeholder.
         let port = controller_port.max(1);
         let dir = self.dir().join(&name);
         // A comma would be parsed as a directory separator in `log.dirs`.
@@ -429,7 +433,7 @@ impl Broker {
     }
 }
 
-/// Logs the warnings and returns the settings.
+/// Logs the warnings from reading a node's configuration, and returns its settings.
 fn log_warnings<T>(
     id: BrokerId,
     read: Result<(T, Vec<Warning>), ConfigError>,

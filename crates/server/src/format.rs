@@ -39,7 +39,8 @@ pub use voters::{InitialController, ParseInitialControllerError};
 pub struct Request {
     /// The cluster id; must not be empty.
     pub cluster_id: String,
-    /// The initial `metadata.version`; defaults to the latest production version.
+    /// The initial `metadata.version`. Unless `features` sets it, defaults to the latest production
+    /// version, or to the latest of all if the node enables unstable feature versions.
     pub release: Option<MetadataVersion>,
     /// Initial feature levels. Other features use the release's defaults.
     pub features: Vec<FeatureLevel>,
@@ -86,11 +87,11 @@ pub struct Beginning {
     pub metadata_version: MetadataVersion,
     /// The non-zero levels of features other than `metadata.version`, sorted by name.
     pub features: Vec<(&'static str, i16)>,
-    /// Whether the quorum's voters can change: `kraft.version` 1.
+    /// Whether the quorum is dynamic (`kraft.version` 1), so that voters can be added and removed.
     pub dynamic: bool,
     /// The initial voters; `None` for a static quorum or when joining an existing one.
     pub voters: Option<VoterSet>,
-    /// The bootstrap records.
+    /// The metadata records that set the initial feature levels and SCRAM credentials.
     records: Vec<Record>,
 }
 
@@ -112,7 +113,7 @@ pub struct PlannedDirectory {
 pub enum DirectoryKind {
     /// Partition logs.
     Data,
-    /// The metadata log of a node formatted without initial voters.
+    /// The metadata log of a broker-only node, or of a controller formatted without initial voters.
     Metadata,
     /// The metadata log of a controller that is not an initial voter.
     DynamicMetadata,

@@ -50,10 +50,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Stream for S {}
 
 /// A source of connections.
 pub trait Accept: Send {
-    /// A connection.
+    /// The byte stream of an accepted connection.
     type Stream: Stream;
 
-    /// The next connection.
+    /// Waits for the next connection.
     fn accept(&mut self) -> impl Future<Output = io::Result<Self::Stream>> + Send;
 }
 
@@ -74,7 +74,8 @@ pub trait HttpServer: Send + Sync + 'static {
     ) -> impl Future<Output = Response<Full<Bytes>>> + Send;
 }
 
-/// Accepts and serves connections within the limits. They are closed when `closing` becomes true.
+/// Accepts and serves connections within the limits, and never returns. Open connections are closed
+/// when `closing` becomes true.
 pub async fn accept(
     mut incoming: impl Accept,
     server: Arc<impl HttpServer>,

@@ -1,8 +1,10 @@
-//! Kafka nodes: the sockets, files and threads around klamm's pure Raft, controller and replica cores.
+//! Kafka nodes: the sockets, files and threads around klamm's pure Raft, controller and replica
+//! cores.
 //!
 //! - [`settings`] parses and validates `server.properties`.
 //! - [`mod@format`] prepares a node's data directories.
-//! - [`ControllerNode`] runs a controller, [`BrokerNode`] a broker, and [`ServerNode`] either or both.
+//! - [`ControllerNode`] runs a controller, [`BrokerNode`] a broker, and [`ServerNode`] either or
+//!   both.
 //! - [`EmbeddedCluster`] runs a controller and brokers in one process, for development and tests.
 //! - [`http`] is the small HTTP server behind the health checks and metrics.
 //!

@@ -1,5 +1,5 @@
-//! Prometheus metrics. Names match Apache Kafka's JMX metrics under the usual exporter rules, or start
-//! with `klamm_`. One table defines them all, and a test compares the documentation with it.
+//! Prometheus metrics. Names match Apache Kafka's JMX metrics under the usual exporter rules, or
+//! start with `klamm_`. One table defines them all, and a test compares the documentation with it.
 
 mod controller;
 mod log_limiter;
@@ -20,8 +20,8 @@ use klamm_protocol::BrokerId;
 
 static DROPPED_LOG_LINES: AtomicU64 = AtomicU64::new(0);
 
-/// Increments the process-wide metric `klamm_log_lines_dropped_total`. An application whose log writer
-/// can drop lines calls this for each one.
+/// Increments the process-wide metric `klamm_log_lines_dropped_total`. An application whose log
+/// writer can drop lines calls this for each one.
 pub fn count_dropped_log_line() {
     DROPPED_LOG_LINES.fetch_add(1, Ordering::Relaxed);
 }
@@ -95,7 +95,8 @@ pub(crate) struct ListenerStats {
     pub(crate) accepted: u64,
     /// Connections closed immediately because of a limit.
     pub(crate) refused: u64,
-    /// Reserved request memory of the broker or controller that owns the listener.
+    /// The bytes reserved for requests across all listeners of this listener's role (broker or
+    /// controller).
     pub(crate) request_bytes: usize,
 }
 
@@ -103,7 +104,7 @@ pub(crate) struct ListenerStats {
 #[derive(Debug)]
 pub(crate) struct Scrape {
     pub(crate) controller: ControllerMetrics,
-    /// The connections by listener.
+    /// The connection counters, by listener name.
     pub(crate) listeners: Vec<(Arc<str>, ListenerStats)>,
     /// The length of the controller's queue.
     pub(crate) queued: usize,

@@ -1,5 +1,5 @@
-//! Starts and stops a controller, a broker or both: locks the directories, binds the listeners, starts
-//! the threads and connects the components.
+//! Starts and stops a controller, a broker or both: locks the directories, binds the listeners,
+//! starts the threads and connects the components.
 
 mod broker;
 mod controller;

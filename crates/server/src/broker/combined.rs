@@ -89,7 +89,8 @@ impl Combined {
         }
     }
 
-    /// The log start offset. It advances before old files are deleted.
+    /// The metadata log's start offset. It advances before old files are deleted, so a change shows
+    /// that a read may have raced with a deletion.
     fn start(&self) -> Offset {
         self.shared.store.log().start()
     }

@@ -17,7 +17,7 @@ struct Shared {
 }
 
 impl Feed {
-    /// Stores the latest image and the changes since the previous call.
+    /// Replaces any unread image with `published`, and merges `delta` into the unread changes.
     pub(crate) fn put(&self, published: Published, delta: MetadataDelta) {
         {
             let mut next = self.0.next.lock().unwrap_or_else(PoisonError::into_inner);

@@ -49,7 +49,7 @@ pub enum LifecycleError {
         node: BrokerId,
         /// The registration timeout.
         after: Duration,
-        /// The last error.
+        /// The controller's last rejection, or else the error of the last attempt.
         last: String,
         /// The last error from each controller contacted during leader discovery.
         asked: Vec<(ServerAddress, String)>,
@@ -234,7 +234,8 @@ impl Lifecycle {
         }
     }
 
-    /// Builds a heartbeat that reports metadata up to `end` and the offline directories.
+    /// Builds a heartbeat that reports the offline log directories, and that the broker has applied
+    /// the metadata records before offset `end`.
     pub(crate) fn heartbeat(&self, end: Offset, offline_dirs: Vec<Uuid>) -> BrokerHeartbeatRequest {
         BrokerHeartbeatRequest {
             broker_id: self.id.0,

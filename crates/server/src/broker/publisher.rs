@@ -24,7 +24,8 @@ pub(crate) struct Publisher {
 }
 
 impl Publisher {
-    /// Runs until the broker stops.
+    /// Waits until the broker has caught up, creates its replicas and starts its listeners. Then
+    /// applies metadata updates until the broker stops.
     pub(crate) async fn run(mut self) {
         self.catch_up().await;
         // Serve no metadata until the controller confirms that the broker has caught up.

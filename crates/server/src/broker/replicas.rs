@@ -94,9 +94,10 @@ struct Shared {
     regions: fetch::RegionBudget,
     producer_ids: producer_ids::ProducerIds,
     closing: watch::Sender<bool>,
-    /// Held while metadata is applied; `true` after shutdown.
+    /// Locked while a metadata update is applied. Shutdown sets it to `true` to block later
+    /// updates.
     publishing_stopped: Mutex<bool>,
-    /// Held while a periodic task runs; `true` after shutdown.
+    /// Locked while a periodic task runs. Shutdown sets it to `true` to block later runs.
     periodic_stopped: Mutex<bool>,
     /// Ensures that the warning about leading a group or transaction coordinator's internal topic
     /// is logged only once. klamm has no coordinators.
@@ -117,7 +118,7 @@ impl Replicas {
         self.0.broker_epoch.store(epoch.0, Ordering::Release);
     }
 
-    /// The directories that have failed, for the heartbeats.
+    /// Subscribes to the list of offline log directories, which heartbeats report.
     pub(crate) fn offline_dirs(&self) -> watch::Receiver<Vec<FailedDir>> {
         self.0.offline.subscribe()
     }

@@ -5,7 +5,7 @@ use klamm_metadata::{Broker, Feature, MetadataVersion};
 use super::Controller;
 use crate::metrics::{BrokerMetrics, BrokerState, ControllerMetrics};
 
-/// Whether a controller is ready to serve.
+/// A controller's state as the readiness check reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Readiness {
     /// Active, with its activation records committed.

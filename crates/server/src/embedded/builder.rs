@@ -63,7 +63,8 @@ impl EmbeddedClusterBuilder {
         self
     }
 
-    /// Sets the port of broker 1; the others use consecutive ports. By default each uses a free port.
+    /// Sets the port of broker 1; the others use consecutive ports. By default each uses a free
+    /// port.
     #[must_use]
     pub fn first_port(mut self, port: u16) -> Self {
         self.first_port = port;
@@ -77,8 +78,8 @@ impl EmbeddedClusterBuilder {
         self
     }
 
-    /// Sets a Kafka configuration property on all nodes. Listeners, roles and directories cannot be
-    /// set.
+    /// Sets a Kafka configuration property on all nodes. Starting fails if the key configures node
+    /// IDs, roles, listeners, quorum addresses or log directories, which the cluster sets itself.
     #[must_use]
     pub fn property(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
         self.properties.push((key.into(), value.into()));

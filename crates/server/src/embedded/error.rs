@@ -156,7 +156,8 @@ impl From<FormatError> for EmbeddedError {
 }
 
 impl EmbeddedError {
-    /// A node failed to start.
+    /// Converts a node's startup error, replacing messages that refer to configuration keys that
+    /// the embedded cluster sets itself.
     pub(super) fn start(id: BrokerId, error: StartError) -> Self {
         match error {
             StartError::Bind {

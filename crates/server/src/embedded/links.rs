@@ -24,7 +24,7 @@ struct State {
     ports: BTreeMap<u16, BrokerId>,
     /// The pairs of nodes separated by a network partition, each with the lower id first.
     partitioned: BTreeSet<(BrokerId, BrokerId)>,
-    /// Nodes that are cut off from all others.
+    /// The paused brokers, which are partitioned from all other nodes.
     paused: BTreeSet<BrokerId>,
 }
 

@@ -8,7 +8,8 @@ use klamm_metadata::MetadataVersion;
 use klamm_protocol::{BrokerId, Uuid};
 use thiserror::Error;
 
-/// Formatting failed. Unless the variant says otherwise, nothing was written.
+/// Formatting failed. An error from `Plan::new` means that nothing was written; after one from
+/// `Plan::carry_out`, some directories may be formatted.
 #[derive(Debug, Error)]
 #[expect(missing_docs, reason = "the error messages describe the fields")]
 pub enum FormatError {
@@ -91,7 +92,7 @@ pub enum FormatError {
     /// Reading or writing a file in a directory failed.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// A directory is in use.
+    /// A directory cannot be locked, for example because a running node uses it.
     #[error(transparent)]
     Lock(#[from] LockError),
     /// A directory is formatted already.

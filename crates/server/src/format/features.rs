@@ -15,7 +15,7 @@ use crate::settings::NodeSettings;
 pub struct FeatureLevel {
     /// The feature's name.
     pub name: String,
-    /// The level.
+    /// The level at which the new cluster finalizes the feature.
     pub level: i16,
 }
 

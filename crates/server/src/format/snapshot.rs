@@ -15,8 +15,8 @@ pub(crate) struct SnapshotBatches {
 }
 
 impl SnapshotBatches {
-    /// The first batch: the header and Raft's control records. `last_timestamp_ms` is the timestamp
-    /// of the last log batch in the snapshot.
+    /// Starts a snapshot and builds its first batch, which holds the header and Raft's control
+    /// records. `last_timestamp_ms` is the timestamp of the last log batch in the snapshot.
     pub(crate) fn begin(
         epoch: LeaderEpoch,
         control: &[ControlRecord],
@@ -46,7 +46,7 @@ impl SnapshotBatches {
         (batches, batch)
     }
 
-    /// The next batch of metadata records.
+    /// Builds the next batch from encoded metadata records.
     pub(crate) fn records(&mut self, values: &[Bytes]) -> Result<Bytes, BuildError> {
         let mut builder = self.builder(false);
         for value in values {

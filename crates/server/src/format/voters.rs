@@ -13,7 +13,7 @@ use super::{FormatError, InitialQuorum};
 use crate::os::host_name;
 use crate::settings::{KRAFT_VERSIONS, NodeSettings};
 
-/// An initial voter, written `id@host:port:directory`.
+/// An initial voter, written `id@host:port:directory-id`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialController {
     /// The voter's node id.

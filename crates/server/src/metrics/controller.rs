@@ -51,7 +51,7 @@ impl MetricsRecorder {
         }
     }
 
-    /// Records idle time.
+    /// Records that the controller was idle from `since` until `now`.
     pub(crate) fn record_idle(&mut self, since: Duration, now: Duration) {
         self.idle.waited(now.saturating_sub(since), now);
     }
@@ -88,7 +88,8 @@ impl MetricsRecorder {
         }
     }
 
-    /// Abandons the commit latency sample, because its records may never commit.
+    /// Abandons the commit latency sample after a quorum leadership change, because the sampled
+    /// records may never commit.
     pub(crate) fn stepped_down(&mut self) {
         self.uncommitted = None;
     }

@@ -6,8 +6,8 @@ use std::time::Duration;
 /// The minimum time between two lines about the same event.
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// Tracks the last logged event for each key, because a failing operation may be retried many times a
-/// second. Peers can choose the keys, so the history is cleared when it reaches `max` entries.
+/// Suppresses repeated log lines by tracking the last logged event for each key. Peers can choose
+/// the keys, so the history is cleared when it reaches `max` entries.
 #[derive(Debug)]
 pub(crate) struct LogLimiter<K, E> {
     max: usize,

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use super::text::{Descriptor, Kind, Samples};
 use super::{BrokerMetrics, BrokerState, DROPPED_LOG_LINES, Scrape};
 
-/// A metric.
+/// A metric's descriptor and the function that writes its samples.
 #[derive(Debug)]
 pub(super) struct Metric {
     pub(super) descriptor: Descriptor,

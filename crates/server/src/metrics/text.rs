@@ -7,7 +7,7 @@ use super::window::{QUANTILES, Summary};
 /// The type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// A gauge.
+    /// A current value, which can rise and fall.
     Gauge,
     /// A counter since startup.
     Counter,
@@ -63,7 +63,7 @@ impl<'a> Samples<'a> {
         );
     }
 
-    /// Writes a labelled sample.
+    /// Writes a sample whose label has the value `of`.
     pub(crate) fn labelled(&mut self, of: impl Display, value: impl Display) {
         let of = escaped(&of.to_string());
         let Descriptor { name, label, .. } = self.descriptor;

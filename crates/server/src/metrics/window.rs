@@ -7,12 +7,13 @@ use hdrhistogram::Histogram;
 /// How often the sliding window discards its older half. Statistics cover between one and two such
 /// intervals.
 const HALF: Duration = Duration::from_secs(150);
-/// Longer durations are clamped to this.
+/// The longest duration that a histogram tracks, in microseconds. Longer ones are clamped.
 const MAX_MICROS: u64 = 600_000_000;
-/// Significant digits. With two, a histogram takes 11 kB.
+/// The histograms' precision in significant decimal digits. With two, a histogram takes 11 kB.
 const DIGITS: u8 = 2;
 
-/// A histogram of recent durations. Like Apache Kafka's, it covers about five minutes.
+/// A histogram of the durations recorded in about the last 2.5 to 5 minutes. Apache Kafka's covers
+/// about five.
 #[derive(Debug)]
 pub(crate) struct Window {
     /// Histograms of the current and the previous interval, in microseconds.

@@ -37,15 +37,15 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 /// blocks the dropping thread.
 const DROP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The minimum number of worker threads. Connections and fetchers do file I/O on them, because a
-/// page cache access costs less than a thread handoff. The spare workers keep serving while a slow
-/// disk blocks one.
+/// The minimum number of worker threads with `Workers::All`. Connections and fetchers do file I/O
+/// on them, because a page cache access costs less than a thread handoff. The spare workers keep
+/// serving while a slow disk blocks one.
 const MIN_WORKERS: usize = 4;
 
 /// How many threads a broker runs on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Workers {
-    /// One per core, for a broker that has the machine to itself.
+    /// One per core but at least `MIN_WORKERS`, for a broker that has the machine to itself.
     All,
     /// An equal share of the cores among this many brokers. When brokers compete for cores, more
     /// threads only add wakeups.
@@ -65,7 +65,7 @@ impl Workers {
 /// A fatal error of a broker.
 #[derive(Debug, Error)]
 pub enum BrokerFatal {
-    /// The metadata log failed.
+    /// The metadata log cannot be read, written or replayed.
     #[error("{}{}", .0, .0.next_step())]
     Store(#[from] StoreError),
     /// The broker cannot register with the controller, or cannot stay in the cluster.
@@ -132,13 +132,14 @@ impl Drop for Threads {
 impl BrokerNode {
     /// Starts a broker on formatted directories. Must be called within a tokio runtime.
     ///
-    /// Returns once the listeners are bound and the logs are open. [`BrokerNode::ready`] waits until
-    /// the broker serves requests.
+    /// Returns once the listeners are bound and the logs are open. [`BrokerNode::ready`] waits
+    /// until the broker serves requests.
     pub async fn start(settings: BrokerSettings) -> Result<Self, StartError> {
         Self::start_on(settings, Network::default(), Workers::All).await
     }
 
-    /// Starts a broker of an embedded cluster.
+    /// Starts a broker with the given network access and worker threads, which an embedded cluster
+    /// overrides.
     pub(crate) async fn start_on(
         settings: BrokerSettings,
         network: Network,

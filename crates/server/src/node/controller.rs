@@ -21,7 +21,8 @@ use crate::quorum::{Durability, Quorum};
 use crate::rpc::{BoundListener, ListenerRegistry, listen};
 use crate::settings::{ControllerSettings, max_request_memory, supported_features};
 
-/// The broker of a combined node.
+/// The state that a combined node's broker shares with the controller, for health checks and
+/// metrics.
 #[derive(Clone, Debug)]
 pub(crate) struct LocalBroker {
     pub(crate) signals: Arc<Signals>,
@@ -45,8 +46,8 @@ pub struct ControllerNode {
 impl ControllerNode {
     /// Starts a controller on a formatted directory. Must be called within a tokio runtime.
     ///
-    /// Returns once the listeners accept connections. The controller becomes active when the quorum
-    /// elects it.
+    /// Returns once the listeners accept connections; the controller may not be active yet. Fails
+    /// unless this node is the quorum's only voter.
     pub async fn start(settings: ControllerSettings) -> Result<Self, StartError> {
         let locked = LockedDir::open(&settings.node.metadata_log_dir, settings.node.id)?;
         Self::start_in(settings, Arc::new(locked), None).await

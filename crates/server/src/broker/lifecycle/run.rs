@@ -64,7 +64,7 @@ pub(crate) struct LifecycleManager {
     pub(crate) signals: Arc<Signals>,
     /// The metadata that the broker has applied.
     pub(crate) published: watch::Receiver<Published>,
-    /// Directories that have failed.
+    /// The log directories that are offline, which heartbeats report.
     pub(crate) offline_dirs: watch::Receiver<Vec<FailedDir>>,
     pub(crate) registration: BrokerRegistrationRequest,
     pub(crate) supported: Vec<(&'static str, VersionRange)>,

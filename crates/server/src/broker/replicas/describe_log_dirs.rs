@@ -34,7 +34,8 @@ impl Replicas {
             .await
     }
 
-    /// Handles DeleteRecords. Responds when all replicas have deleted the records, or on timeout.
+    /// Handles DeleteRecords. Responds when each partition's low watermark has reached the
+    /// requested offset, or on timeout.
     pub(crate) async fn delete_records(
         &self,
         request: DeleteRecordsRequest,

@@ -16,7 +16,8 @@ use super::{ControllerRequest, Shared};
 /// Backoff before a failed AssignReplicasToDirs request is resent.
 const BACKOFF: Duration = Duration::from_millis(500);
 
-/// Reports the log directories of replicas in batches, retrying until the controller accepts them.
+/// Reports the log directories of replicas to the controller in batches. Retries after a failed
+/// request or a top-level error; per-partition errors are ignored.
 pub(super) async fn send(
     shared: Weak<Shared>,
     mut assignments: mpsc::UnboundedReceiver<(Place, Uuid)>,

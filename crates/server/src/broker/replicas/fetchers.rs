@@ -22,8 +22,9 @@ use super::Shared;
 use super::hosted::HostedReplica;
 use crate::settings::ReplicaFetchSettings;
 
-/// A partition's initial backoff, which doubles up to `replica.fetch.backoff.ms`. It is short
-/// because most errors come from a brief metadata lag on the leader.
+/// The initial backoff after a partition fails to fetch; it doubles up to
+/// `replica.fetch.backoff.ms`. It is short because most errors come from a brief metadata lag on
+/// the leader.
 const FIRST_BACKOFF: Duration = Duration::from_millis(20);
 
 /// Manages the fetcher tasks.
@@ -61,7 +62,7 @@ struct Fetcher {
 #[derive(Debug, Default)]
 struct Following {
     by_place: HashMap<Place, Followed>,
-    /// Partitions whose fetch state changed or that were removed.
+    /// Partitions that were added, changed or removed since the task last computed fetch positions.
     dirty: BTreeSet<Place>,
     /// Partitions that are backing off.
     failed: BTreeSet<Place>,
@@ -80,7 +81,7 @@ struct Followed {
 #[derive(Debug)]
 struct Revised {
     place: Place,
-    /// The number of consecutive failures.
+    /// The number of consecutive failed fetches of the partition.
     failures: u32,
     /// The local replica; `None` if the partition was removed from the fetcher or is backing off.
     hosted: Option<Arc<HostedReplica>>,
@@ -223,12 +224,12 @@ impl Fetcher {
         self.following().dirty.extend(places);
     }
 
-    /// Whether there is nothing to fetch.
+    /// Whether no partitions are assigned to this fetcher.
     fn is_idle(&self) -> bool {
         self.following().by_place.is_empty()
     }
 
-    /// Starts or extends a partition's backoff.
+    /// Delays a partition's next fetch after a failure, with exponential backoff up to `most`.
     fn failed(&self, place: Place, most: Duration) {
         let mut following = self.following();
         if let Some(followed) = following.by_place.get_mut(&place) {

@@ -42,7 +42,7 @@ pub(super) struct ReplicaContext {
     pub(super) now: Duration,
     /// Milliseconds since the Unix epoch.
     pub(super) now_ms: i64,
-    /// The metadata.
+    /// The broker's metadata image when this context was created.
     pub(super) image: Arc<Image>,
     /// The queue of ISR changes for AlterPartition.
     pub(super) proposals: mpsc::UnboundedSender<Proposal>,
@@ -70,7 +70,8 @@ pub(super) struct State {
 pub(super) struct Written {
     pub(super) base: Offset,
     pub(super) log_start: Offset,
-    /// With acks=all, the commit to wait for before acknowledging.
+    /// The commit to wait for before acknowledging; `None` unless the request has `acks=all` and
+    /// the batch is still uncommitted.
     pub(super) committed: Option<Commitment>,
 }
 
@@ -166,7 +167,8 @@ impl HostedReplica {
         }
     }
 
-    /// Stops the replica, fails its waiting requests and passes the log to `close`.
+    /// Runs `close` with the replica locked, then stops the replica permanently and fails its
+    /// waiting requests.
     pub(super) fn end<T>(
         &self,
         context: &ReplicaContext,
@@ -240,7 +242,8 @@ impl State {
         self.watchers.wake();
     }
 
-    /// Appends a producer's batch as the leader.
+    /// Appends a producer's batch as the leader. The outer error is a disk error; the inner error
+    /// fails only this batch.
     pub(super) fn produce(
         &mut self,
         batch: RecordBatch,
@@ -309,7 +312,8 @@ impl State {
         self.replica.stop_waiting(waiter)
     }
 
-    /// Appends records fetched from the leader. Changes nothing if the log rejects them.
+    /// Appends records fetched from the leader. The outer error is a disk error; the inner error
+    /// means that the log rejected the records and is unchanged.
     pub(super) fn replicate(
         &mut self,
         replication: Replication,

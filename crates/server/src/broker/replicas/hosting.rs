@@ -135,7 +135,8 @@ impl Shared {
             .collect()
     }
 
-    /// Marks logs that are absent from the metadata as stray, keeping them for inspection.
+    /// Renames as stray the logs loaded at startup that the metadata does not assign to this
+    /// broker. Their files are kept for inspection.
     fn set_strays(&self, image: &Image) {
         let is_stray = |place: &Place| {
             let partition = image.topics().partition(*place);

@@ -16,28 +16,28 @@ const WITH_ZSTD: i16 = 7;
 /// Why a produced batch is rejected.
 #[derive(Debug, Error)]
 pub(super) enum Invalid {
-    /// There is no batch, or more than one.
+    /// The partition's records are not exactly one complete batch of magic 2.
     #[error("expected exactly one record batch of magic 2 per partition, found {0}")]
     NotOneBatch(&'static str),
     /// The batch or its records cannot be decoded.
     #[error(transparent)]
     Records(#[from] RecordsError),
-    /// A batch is too large.
+    /// The batch exceeds `max.message.bytes`.
     #[error("a batch of {len} bytes exceeds max.message.bytes, which is {max}")]
     TooLarge { len: usize, max: usize },
-    /// A record of a compressed batch is too large.
+    /// A record of a compressed batch exceeds `max.decompressed.message.bytes`.
     #[error("a record of {len} bytes exceeds max.decompressed.message.bytes, which is {max}")]
     RecordTooLarge { len: usize, max: usize },
-    /// The batch header is inconsistent.
+    /// The batch header is invalid for a producer's batch, or does not match the records.
     #[error("{0}")]
     Header(&'static str),
     /// The batch is transactional, and klamm has no transaction coordinator.
     #[error("transactions are not supported by this broker")]
     Transactional,
-    /// A codec that this version of the request does not allow.
+    /// The batch uses zstd, which this Produce version does not allow.
     #[error("zstd requires Produce version 7 or later")]
     Codec,
-    /// Individual records, identified by batch index, are invalid.
+    /// Individual records are invalid; `records` holds their indexes within the batch.
     #[error("{what}")]
     Some {
         code: ErrorCode,
@@ -69,7 +69,8 @@ impl Invalid {
         }
     }
 
-    /// The batch indexes of the invalid records.
+    /// The indexes of the invalid records within the batch; empty if the error concerns the whole
+    /// batch.
     pub(super) fn records(&self) -> &[i32] {
         match self {
             Self::Some { records, .. } => records,

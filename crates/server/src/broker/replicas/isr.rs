@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::{ControllerRequest, Shared};
 
-/// The initial retry backoff, which doubles up to the maximum.
+/// The initial backoff before AlterPartition is retried. It doubles up to `MAX_DOUBLINGS` times.
 const BACKOFF: Duration = Duration::from_millis(50);
 const MAX_DOUBLINGS: u32 = 5;
 
@@ -26,7 +26,8 @@ pub(super) struct Proposal {
     pub(super) proposal: ProposedIsr,
 }
 
-/// Sends pending proposals, batched into one request at a time.
+/// Sends queued ISR changes to the controller until shutdown, and passes the results to the
+/// replicas. Changes are batched, with one AlterPartition request in flight at a time.
 pub(super) async fn send(shared: Weak<Shared>, mut proposals: mpsc::UnboundedReceiver<Proposal>) {
     let mut closing = match shared.upgrade() {
         Some(shared) => shared.closing.subscribe(),

@@ -20,7 +20,8 @@ pub(crate) struct LogDir {
     partitions: PartitionDirs,
     failed: AtomicBool,
     written: Mutex<CheckpointCache>,
-    /// Incremented whenever a recovery point is lowered.
+    /// Incremented before each log truncation, so that a concurrent checkpoint does not write a
+    /// recovery point that it collected earlier.
     lowered: AtomicU64,
     /// Incremented whenever a checkpointed value changes.
     changes: AtomicU64,
@@ -65,7 +66,7 @@ impl CheckpointCache {
 /// The checkpoints read from a directory at startup.
 #[derive(Debug)]
 pub(super) struct Checkpoints {
-    /// The clean shutdown marker, which loading deletes.
+    /// The clean shutdown marker, if there was one. Its file has already been deleted.
     pub(super) clean: Option<CleanShutdown>,
     recovery_points: BTreeMap<PartitionDir, Offset>,
     high_watermarks: BTreeMap<PartitionDir, Offset>,
@@ -211,7 +212,8 @@ impl LogDir {
         }
     }
 
-    /// Drops the recovery point for a new log, which may reuse the name of a longer, deleted one.
+    /// Resets any checkpointed recovery point of a new log to 0, because the log may reuse the name
+    /// of a longer, deleted one.
     pub(super) fn forget_recovery_point(&self, partition: &PartitionDir) -> Result<(), LogError> {
         let is_known = (self.written().recovery_points.entries.iter())
             .any(|entry| entry.partition == partition.partition && entry.topic == partition.topic);

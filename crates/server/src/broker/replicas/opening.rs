@@ -38,7 +38,7 @@ pub(crate) struct ReplicasConfig {
     pub(crate) inter_broker_listener: String,
     /// The directories that can be used.
     pub(crate) dirs: Vec<Arc<LogDir>>,
-    /// The directory locks.
+    /// The locks on the log directories, held for as long as any task can write to them.
     pub(crate) locked_dirs: Option<Arc<dyn std::fmt::Debug + Send + Sync>>,
     /// Configured directories that failed to open. If any, the last shutdown counts as unclean.
     pub(crate) unusable: Vec<PathBuf>,
@@ -82,8 +82,9 @@ pub(super) struct Opened {
     pub(super) log: Log,
     pub(super) producers: Producers,
     pub(super) high_watermark: Offset,
-    /// The start of the last unflushed batch, if recovery could not verify its offset. See
-    /// [`Recovery::unsure_from`](klamm_log::Recovery::unsure_from).
+    /// The offset that a follower truncates to, so that it fetches the last batch again. Set only
+    /// if crash recovery found that batch after an offset gap and could not verify its base offset.
+    /// See [`Recovery::unsure_from`](klamm_log::Recovery::unsure_from).
     pub(super) unsure_from: Option<Offset>,
 }
 
@@ -293,7 +294,8 @@ pub(super) fn open_log(
     })
 }
 
-/// Renames a log that is absent from the metadata as stray.
+/// Renames a partition directory as stray, so that it is kept but no longer loaded. Used for logs
+/// that have no topic id or are not assigned to this broker.
 pub(super) fn set_stray(dir: &LogDir, name: &PartitionDir) -> Result<(), LogError> {
     let aside = dir
         .partitions()
@@ -305,7 +307,7 @@ pub(super) fn set_stray(dir: &LogDir, name: &PartitionDir) -> Result<(), LogErro
     Ok(())
 }
 
-/// The checkpoints, in the order in which they are written.
+/// The kinds of offset checkpoint file in a log directory.
 pub(super) const CHECKPOINTS: [OffsetCheckpoint; 3] = [
     OffsetCheckpoint::RecoveryPoint,
     OffsetCheckpoint::LogStart,

@@ -64,7 +64,7 @@ pub(super) async fn run(shared: Weak<Shared>) {
     }
 }
 
-/// Writes the given kind of offset checkpoint file in every log directory.
+/// Writes the given kind of offset checkpoint file in every online log directory where it is stale.
 pub(super) fn checkpoint(shared: &Shared, checkpoint: OffsetCheckpoint) {
     let context = shared.context();
     for dir in shared.dirs.iter().filter(|dir| !dir.is_failed()) {

@@ -51,7 +51,8 @@ impl Replicas {
     /// Appends the batches and responds once `acks` is satisfied. Leader hints use the endpoints of
     /// `listener`.
     ///
-    /// All appends happen in the first poll, after which the connection starts its next Produce.
+    /// All appends happen in this future's first poll, so the connection can then start its next
+    /// Produce without reordering batches.
     pub(crate) async fn produce(
         &self,
         request: ProduceRequest,

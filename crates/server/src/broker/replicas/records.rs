@@ -3,7 +3,8 @@
 use klamm_metadata::{Image, Place};
 use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch};
 
-/// The current leader, for a request with the wrong broker or leader epoch (KIP-951).
+/// Returns the partition's current leader and epoch to include in a response (KIP-951), if `error`
+/// means that the request had the wrong broker or a stale leader epoch.
 pub(super) fn leader_hint(
     image: &Image,
     place: Place,

@@ -12,8 +12,8 @@ use klamm_protocol::records::{Codec, Compression, DecompressLimit};
 /// The keys that decide which records retention deletes.
 const RETENTION_KEYS: [&str; 3] = ["cleanup.policy", "retention.ms", "retention.bytes"];
 
-/// Batches are decompressed in memory, so their size needs a bound. This is the largest batch that
-/// fits the default `socket.request.max.bytes` uncompressed.
+/// The default limit on a batch's decompressed size, needed because batches are decompressed in
+/// memory. It equals the default `socket.request.max.bytes`, which limits uncompressed batches.
 const DECOMPRESSED_BATCH_BYTES: usize = 100 << 20;
 
 /// The longest encoding of a record's length prefix.
@@ -24,7 +24,7 @@ const MAX_LENGTH_PREFIX: usize = 5;
 pub(super) struct TopicSettings {
     pub(super) replication: klamm_replica::Settings,
     pub(super) log: LogOptions,
-    /// How long records are kept.
+    /// `retention.ms` and `retention.bytes`.
     pub(super) retention: Retention,
     /// The name of a retention config that is set but has no valid value, if any. Retention then
     /// deletes nothing.
@@ -51,7 +51,7 @@ pub(super) struct TopicSettings {
     pub(super) codec: Option<Codec>,
 }
 
-/// How far the timestamps of records may be from the clock, in milliseconds.
+/// How far record timestamps may be before or after the broker's clock, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Timestamps {
     pub(super) before_max_ms: i64,

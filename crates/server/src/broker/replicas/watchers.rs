@@ -70,8 +70,8 @@ impl Watch {
         self.is_recalled.load(Ordering::Acquire)
     }
 
-    /// Waits until a subscribed partition changes, returning immediately if a notification is
-    /// pending.
+    /// Waits until a subscribed partition changes or the Fetch must complete early. Returns
+    /// immediately if a notification is pending.
     pub(super) async fn wait(&self) {
         self.wakes.notified().await;
     }

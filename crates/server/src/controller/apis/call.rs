@@ -31,7 +31,8 @@ pub(super) struct Call {
     pub(super) controller: Handle,
 }
 
-/// A response with the offset that must be committed before it is sent.
+/// A handler's result: the response and the metadata offset that must be committed before it is
+/// sent.
 pub(super) type Outcome<R> = Result<Pending<<R as Request>::Response>, CommitError>;
 
 /// An API that only the active controller serves.
@@ -41,8 +42,9 @@ pub(super) trait ActiveHandler: ErrorResponse {
 
 /// A read-only API that standby controllers serve too.
 pub(super) trait ReadHandler: ErrorResponse {
-    /// Whether the response must wait for a commit. An API that sets up connections must read committed
-    /// state only, because voters have to connect before they can commit anything.
+    /// Whether the handler reads uncommitted metadata, so that its response must wait for a commit.
+    /// Must be false for an API that sets up connections, because voters have to connect before
+    /// they can commit anything.
     const READS_UNCOMMITTED: bool = true;
 
     fn handle(&self, call: &Call, controller: &Controller) -> Self::Response;
@@ -63,8 +65,8 @@ impl Call {
         self.envelope.is_some()
     }
 
-    /// Queues a request, and runs `work` on the controller's task if both the request and its Envelope
-    /// are authorized. `denied` wraps the response to an unauthorized client.
+    /// Queues a request, and runs `work` on the controller's task if both the request and its
+    /// Envelope are authorized. `denied` wraps the response to an unauthorized client.
     pub(super) async fn submit<R: ErrorResponse, T: Send + 'static>(
         self,
         request: R,

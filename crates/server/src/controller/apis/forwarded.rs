@@ -1,7 +1,7 @@
 //! Envelope (KIP-590): a request that a broker forwards for its client.
 //!
-//! The inner request is dispatched like any other, as the client that the Envelope names. The broker is
-//! authorized in the same turn of the controller's queue.
+//! The inner request is dispatched like any other, as the client that the Envelope names. The
+//! forwarding broker and that client are authorized in a single work item on the controller's task.
 
 use std::convert::identity;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -32,7 +32,8 @@ pub(super) fn serve(call: Call, frame: Bytes) -> ResponseFuture {
             Err(RequestError::Close) => return Err(RequestError::Close),
             Err(error) => error,
         };
-        // The request may have failed before the broker was authorized, and a denial takes precedence.
+        // The request may have failed before the broker was authorized, and a denial takes
+        // precedence.
         let response = call.submit(envelope, identity, |_, envelope, call, reply| {
             reply.send(Ok(envelope.error_response(
                 call.version,

@@ -113,8 +113,8 @@ async fn serve<R: RaftHandler>(call: Call, frame: Bytes) -> RequestResult {
     respond::<R>(&header, &response)
 }
 
-/// Reads the records of a Fetch or FetchSnapshot response. Returns no bytes if they have been
-/// deleted; the follower then retries.
+/// Reads the records of a Fetch or FetchSnapshot response. Returns no bytes if the read fails, for
+/// example because they were deleted; the follower then retries.
 async fn read(records: Records) -> Bytes {
     match records {
         Records::Memory(records) => records,

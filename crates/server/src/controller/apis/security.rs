@@ -79,9 +79,9 @@ impl ActiveHandler for CreateDelegationTokenRequest {
     }
 }
 
-/// Identifies the sender of a token request. PLAINTEXT clients are unauthenticated, so only forwarded
-/// requests are allowed. A client that authenticated with a token is refused, or it could renew that
-/// token forever.
+/// Identifies the sender of a token request. PLAINTEXT clients are unauthenticated, so only
+/// forwarded requests are allowed. A client that authenticated with a token is refused, or it could
+/// renew that token forever.
 fn requester<'a>(call: &'a Call, active: &Active<'_>) -> TokenRequester<'a> {
     TokenRequester {
         principal: &call.origin.client.principal,

@@ -66,7 +66,7 @@ pub(crate) struct Network {
 }
 
 impl Network {
-    /// The connector for other nodes.
+    /// The default connector for outbound connections to other nodes.
     pub(crate) const TCP: TcpConnector = TcpConnector {
         timeout: CONNECT_TIMEOUT,
     };
@@ -178,8 +178,8 @@ pub(super) async fn start(
     })
 }
 
-/// Runs the lifecycle manager on its own thread, so that heartbeats continue while a slow disk blocks
-/// the broker's runtime.
+/// Runs the lifecycle manager on its own thread, so that heartbeats continue while a slow disk
+/// blocks the broker's runtime.
 fn spawn_lifecycle(
     lifecycle: LifecycleManager,
     closing: watch::Sender<bool>,
@@ -277,7 +277,8 @@ impl Startup {
         )
     }
 
-    /// Follows the metadata quorum, with a copy of its log.
+    /// Starts the thread that follows the metadata quorum as a Raft observer, with its own copy of
+    /// the metadata log.
     fn observe(&self, feed: Feed) -> Result<MetadataSource, StartError> {
         let settings = &self.settings;
         let (store, mut start) = open_store(self.metadata_dir(), settings.metadata_log.options)?;

@@ -28,8 +28,8 @@ struct Inner {
 }
 
 impl Recalls {
-    /// Registers a follower's Fetch for early completion (a "recall"), and returns a cap on its
-    /// wait.
+    /// Registers a follower's Fetch for early completion (a "recall"). Returns a cap on its wait,
+    /// or `None` for a consumer or a follower that has never been recalled.
     ///
     /// After a recall, a follower with lagging metadata fetches again without the new partition, so
     /// the cap is the time since the recall. That bounds the follower's delay to twice its metadata

@@ -91,7 +91,8 @@ pub(in crate::broker::replicas) struct SegmentRegion {
 
 impl SegmentRegion {
     /// Prepares a log slice for zero-copy transfer. Returns the slice as the error if it is too
-    /// small, or if pending responses already hold too many file ranges.
+    /// small, if its file does not support zero-copy, or if pending responses already hold too many
+    /// file ranges.
     pub(in crate::broker::replicas) fn new(
         slice: Slice,
         shared: &Arc<Shared>,

@@ -37,8 +37,8 @@ pub(super) struct PartitionScan {
     /// Whether the partition can be skipped until it changes. Never true for a follower outside the
     /// ISR, since any of its fetches may let it join.
     is_up_to_date: bool,
-    /// Whether the follower has newer metadata than this broker. The error is then transient, so
-    /// the fetch keeps waiting.
+    /// Whether the error in `reply` suggests that the follower has newer metadata than this broker.
+    /// Such an error is transient, so the Fetch keeps waiting.
     is_early: bool,
     /// Whether the fetch offset is in an older segment. A response reads one segment, so waiting
     /// would yield no more records.
@@ -290,9 +290,10 @@ fn is_at_the_end(reply: &FetchReply) -> bool {
 struct Scan<'a> {
     slot: Slot,
     reader: Reader,
-    /// Bytes remaining in the response.
+    /// How many more bytes of records fit within the response's size limit.
     left: usize,
-    /// Whether no earlier partition returned records.
+    /// Whether no earlier partition returned records. If so, this partition's first batch is
+    /// returned even if it exceeds the size limit.
     is_only: bool,
     is_first: bool,
     watch: &'a Arc<Watch>,
@@ -309,8 +310,8 @@ fn position(wanted: &SessionPartition) -> FetchPosition {
     }
 }
 
-/// Classifies a failed log read. A disk error becomes the outer error; corrupt data is logged and
-/// becomes the inner error code.
+/// Classifies a failed log read. Corrupt data and an out-of-range offset become the inner error
+/// code, for the response. Any other error is the outer one, which takes the log directory offline.
 fn unreadable<T>(error: LogError) -> Result<Result<T, ErrorCode>, LogError> {
     match error {
         LogError::Corrupt { .. } => {

@@ -9,8 +9,8 @@ use klamm_protocol::{BrokerId, ErrorCode};
 
 use super::session::Session;
 
-/// A fetch session that has been idle for less than this can be evicted only to make room for a
-/// follower's session.
+/// The idle time after which any fetch session may be evicted from a full cache. Before that, only
+/// a consumer's session may be evicted, and only for a follower's.
 const MIN_IDLE: Duration = Duration::from_secs(120);
 
 /// The fetch session that a Fetch request created or resumed.

@@ -92,7 +92,8 @@ impl Fetcher {
         (fetch.leader == self.leader).then_some(Requested { hosted, fetch })
     }
 
-    /// Applies a response, then lists the leader's offsets for partitions that were out of range.
+    /// Applies a Fetch response to the follower replicas. For partitions that were out of range,
+    /// then requests the leader's log start and end offsets with ListOffsets.
     pub(super) async fn take(
         &self,
         shared: &Shared,

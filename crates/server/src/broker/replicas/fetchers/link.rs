@@ -139,7 +139,8 @@ impl Link {
         Ok(answer.await.map_err(VersionsError::from)?)
     }
 
-    /// Lists the leader's log start and end offsets.
+    /// Requests a partition's log start and end offsets from the leader with ListOffsets. The inner
+    /// error is the partition's error code.
     pub(super) async fn ends(
         &self,
         shared: &Shared,

@@ -27,7 +27,7 @@ pub(super) struct Draft {
 }
 
 impl Draft {
-    /// A sessionless request.
+    /// Builds the fields for a full Fetch that neither uses nor creates a session.
     pub(super) fn once(requested: impl IntoIterator<Item = (Place, FetchPartition)>) -> Self {
         let mut topics: BTreeMap<Uuid, Vec<FetchPartition>> = BTreeMap::new();
         for (place, requested) in requested {

@@ -24,7 +24,8 @@ use super::{Fetcher, Revised};
 /// longer the likely cause.
 const MAX_FAILURES: u32 = 5;
 
-/// Waits for the in-flight response while fetching partitions that are added meanwhile.
+/// Waits for `answer`, the response to the in-flight Fetch. Partitions that are added meanwhile are
+/// fetched on a second connection.
 pub(super) async fn run_during<T>(
     shared: &Shared,
     fetcher: &Fetcher,
@@ -128,7 +129,8 @@ impl LatePartitions {
     }
 }
 
-/// Sends one sessionless Fetch on the second connection and returns the connection for reuse.
+/// Sends one sessionless Fetch on the second connection, `other`, opening it if necessary, and
+/// applies the response. Returns the connection for reuse, or `None` after a failure.
 async fn fetch_once(
     shared: &Shared,
     fetcher: &Fetcher,

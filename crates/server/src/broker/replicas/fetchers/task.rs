@@ -81,7 +81,8 @@ impl Outage {
         }
     }
 
-    /// Whether to warn: once per outage, and not for the brief ones of a shutdown or election.
+    /// Whether to log a warning now. Each outage is logged once, after `WARN_AFTER`, so that a
+    /// leader's shutdown or an election causes no warning.
     fn should_warn(&self) -> bool {
         !self.has_warned && self.since.elapsed() >= WARN_AFTER
     }
