@@ -109,8 +109,8 @@ impl Configs {
         of_node.or_else(|| self.lookup(ConfigResourceKind::BROKER, "", key))
     }
 
-    /// The topic's dynamic value, falling back to the node's and then the cluster default. On
-    /// `None`, the static configuration or Kafka's default applies.
+    /// The topic's dynamic value, falling back to the same key on the node and then in the cluster
+    /// default. On `None`, the static configuration or Kafka's default applies.
     pub fn topic_value(&self, topic: &str, node: BrokerId, key: &str) -> Option<&str> {
         let of_topic = self.lookup(ConfigResourceKind::TOPIC, topic, key);
         of_topic.or_else(|| self.node_value(node, key))

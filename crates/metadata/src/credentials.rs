@@ -85,7 +85,7 @@ fn keys<D: Digest, M: Mac + KeyInit>(salted_password: &[u8]) -> (Bytes, Bytes) {
 /// A user's stored SCRAM credential. Debug output omits the keys.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ScramCredential {
-    /// The salt.
+    /// The salt that the password was hashed with.
     pub salt: Box<[u8]>,
     /// The key that verifies the client's proof.
     pub stored_key: Box<[u8]>,

@@ -80,7 +80,7 @@ pub enum ApplyError {
     /// A SCRAM mechanism is unknown.
     #[error("SCRAM mechanism {0} is unknown to this release")]
     ScramMechanism(i8),
-    /// A transaction marker is invalid in the current state.
+    /// A metadata transaction marker is out of place, such as an end marker without a begin marker.
     #[error("unexpected transaction marker {0} in the metadata log")]
     Transaction(&'static str),
 }

@@ -21,17 +21,17 @@ impl Feature {
         name: "kraft.version",
         defaults: &[7, 21],
     };
-    /// The version of transactions (KIP-890).
+    /// The version of the transaction protocol (KIP-890).
     pub const TRANSACTION_VERSION: Self = Self {
         name: "transaction.version",
         defaults: &[7, 24, 24],
     };
-    /// The version of consumer groups (KIP-848).
+    /// The version of the consumer group protocol (KIP-848).
     pub const GROUP_VERSION: Self = Self {
         name: "group.version",
         defaults: &[7, 22],
     };
-    /// Whether partitions have eligible leader replicas (KIP-966).
+    /// The feature that enables eligible leader replicas (KIP-966).
     pub const ELIGIBLE_LEADER_REPLICAS_VERSION: Self = Self {
         name: "eligible.leader.replicas.version",
         defaults: &[7, 26],
@@ -101,8 +101,7 @@ pub struct Features {
 }
 
 impl Features {
-    /// The finalized `metadata.version`; `None` until its record is applied, which is the first of a
-    /// log.
+    /// The finalized `metadata.version`; `None` until the record that sets it has been applied.
     pub fn metadata_version(&self) -> Option<MetadataVersion> {
         self.metadata_version
     }
@@ -112,7 +111,7 @@ impl Features {
         self.levels.get(feature.name).copied().unwrap_or(0)
     }
 
-    /// Whether partitions have eligible leader replicas.
+    /// Whether the eligible leader replicas feature (KIP-966) is enabled.
     pub fn elr_enabled(&self) -> bool {
         self.level(Feature::ELIGIBLE_LEADER_REPLICAS_VERSION) > 0
     }

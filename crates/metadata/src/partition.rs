@@ -28,7 +28,7 @@ pub mod directory {
     }
 }
 
-/// Whether the leader is recovering from an unclean election (KIP-704).
+/// The state of a leader's recovery from an unclean leader election (KIP-704).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum LeaderRecoveryState {
     /// The leader was elected cleanly, or has recovered.
@@ -124,7 +124,7 @@ impl Partition {
         self.leader
     }
 
-    /// Whether the partition's leader is still recovering from an unclean election.
+    /// The state of the leader's recovery from an unclean leader election.
     pub fn recovery(&self) -> LeaderRecoveryState {
         self.recovery
     }
@@ -149,7 +149,7 @@ impl Partition {
         !self.removing().is_empty() || !self.adding().is_empty()
     }
 
-    /// The log directory of a replica, if the broker has one.
+    /// The log directory id of the replica on `broker`, or `None` if the broker is not a replica.
     pub fn directory(&self, broker: BrokerId) -> Option<Uuid> {
         let position = self
             .replicas

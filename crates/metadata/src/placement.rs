@@ -63,7 +63,7 @@ pub struct Placer<R> {
     racks: Vec<Rack>,
     brokers: usize,
     unfenced: usize,
-    /// The rack that the next partition begins with.
+    /// The index in `racks` at which the search for the next partition's first replica starts.
     start: usize,
     /// How many partitions were placed since the last shuffle.
     round: usize,
@@ -71,7 +71,7 @@ pub struct Placer<R> {
 }
 
 impl<R: Random> Placer<R> {
-    /// A placer over these brokers, which begins at a random rack, and in each rack at a random broker.
+    /// Creates a placer that starts at a random rack, and within each rack at a random broker.
     pub fn new(brokers: impl IntoIterator<Item = UsableBroker>, mut random: R) -> Self {
         let mut racks: BTreeMap<Option<Box<str>>, Rack> = BTreeMap::new();
         for broker in brokers {
@@ -179,8 +179,8 @@ impl Rack {
     }
 }
 
-/// A rotation that yields each broker at most once per round, and starts each round with a
-/// different one.
+/// A rotation over brokers, in which a round is the placement of one partition. Each round yields a
+/// broker at most once, and starts one broker later than the previous round.
 #[derive(Clone, Debug, Default)]
 struct RoundRobin {
     brokers: Vec<BrokerId>,

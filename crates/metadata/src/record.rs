@@ -11,7 +11,7 @@ use crate::MetadataVersion;
 #[cfg(test)]
 mod tests;
 
-/// The version of the frame around every record.
+/// The framing version, which is the first varint of every encoded metadata record.
 const FRAME_VERSION: u32 = 1;
 
 /// An error decoding a metadata record.
@@ -23,7 +23,7 @@ pub enum RecordError {
     /// The record type is unknown to Kafka 4.4.0.
     #[error("no metadata record has type {0}; a later release may have written the log")]
     UnknownType(u32),
-    /// The type has no such version.
+    /// The record type is known, but this version of it is not.
     #[error("{name} has no version {version}; a later release may have written the log")]
     UnknownVersion {
         /// The record's name.

@@ -171,17 +171,17 @@ impl Topics {
         self.indexes.partitions
     }
 
-    /// The number of leaderless partitions, from the index.
+    /// The number of leaderless partitions, computed without scanning all partitions.
     pub fn leaderless_count(&self) -> usize {
         self.indexes.leaderless.len()
     }
 
-    /// The number of partitions in [`Topics::off_preferred`], from the index.
+    /// The number of partitions that are not led by their preferred replica.
     pub fn off_preferred_count(&self) -> usize {
         self.indexes.off_preferred.len()
     }
 
-    /// The number of partitions being reassigned, from the index.
+    /// The number of partitions being reassigned, computed without scanning all partitions.
     pub fn reassigning_count(&self) -> usize {
         self.indexes.reassigning.len()
     }

@@ -69,7 +69,7 @@ impl MetadataVersion {
         (FIRST_LEVEL..FIRST_LEVEL + TABLE.len() as i16).map(Self)
     }
 
-    /// The feature level: what FeatureLevelRecord carries.
+    /// The numeric feature level, as stored in a FeatureLevelRecord.
     pub fn level(self) -> i16 {
         self.0
     }
@@ -96,12 +96,12 @@ impl MetadataVersion {
         self.0 >= 11
     }
 
-    /// Whether a shrunk ISR needs a new leader epoch: brokers before 3.6-IV0 rely on it.
+    /// Whether shrinking the ISR must bump the leader epoch, as brokers before 3.6-IV0 require.
     pub fn isr_shrink_bumps_leader_epoch(self) -> bool {
         self.0 < 12
     }
 
-    /// Whether records may be in a transaction of the metadata log (3.6-IV1).
+    /// Whether the metadata log may contain transactions (3.6-IV1).
     pub fn allows_transactions(self) -> bool {
         self.0 >= 13
     }

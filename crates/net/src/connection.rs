@@ -23,7 +23,7 @@ use crate::{
 /// The maximum number of in-flight requests per connection. Further requests are queued.
 pub const MAX_IN_FLIGHT_REQUESTS: usize = 64;
 
-/// How long to keep reading after a write has failed.
+/// How long to keep reading after a write fails, in case the server sent an error before closing.
 const READ_GRACE: Duration = Duration::from_millis(200);
 
 /// Per-connection settings.
@@ -225,7 +225,7 @@ struct Shared {
     options: ConnectionOptions,
     slots: Arc<Semaphore>,
     next_correlation_id: AtomicI32,
-    /// Requests that were sent, in order.
+    /// The requests that were sent and await a response, oldest first.
     pending: Mutex<VecDeque<Pending>>,
     muted_until: Mutex<Option<Instant>>,
     closed: OnceLock<Cause>,

@@ -152,7 +152,8 @@ impl Cause {
     }
 }
 
-/// Whether this is a connection's first request, so the peer may not be a Kafka server.
+/// Whether `api` is ApiVersions, the first request on a connection. If that request fails, the peer
+/// may not be a Kafka server.
 fn is_first(api: ApiVersion) -> bool {
     api.key == ApiKey::API_VERSIONS
 }

@@ -21,7 +21,7 @@ const MAX_SLICES: usize = 64;
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum FrameError {
-    /// The length is zero, negative or over the limit.
+    /// A frame's length prefix is zero, negative or over the size limit.
     #[error("{}", length_text(*.length, *.limit, *.looks_like))]
     Length {
         /// The length in the frame.

@@ -248,7 +248,7 @@ fn steps<R: Request>(id: i32, version: i16, reply: Reply<R::Response>) -> Vec<St
     }
 }
 
-/// The correlation id of a request, whose place is the same in each header version.
+/// Reads a request's correlation id, which has the same byte position in every header version.
 fn correlation_id(frame: &Bytes) -> i32 {
     let id = frame.get(4..8).and_then(|bytes| bytes.try_into().ok());
     i32::from_be_bytes(id.expect("a request has a header"))

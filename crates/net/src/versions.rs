@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::{Cause, Connection, ConnectionOptions, Connector, NetError, ServerAddress};
 
-/// From this version on, the client applies the throttle time (KIP-219).
+/// The first version of ApiVersions in which the client must wait out the throttle time (KIP-219).
 const CLIENT_PAUSES_SINCE: i16 = 2;
 
 /// The API versions and features from a server's ApiVersions response.

@@ -41,8 +41,8 @@ pub(crate) struct Solution {
 }
 
 impl<'a> Problem<'a> {
-    /// `list_candidates` fills in a partition's possible leaders. If there are none, or the
-    /// partition is being reassigned, its leader stays and still counts as load.
+    /// Builds the problem. `list_candidates` fills in a partition's possible leaders. If there are
+    /// none, or the partition is being reassigned, its leader stays and still counts as load.
     pub(crate) fn new(
         cluster: &'a Cluster,
         list_candidates: impl Fn(&Partition, &mut Vec<BrokerId>),
@@ -107,7 +107,7 @@ impl<'a> Problem<'a> {
         &self.candidates[self.items[item].candidates.clone()]
     }
 
-    /// Whether the item's leader has to change regardless of load.
+    /// Whether the partition's current leader is not a candidate, and must therefore be replaced.
     fn must_move(&self, item: usize) -> bool {
         !self.candidates(item).contains(&self.items[item].leader)
     }

@@ -43,7 +43,8 @@ pub enum PlanError {
         /// The id of the connected cluster.
         actual: String,
     },
-    /// The plan would replace one that is still needed.
+    /// The plan would overwrite an unrestored plan for another operation, and so lose the original
+    /// replica orders.
     #[error("the file holds an unrestored plan ({0}); restore it first, or choose another file")]
     Unrestored(Operation),
     /// A stored plan cannot be continued, because another plan or tool has reordered this
@@ -52,7 +53,7 @@ pub enum PlanError {
         "partition {0} was reordered outside this plan; restore the later plan first, or choose another file"
     )]
     Reordered(String),
-    /// The plan only runs elections.
+    /// The plan only runs elections, so it has no replica orders to restore.
     #[error("an election plan changes no replica order, so it cannot be restored")]
     NotRestorable,
 }

@@ -28,7 +28,7 @@ pub enum FormatError {
     Checksum,
 }
 
-/// The part that all versions have in common.
+/// The version field of a plan file, which is parsed first because every format version has it.
 #[derive(Deserialize)]
 #[serde(expecting = "a plan object")]
 struct Header {

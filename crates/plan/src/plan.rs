@@ -71,9 +71,9 @@ pub struct Move {
     pub elect: bool,
     /// The targets of earlier runs, any of which the partition may still have.
     pub(crate) earlier_targets: Vec<Vec<BrokerId>>,
-    /// Whether `target` was observed and this plan has not begun to change it again. Any other
-    /// order was then set by another plan or tool, even `original`: draining broker 1 and then
-    /// broker 2 turns `[1, 2]` back into `[1, 2]`.
+    /// Whether the partition was seen with the `target` order, and this plan has not begun to
+    /// change it since. If so, any other order was set by another plan or tool, even `original`:
+    /// draining broker 1 and then broker 2 turns `[1, 2]` back into `[1, 2]`.
     pub(crate) applied: bool,
     /// Whether a restore has finished this move. Later restores ignore the partition, even if it has
     /// the order `target` again.
@@ -215,8 +215,8 @@ impl Plan {
         Ok(())
     }
 
-    /// Directs the plan towards its targets, including those of restored moves. Save it before
-    /// changing the cluster.
+    /// Marks the plan as being applied, including moves that were restored earlier. The caller must
+    /// save the plan before changing the cluster.
     pub fn begin_apply(&mut self, cluster: &Cluster) -> Result<(), PlanError> {
         self.verify_cluster(cluster)?;
         self.state = State::Applying;
@@ -226,7 +226,8 @@ impl Plan {
         Ok(())
     }
 
-    /// Directs the plan towards the original orders. Save it before changing the cluster.
+    /// Marks the plan as restoring the original replica orders. The caller must save the plan
+    /// before changing the cluster.
     pub fn begin_restore(&mut self, cluster: &Cluster) -> Result<(), PlanError> {
         self.verify_cluster(cluster)?;
         if self.operation == Operation::Elect {

@@ -20,9 +20,9 @@ pub struct ApiVersion {
 /// The type of listener that serves an API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Listener {
-    /// Clients and other brokers.
+    /// A broker listener, used by clients and other brokers.
     Broker,
-    /// Brokers and controllers, and admin clients since KIP-919.
+    /// A controller listener, used by brokers, other controllers and admin clients (KIP-919).
     Controller,
 }
 
@@ -44,8 +44,7 @@ impl ApiKey {
         KNOWN.get(usize::try_from(self.0).ok()?)
     }
 
-    /// Every API of Apache Kafka 4.4.0 in the order of the keys, also those without a valid
-    /// version.
+    /// Every API of Apache Kafka 4.4.0 in key order, including removed APIs with no valid version.
     pub fn all() -> impl Iterator<Item = Self> {
         (0i16..).map(Self).take(KNOWN.len())
     }

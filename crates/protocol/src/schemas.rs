@@ -1,13 +1,13 @@
 //! The schemas that the messages are generated from, as texts for `klamm_schema::Schema::parse`.
 
-/// A schema's text.
+/// The source of one Kafka message schema, embedded at build time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Schema {
     /// The folder that contains the schema, such as `clients` or `metadata`.
     pub folder: &'static str,
     /// The schema's name, such as `ElectLeadersRequest`.
     pub name: &'static str,
-    /// The JSON.
+    /// The schema definition, in Apache Kafka's JSON message format.
     pub text: &'static str,
 }
 

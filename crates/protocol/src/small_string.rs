@@ -69,7 +69,7 @@ impl SmallString {
         Self(Repr::Inline(Inline::EMPTY))
     }
 
-    /// A string of static text.
+    /// Wraps a static string without copying it.
     pub const fn from_static(text: &'static str) -> Self {
         Self(Repr::Shared(ByteString::from_static(text)))
     }
@@ -123,7 +123,7 @@ impl SmallString {
         }
     }
 
-    /// The string.
+    /// Borrows the contents as a `str`.
     #[inline]
     pub fn as_str(&self) -> &str {
         match &self.0 {

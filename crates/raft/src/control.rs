@@ -70,7 +70,7 @@ impl ControlRecord {
         Ok(found)
     }
 
-    /// A batch of control records, uncompressed.
+    /// Encodes `records`, which must not be empty, as one uncompressed control batch.
     pub(crate) fn batch(
         records: &[Self],
         base_offset: Offset,

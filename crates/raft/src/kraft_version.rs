@@ -17,7 +17,7 @@ impl KRaftVersion {
         self >= Self::DYNAMIC
     }
 
-    /// The version of the file `quorum-state`.
+    /// The format version of the `quorum-state` file at this `kraft.version`.
     pub fn quorum_state_version(self) -> i16 {
         i16::from(self.has_dynamic_voters())
     }

@@ -24,7 +24,7 @@ pub struct LogShape {
     snapshots: BTreeMap<OffsetAndEpoch, u64>,
 }
 
-/// How a replica's position relates to the log.
+/// The result of validating a replica's fetch offset and last fetched epoch against the local log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Position {
     /// The replica has a prefix of the log.

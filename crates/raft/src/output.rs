@@ -44,13 +44,13 @@ pub enum Output {
 /// Batches to append, with offsets and epochs already assigned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Append {
-    /// A monotonically increasing id for an append.
+    /// The id to pass to `Raft::flushed` once this append is durable.
     pub id: AppendId,
     /// The first record's offset, equal to the previous log end offset.
     pub base: Offset,
     /// The log end offset after the append.
     pub end: Offset,
-    /// The batches.
+    /// The encoded record batches, concatenated.
     pub batches: Bytes,
 }
 
@@ -61,7 +61,7 @@ pub struct AppendId(pub u64);
 /// A request to send.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Send {
-    /// The id that the state machine assigns to an outbound request.
+    /// The id to pass to `Raft::handle_response` with the result of this request.
     pub id: RequestId,
     /// The destination.
     pub to: Node,
@@ -80,12 +80,12 @@ pub struct Answer {
     pub read: Option<Read>,
 }
 
-/// The data that the caller must read into the response.
+/// A range of the log or of a snapshot that the caller must read and attach to a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Read {
     /// Complete log batches, for a Fetch response.
     Log {
-        /// The offset that the first batch contains.
+        /// The fetch offset. Reading starts at the batch that contains it.
         from: Offset,
         /// The size limit in bytes. The first batch is read even if it is larger.
         max_bytes: u32,

@@ -22,7 +22,7 @@ enum Peer {
 }
 
 impl Peers {
-    /// Whether a request may be sent to a node.
+    /// Whether a request may be sent to the node: none is in flight and no backoff is pending.
     pub(crate) fn is_ready(&self, node: BrokerId) -> bool {
         !self.states.contains_key(&node)
     }
@@ -39,7 +39,7 @@ impl Peers {
             .any(|peer| matches!(peer, Peer::Waiting { .. }))
     }
 
-    /// Registers an in-flight request and returns its id.
+    /// Registers an in-flight request that times out at `until`, and returns its id.
     pub(crate) fn sent(&mut self, node: &Node, until: Duration) -> RequestId {
         let id = RequestId(self.next_id);
         self.next_id += 1;

@@ -76,12 +76,12 @@ pub struct Raft {
 /// The on-disk state and configuration that a node starts with.
 #[derive(Clone, Debug, Default)]
 pub struct Start {
-    /// The file `quorum-state`, if there is one.
+    /// The contents of the `quorum-state` file, if it exists.
     pub election: Option<ElectionState>,
-    /// The log. All of it is durable.
+    /// The offsets, epochs and snapshots of the on-disk log, all of which must already be durable.
     pub log: LogShape,
-    /// The control records of the latest snapshot and of the log after it, in order. Those of a
-    /// snapshot have the offset before its end, -1 for the bootstrap snapshot.
+    /// The control records of the latest snapshot and of the log after it, in order. A snapshot's
+    /// records are given its end offset minus one, which is -1 for the bootstrap snapshot.
     pub control: Vec<(Offset, ControlRecord)>,
     /// `controller.quorum.voters`, used until the log contains a voter set.
     pub static_voters: VoterSet,
@@ -224,7 +224,7 @@ impl Raft {
         self.voters.voters().contains(self.settings.replica())
     }
 
-    /// Records before this offset are committed.
+    /// The offset below which all records are committed, or `None` if it is not known yet.
     pub fn high_watermark(&self) -> Option<Offset> {
         self.high_watermark
     }

@@ -58,7 +58,7 @@ impl PartitionSet {
     }
 }
 
-/// The partition index.
+/// Returns the partition's bit position in its topic's bitset, which is the partition index.
 fn number(place: Place) -> usize {
     usize::try_from(place.index.0).expect("partitions in the image are numbered from 0")
 }

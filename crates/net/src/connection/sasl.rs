@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout_at};
 use super::{Command, Connection, Pending, Writer};
 use crate::{Cause, NetError, ServerVersions};
 
-/// The version after which SASL messages travel in SaslAuthenticate requests (Kafka 1.0).
+/// The first SaslHandshake version that wraps SASL messages in SaslAuthenticate (Kafka 1.0).
 const HANDSHAKE_VERSION: i16 = 1;
 
 /// The percentage of a SASL session's lifetime after which a request triggers re-authentication.

@@ -19,8 +19,8 @@ use tokio::time::Instant;
 /// The age at which a failed connection attempt to an address may be forgotten.
 const RETENTION: Duration = Duration::from_secs(600);
 
-/// The last failure of each address. It is process-wide because `TcpConnector` is a `Copy` value,
-/// and so that one connection's failure spares the others a timeout.
+/// Locks the table of each address's last connection failure. The table is process-wide, because
+/// `TcpConnector` is `Copy` and so that one connection's failure spares the others a timeout.
 fn failures() -> MutexGuard<'static, BTreeMap<SocketAddr, Instant>> {
     static FAILURES: Mutex<BTreeMap<SocketAddr, Instant>> = Mutex::new(BTreeMap::new());
     FAILURES.lock().unwrap_or_else(PoisonError::into_inner)

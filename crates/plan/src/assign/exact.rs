@@ -152,7 +152,8 @@ impl Tier<'_> {
         network
     }
 
-    /// Solves the tier without regard to topics. The error is that of [`Network::solve`].
+    /// Balances leader counts across this group of brokers, ignoring topics. If the counts cannot
+    /// be brought within one of each other, the error marks one side of a minimum cut.
     fn assign_to_brokers(
         &self,
         cost: impl Fn(usize, usize) -> i64,

@@ -67,7 +67,7 @@ struct LimitReached;
 struct Search<'a> {
     problem: &'a Problem<'a>,
     leaders: Vec<usize>,
-    /// The partitions that each broker leads, and their total weight.
+    /// The partitions that each broker leads, as indexes into `Problem::items`.
     led: Vec<Vec<usize>>,
     loads: Vec<u128>,
     moves_left: usize,

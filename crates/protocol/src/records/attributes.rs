@@ -80,7 +80,7 @@ impl Attributes {
         Self(bits)
     }
 
-    /// All bits.
+    /// The raw attributes field, including unknown bits.
     pub const fn bits(self) -> i16 {
         self.0
     }

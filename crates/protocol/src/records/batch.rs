@@ -100,8 +100,8 @@ impl RecordBatch {
         Records::of_batch(self.header, body)
     }
 
-    /// Returns an empty batch with the same offset range and producer fields, as compaction leaves
-    /// to preserve sequence numbers.
+    /// Returns an empty batch with the same offset range and producer fields. Compaction keeps such
+    /// a batch to preserve the producer's last sequence number.
     pub fn without_records(&self) -> Self {
         let mut header = self.header;
         header.batch_length = (BatchHeader::LEN - BatchHeader::LENGTH_COUNTS_FROM) as i32;
@@ -152,8 +152,8 @@ pub struct Stamp {
     pub base_offset: Option<Offset>,
     /// The leader's epoch.
     pub partition_leader_epoch: Option<LeaderEpoch>,
-    /// The largest timestamp of the records, or the time of the append, in milliseconds. Only this
-    /// changes bytes that the CRC covers.
+    /// The timestamp type, with the largest record timestamp or the log append time in
+    /// milliseconds. This is the only field here that the batch's CRC covers.
     pub max_timestamp: Option<(TimestampType, i64)>,
 }
 

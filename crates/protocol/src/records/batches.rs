@@ -10,7 +10,7 @@ use super::record::Records;
 use super::{BatchHeader, Compression, DecompressLimit, RecordsError};
 use crate::Offset;
 
-/// The bytes up to a batch's magic, which is at the same place in every format.
+/// The byte position just past a batch's magic byte, which is the same in every format.
 const MAGIC_END: usize = 17;
 
 /// Reads the batches in a records field or in a log segment's bytes, one by one.
@@ -111,7 +111,7 @@ pub enum Batch {
 }
 
 impl Batch {
-    /// The format: 0, 1 or 2.
+    /// The magic byte, which is the record format version: 0, 1 or 2.
     pub fn magic(&self) -> i8 {
         match self {
             Self::V2(_) => 2,
@@ -165,7 +165,7 @@ impl Batch {
         }
     }
 
-    /// The records, decompressed to no more than `limit`.
+    /// Returns the records, decompressing them if needed. Fails if the output would exceed `limit`.
     pub fn records(&self, limit: DecompressLimit) -> Result<Records, RecordsError> {
         match self {
             Self::V2(batch) => batch.records(limit),
@@ -182,7 +182,8 @@ pub(super) struct Frame {
     pub(super) whole: Option<usize>,
 }
 
-/// Reads the length and the magic of the batch that `bytes` start with; `at` is for errors.
+/// Reads the length and magic of the batch at the start of `bytes`. `at` is the byte position to
+/// report in errors.
 pub(super) fn frame(bytes: &[u8], at: usize) -> Result<Frame, RecordsError> {
     let counts_from = BatchHeader::LENGTH_COUNTS_FROM;
     let unknown = Frame {

@@ -13,16 +13,16 @@ use crate::{LeaderEpoch, Offset};
 /// The fields of a batch that do not come from its records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BatchOptions {
-    /// The base offset: 0 in what a producer sends.
+    /// The batch's base offset. Producers send 0.
     pub base_offset: Offset,
     /// Overrides the last offset, so that compaction can preserve it after removing the last
     /// record.
     pub last_offset: Option<Offset>,
-    /// The epoch of the leader that appends the batch; -1 in what a producer sends.
+    /// The epoch of the leader that appends the batch. Producers send -1.
     pub partition_leader_epoch: LeaderEpoch,
-    /// How to compress.
+    /// The compression type and level.
     pub codec: Codec,
-    /// The idempotent or transactional producer.
+    /// The id of the idempotent or transactional producer, or -1 for other producers.
     pub producer_id: i64,
     /// The producer's epoch.
     pub producer_epoch: i16,
@@ -39,7 +39,7 @@ pub struct BatchOptions {
 }
 
 impl Default for BatchOptions {
-    /// What a producer without idempotence sends, uncompressed.
+    /// Returns the options for an uncompressed batch from a non-idempotent producer.
     fn default() -> Self {
         Self {
             base_offset: Offset(0),
@@ -106,7 +106,7 @@ pub struct BatchBuilder {
     max_timestamp: i64,
 }
 
-/// The longest batch, in bytes: its length field is an int32 and leaves 12 bytes out.
+/// The maximum batch size in bytes. The int32 length field does not count the first 12 bytes.
 const MAX_LEN: usize = i32::MAX as usize + BatchHeader::LENGTH_COUNTS_FROM;
 
 impl BatchBuilder {
@@ -160,7 +160,7 @@ impl BatchBuilder {
         self.append_at(self.next_offset(), record)
     }
 
-    /// Appends a record at an offset after the last one.
+    /// Appends a record at `offset`, which must exceed the previous record's offset.
     pub fn append_at(&mut self, offset: Offset, record: &NewRecord<'_>) -> Result<(), BuildError> {
         if self.options.control {
             return Err(BuildError::ControlMix);

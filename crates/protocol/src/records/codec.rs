@@ -34,7 +34,7 @@ impl Default for DecompressLimit {
 /// A compression type and level.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Codec {
-    /// The compression.
+    /// The compression type.
     pub compression: Compression,
     /// The level, or `None` for the codec's default: 1 to 9 for gzip, [`Codec::ZSTD_LEVELS`] for
     /// zstd. Snappy has no levels. LZ4 accepts 1 to 17, as in Kafka, but always uses the fast
@@ -43,10 +43,10 @@ pub struct Codec {
 }
 
 impl Codec {
-    /// The levels of zstd, as Kafka's `compression.zstd.level` has them.
+    /// The valid zstd levels, matching Kafka's `compression.zstd.level`.
     pub const ZSTD_LEVELS: core::ops::RangeInclusive<i32> = -131_072..=22;
 
-    /// A compression at its default level.
+    /// Creates a codec that uses the compression type's default level.
     pub const fn new(compression: Compression) -> Self {
         Self {
             compression,
@@ -54,7 +54,7 @@ impl Codec {
         }
     }
 
-    /// A compression at a level, which is checked when a batch is built.
+    /// Creates a codec with an explicit level, which is validated when a batch is built.
     pub const fn with_level(compression: Compression, level: i32) -> Self {
         Self {
             compression,

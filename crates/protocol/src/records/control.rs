@@ -22,7 +22,7 @@ pub enum ControlType {
     SnapshotHeader,
     /// The last record of a snapshot; the value is a `SnapshotFooterRecord`.
     SnapshotFooter,
-    /// The version of KRaft's own feature; the value is a `KRaftVersionRecord`.
+    /// The finalized `kraft.version`; the value is a `KRaftVersionRecord`.
     KRaftVersion,
     /// The set of voters; the value is a `VotersRecord`.
     KRaftVoters,

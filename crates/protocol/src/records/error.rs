@@ -19,7 +19,7 @@ pub enum RecordsError {
     /// A batch's length field is less than its own header needs.
     #[error("batch at byte {at} has length {said}, below the minimum of {least}")]
     BatchLength {
-        /// Where the batch starts.
+        /// The byte position at which the batch starts.
         at: usize,
         /// The batch's length field, which counts the bytes after that field.
         said: i32,
@@ -29,7 +29,7 @@ pub enum RecordsError {
     /// The magic byte is unknown.
     #[error("batch at byte {at} has magic {magic}, expected 0, 1 or 2")]
     Magic {
-        /// Where the batch starts.
+        /// The byte position at which the batch starts.
         at: usize,
         /// The magic byte.
         magic: i8,
@@ -79,7 +79,7 @@ pub enum RecordsError {
     RecordCount {
         /// The claimed count.
         count: i32,
-        /// The bytes of all records, decompressed.
+        /// The decompressed size of the batch's records, in bytes.
         len: usize,
     },
     /// A record's field is broken or goes past the end of the batch.
@@ -87,7 +87,7 @@ pub enum RecordsError {
     Record {
         /// The zero-based index of the record in its batch.
         index: u32,
-        /// Where reading stopped.
+        /// The byte position in the decompressed batch body at which decoding failed.
         at: usize,
         /// The decoding error.
         #[source]
@@ -98,7 +98,7 @@ pub enum RecordsError {
     RecordLength {
         /// The zero-based index of the record in its batch.
         index: u32,
-        /// Where the record starts.
+        /// The byte position of the record in the decompressed batch body.
         at: usize,
         /// The declared size in bytes.
         said: i32,
@@ -168,8 +168,8 @@ pub enum BuildError {
     /// A batch or record is too large for its length field.
     #[error("a batch of {0} bytes is too large for its length field")]
     TooLong(usize),
-    /// The batch has neither records nor an explicit last offset.
-    #[error("a batch without records needs a last offset")]
+    /// No record was appended to the batch.
+    #[error("a batch must contain at least one record")]
     Empty,
     /// The codec does not support this compression level.
     #[error("invalid {compression} compression level {level}")]

@@ -21,7 +21,7 @@ pub struct BatchHeader {
     pub base_offset: Offset,
     /// Bytes after this field: the batch's whole size less 12.
     pub batch_length: i32,
-    /// The epoch of the leader that appended the batch; -1 before one did.
+    /// The epoch of the leader that appended the batch; -1 if it has not been appended yet.
     pub partition_leader_epoch: LeaderEpoch,
     /// The CRC-32C of everything from the attributes to the end of the batch.
     pub crc: u32,
@@ -33,7 +33,7 @@ pub struct BatchHeader {
     pub base_timestamp: i64,
     /// The largest timestamp, or the append time.
     pub max_timestamp: i64,
-    /// The idempotent or transactional producer, or [`NO_PRODUCER_ID`].
+    /// The id of the idempotent or transactional producer, or [`NO_PRODUCER_ID`].
     pub producer_id: i64,
     /// The producer's epoch, or [`NO_PRODUCER_EPOCH`].
     pub producer_epoch: i16,

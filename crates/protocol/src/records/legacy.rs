@@ -8,7 +8,7 @@ use super::{Attributes, Compression, DecompressLimit, NO_TIMESTAMP, RecordsError
 use crate::Offset;
 use crate::wire::{DecodeError, Reader};
 
-/// Offset and length in front of every message.
+/// The size in bytes of the offset and length fields that precede every message.
 const PREFIX_LEN: usize = 12;
 /// The minimum v0 message size: CRC, magic, attributes, key length and value length.
 pub(super) const V0_MIN_LEN: usize = 14;
@@ -64,7 +64,7 @@ impl LegacyBatch {
         self.offset
     }
 
-    /// The format: 0 or 1.
+    /// The magic byte, which is the message format version: 0 or 1.
     pub fn magic(&self) -> i8 {
         self.magic
     }
@@ -84,8 +84,8 @@ impl LegacyBatch {
         (self.magic > 0).then(|| self.attributes.timestamp_type())
     }
 
-    /// The timestamp in milliseconds since the Unix epoch, the largest of those inside if it is
-    /// compressed; [`NO_TIMESTAMP`] in format 0.
+    /// The timestamp in milliseconds since the Unix epoch; [`NO_TIMESTAMP`] in format 0. A
+    /// compressed wrapper has the largest timestamp of its inner messages.
     pub fn timestamp(&self) -> i64 {
         self.timestamp
     }

@@ -116,7 +116,7 @@ impl<'a> Record<'a> {
         self.sequence
     }
 
-    /// The key.
+    /// The record's key, or `None` if it is null.
     pub fn key(&self) -> Option<&'a [u8]> {
         self.key
     }
@@ -230,7 +230,7 @@ impl ExactSizeIterator for HeadersIter<'_> {}
 pub struct Header<'a> {
     /// The key. It should be UTF-8, but brokers do not enforce that.
     pub key: &'a [u8],
-    /// The value.
+    /// The header's value, or `None` if it is null.
     pub value: Option<&'a [u8]>,
 }
 

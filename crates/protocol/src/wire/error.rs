@@ -21,7 +21,7 @@ pub enum DecodeError {
         count: usize,
         /// The minimum encoded size of an element in bytes.
         element: usize,
-        /// Bytes left that no enclosing array has claimed.
+        /// The remaining input bytes, minus those needed by unread elements of enclosing arrays.
         left: usize,
     },
     /// A length or count is below -1, or is -1 where null is not allowed.
@@ -102,7 +102,7 @@ pub enum EncodeError {
         what: &'static str,
         /// The value's length, in bytes or elements.
         len: usize,
-        /// The limit.
+        /// The maximum length, in the same unit as `len`.
         limit: usize,
     },
     /// The `elsewhere` list, which marks the records fields that are sent separately, does not have

@@ -10,8 +10,8 @@ use super::{EncodeError, Segments, Writer};
 /// file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Gapped {
-    /// For each records field that is sent separately, the possibly empty encoded data before the
-    /// records and their size in bytes.
+    /// One entry per records field that is sent separately: the encoded data to send before those
+    /// records (possibly empty), and the size of the records in bytes.
     pub gaps: Vec<(Segments, usize)>,
     /// The possibly empty encoded data after the last records that are sent separately.
     pub last: Segments,

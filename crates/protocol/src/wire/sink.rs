@@ -35,7 +35,8 @@ pub struct Sink<'m> {
 }
 
 impl<'m> Sink<'m> {
-    /// The minimum size of a shared buffer. Smaller buffers are cheaper to copy.
+    /// The size in bytes from which byte arrays are referenced instead of copied into the output.
+    /// Smaller ones are cheaper to copy.
     pub const SHARE_MIN: usize = 1024;
 
     #[inline(always)]

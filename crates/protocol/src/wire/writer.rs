@@ -7,7 +7,7 @@ use super::varint::unsigned_varint_len;
 use super::{EncodeError, Fixed, STRING_MAX};
 use crate::{SmallString, Uuid};
 
-/// The longest byte array and array: their length is an int32.
+/// The maximum length of a byte array or array. The compact form, length + 1, must fit an int32.
 const LEN_MAX: usize = i32::MAX as usize - 1;
 
 /// Writes primitive types, one after the other, into a [`Sink`].

@@ -29,8 +29,8 @@ const WINDOW_LEN: usize = 64 << 10;
 /// The maximum compression ratio: one length byte encodes at most 255 bytes.
 const MAX_RATIO: usize = 255;
 
-/// What Apache Kafka writes: version 1, independent blocks, no checksums; blocks of at most 64 KiB;
-/// and the checksum of these two bytes.
+/// The LZ4 frame header that Apache Kafka writes: the magic, the flags (version 1, independent
+/// blocks, no data checksums), the maximum block size (64 KiB) and the header checksum.
 const FRAME_HEADER: [u8; 7] = [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82];
 const BLOCK_LEN: usize = 64 << 10;
 const END_MARK: [u8; 4] = [0; 4];

@@ -10,7 +10,7 @@ use super::{Fault, broken, buffer, grow};
 /// The snappy-java stream magic. The Java client writes such streams; several other clients write
 /// one raw block.
 const MAGIC: [u8; 8] = *b"\x82SNAPPY\0";
-/// The magic, then the version and the oldest version that can read it, both 1.
+/// The snappy-java stream header: the magic, the version (1) and the oldest compatible version (1).
 const STREAM_HEADER: [u8; 16] = *b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
 /// The maximum uncompressed block size of snappy-java.
 const BLOCK_LEN: usize = 32 << 10;

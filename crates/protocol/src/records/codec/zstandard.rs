@@ -15,7 +15,7 @@ const MAX_TRUSTED_RATIO: usize = 64;
 /// The minimum output allocation in bytes.
 const MIN_CAPACITY: usize = 4 << 10;
 
-/// A compression context that has grown beyond this many bytes (at the highest levels) is not kept.
+/// The size in bytes of the largest compression context that is cached for reuse.
 const KEPT_ENCODER_LEN: usize = 4 << 20;
 
 std::thread_local! {
