@@ -65,7 +65,7 @@ impl Model {
                 && after.recovery == 1;
             return match is_right && self.allows_unclean(place) {
                 true => Ok(Election::Unclean),
-                false => fail("a reassignment is cancelled that has all records"),
+                false => fail("invalid unclean cancellation of a reassignment"),
             };
         }
         let wanted = |isr: &Vec<i32>| {
@@ -97,16 +97,16 @@ impl Model {
             // ISR members take precedence over ELR members.
             let has_everything = before.isr.contains(&leader) || wanted(&after.isr);
             if !has_everything {
-                return fail("an eligible replica leads where one in sync could");
+                return fail("an ELR member was elected although an ISR member is live");
             }
         }
         let is_unclean = matches!(election, Election::LastKnown | Election::Unclean);
         let others = before.isr.iter().chain(&before.elr);
         if is_unclean && others.clone().any(|id| self.is_live(after, *id)) {
-            return fail("a leader that may lack records where another has all");
+            return fail("unclean election although an ISR or ELR member is live");
         }
         if is_unclean && after.recovery != 1 {
-            return fail("a leader that may lack records counts as recovered");
+            return fail("an uncleanly elected leader is not marked as recovering");
         }
         let has_all = |id: &i32| before.isr.contains(id) || before.elr.contains(id);
         let waits = others.chain(&before.last_known);
@@ -116,7 +116,7 @@ impl Model {
                 .clone()
                 .any(|id| *id != leader && self.may_return(*id, asked))
         {
-            return fail("an unclean election before it is certain that the others are gone");
+            return fail("unclean election while an early-fenced broker may still reconnect");
         }
         if election == Election::None && leader != -1 && is_new && after.leader_epoch == 0 {
             return fail("a leader epoch that does not grow");
@@ -191,14 +191,14 @@ impl Model {
             return Err("in the ISR and in the ELR");
         }
         if state.adding.iter().any(|id| state.removing.contains(id)) {
-            return Err("added and removed");
+            return Err("a replica is both being added and being removed");
         }
         let has_elr = !state.elr.is_empty() || !state.last_known.is_empty();
         if has_elr && !self.elr_enabled {
-            return Err("an ELR in a cluster that has none");
+            return Err("ELR fields are set although ELR is disabled");
         }
         if state.leader != -1 && !state.last_known.is_empty() {
-            return Err("a last known leader beside a leader");
+            return Err("the last known ELR is set although there is a leader");
         }
         // The last ISR member stays if ELR is disabled, as does the leader chosen by an unclean
         // cancellation.
