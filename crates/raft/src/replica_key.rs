@@ -7,9 +7,9 @@ use klamm_protocol::{BrokerId, Uuid};
 /// A replica of the metadata partition: a node and its metadata directory (KIP-853).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplicaKey {
-    /// The node.
+    /// The node id.
     pub id: BrokerId,
-    /// The directory; `None` where it is not known, as with static voters.
+    /// The id of the metadata log directory; `None` if it is unknown, as with static voters.
     pub directory: Option<Uuid>,
 }
 
@@ -22,12 +22,13 @@ impl ReplicaKey {
         }
     }
 
-    /// The directory id as it is on the wire.
+    /// The directory id, or the zero UUID, which means unknown on the wire.
     pub fn directory_or_zero(self) -> Uuid {
         self.directory.unwrap_or(Uuid::ZERO)
     }
 
-    /// Whether this key matches `replica`. An unknown directory id matches any directory.
+    /// Whether this key matches `replica`. If this key has no directory id, only the node ids are
+    /// compared.
     pub fn stands_for(self, replica: Self) -> bool {
         self.id == replica.id && (self.directory.is_none() || self.directory == replica.directory)
     }

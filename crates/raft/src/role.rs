@@ -48,9 +48,9 @@ pub(crate) struct Prospective {
 pub(crate) struct Candidate {
     pub(crate) votes: Votes,
     pub(crate) election_at: Duration,
-    /// The number of consecutive elections that the candidate has started, including this one.
+    /// The election attempt number, starting at 1, which scales the backoff after a lost election.
     pub(crate) retries: u32,
-    /// The retry time after a lost election.
+    /// When to start the next pre-vote; `None` until this election is lost.
     pub(crate) backoff_until: Option<Duration>,
 }
 
@@ -62,7 +62,8 @@ pub(crate) struct Follower {
     pub(crate) voted: Option<ReplicaKey>,
     /// The fetch deadline, after which a voter starts an election.
     pub(crate) fetch_until: Duration,
-    /// Whether a Fetch has succeeded in this epoch. If so, pre-votes are rejected.
+    /// Whether a fetch has succeeded since the node became a follower. If so, the leader is
+    /// presumed alive and pre-votes are rejected. Cleared when the leader resigns.
     pub(crate) has_fetched: bool,
     /// The snapshot being fetched and the number of bytes received.
     pub(crate) snapshot: Option<(OffsetAndEpoch, u64)>,
@@ -103,7 +104,8 @@ impl Role {
         }
     }
 
-    /// Whether to grant a vote or pre-vote to `candidate`.
+    /// Whether to grant a vote or pre-vote to `candidate`. `up_to_date` is true if the candidate's
+    /// log is at least as up to date as the local log.
     pub(crate) fn grants(&self, candidate: ReplicaKey, pre_vote: bool, up_to_date: bool) -> bool {
         let (leader, voted) = match self {
             Self::Leader(_) => return false,

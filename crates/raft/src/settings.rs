@@ -46,7 +46,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Apache Kafka's default timeouts for a node with one listener.
+    /// Creates the settings of a node with one listener, using Apache Kafka's default timeouts.
     pub fn new(id: BrokerId, directory: Uuid, listener: &str, endpoint: Endpoint) -> Self {
         Self {
             id,

@@ -12,7 +12,7 @@ pub struct Now {
 }
 
 impl Now {
-    /// The moment `wait` from now.
+    /// The deadline that is `wait` from now, on the monotonic clock of `elapsed`.
     pub(crate) fn after(self, wait: Duration) -> Duration {
         self.elapsed.saturating_add(wait)
     }

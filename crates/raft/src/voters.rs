@@ -73,7 +73,7 @@ impl VoterSet {
         }
     }
 
-    /// The voter with a node id.
+    /// Looks up a voter by node id.
     pub fn voter(&self, id: BrokerId) -> Option<&Voter> {
         self.by_id.get(&id)
     }

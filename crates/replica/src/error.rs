@@ -72,7 +72,7 @@ impl From<ReplicaError> for ErrorCode {
 /// The reason a produced batch fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum ProduceError {
-    /// The replica cannot accept writes.
+    /// The replica cannot accept writes, because it is offline or not the leader.
     #[error(transparent)]
     Replica(#[from] ReplicaError),
     /// acks=all, and too few replicas are in sync.
@@ -134,7 +134,7 @@ pub enum FetchedError {
     /// A batch is corrupt.
     #[error(transparent)]
     Damaged(#[from] RecordsError),
-    /// A batch does not continue the log.
+    /// A batch starts before the end of the preceding records, or has an invalid offset range.
     #[error("batch offsets {base} to {last} do not follow log end offset {end}")]
     Gap {
         /// The batch's first offset.
@@ -154,7 +154,7 @@ pub enum FetchedError {
         /// The previous batch's epoch.
         before: LeaderEpoch,
     },
-    /// A batch of a format that no supported release writes.
+    /// A batch has message format v0 or v1, which klamm does not replicate. Holds the magic byte.
     #[error(
         "the leader's log contains message format v{0}, and klamm replicates only v2; keep this \
          partition on Apache Kafka brokers until the old messages are deleted"

@@ -31,9 +31,9 @@ pub enum Reader {
 /// The consumer's isolation level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Isolation {
-    /// Up to the high watermark.
+    /// `read_uncommitted`: the consumer reads up to the high watermark.
     ReadUncommitted,
-    /// Up to the last stable offset.
+    /// `read_committed`: the consumer reads up to the last stable offset.
     ReadCommitted,
 }
 

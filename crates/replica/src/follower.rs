@@ -49,7 +49,7 @@ pub struct FetchAnswer {
     pub high_watermark: Offset,
     /// The leader's log start offset.
     pub log_start: Offset,
-    /// Batches; the last one may be incomplete.
+    /// The encoded record batches; the last one may be cut off by the fetch size limit.
     pub records: Bytes,
 }
 
@@ -68,11 +68,12 @@ pub enum Fetched {
         /// Whether committed records are truncated.
         below_high_watermark: bool,
     },
-    /// Request the leader's earliest and latest offsets, then call [`Replica::leader_offsets`].
+    /// The fetch offset is out of range. Request the leader's earliest and latest offsets, then
+    /// call [`Replica::leader_offsets`].
     AskOffsets,
-    /// Fetch again after a backoff.
+    /// The fetch failed with this error, or made no progress. Fetch again after a backoff.
     Retry(ErrorCode),
-    /// Fetch again after the next metadata update.
+    /// The leader has a newer leader epoch. Fetch again after the next metadata update.
     AwaitMetadata,
 }
 
@@ -80,7 +81,7 @@ pub enum Fetched {
 #[derive(Debug)]
 #[must_use]
 pub struct Replication {
-    /// The batches.
+    /// The encoded record batches, all complete and validated.
     pub bytes: Bytes,
     batches: Vec<RecordBatch>,
     high_watermark: Offset,

@@ -6,7 +6,8 @@ use klamm_protocol::messages::alter_partition::{
 };
 use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch, PartitionEpoch, PartitionIndex};
 
-/// Identifies an ISR proposal. Ids increase monotonically.
+/// Identifies an ISR proposal. Ids increase while the replica remains the leader, and restart when
+/// it regains leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProposalId(pub u64);
 
@@ -21,12 +22,13 @@ pub struct ProposedIsr {
     pub leader_epoch: LeaderEpoch,
     /// The partition epoch that the proposal is based on.
     pub partition_epoch: PartitionEpoch,
-    /// The proposed ISR. Proposing an ISR implies that the leader has recovered.
+    /// The members of the proposed ISR, including the leader.
     pub isr: Vec<IsrMember>,
 }
 
 impl ProposedIsr {
-    /// Builds the AlterPartition entry. `broker` and `epoch` identify the sending broker.
+    /// Builds the AlterPartition entry. `broker` and `epoch` identify the sending broker. The entry
+    /// always reports that the leader has recovered from any unclean election (KIP-704).
     pub fn to_wire(
         &self,
         index: PartitionIndex,
@@ -72,7 +74,7 @@ pub struct CommittedIsr {
     pub partition_epoch: PartitionEpoch,
     /// The new ISR.
     pub isr: Replicas,
-    /// Whether the leader counts as recovered.
+    /// The state of the leader's recovery from an unclean leader election (KIP-704).
     pub recovery: LeaderRecoveryState,
 }
 

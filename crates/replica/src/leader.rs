@@ -76,9 +76,9 @@ impl Leader {
         Ok(())
     }
 
-    /// Computes the offset that the high watermark may advance to. It never advances while the ISR
-    /// is below min ISR, regardless of acks (KIP-966), so a replica that leaves the ISR then has
-    /// all committed records and stays electable.
+    /// Computes the offset that the high watermark may advance to. Returns `None` while the ISR is
+    /// below min ISR, regardless of acks (KIP-966). A replica that leaves the ISR during that time
+    /// therefore has all committed records and stays electable.
     pub(crate) fn committed_to(
         &self,
         log: &LogState,
@@ -179,7 +179,7 @@ fn may_join(id: BrokerId, progress: &Progress, brokers: &dyn Brokers) -> bool {
 /// Produce requests with acks=all that are waiting for the high watermark.
 #[derive(Debug, Default)]
 pub(crate) struct Waiting {
-    /// Ordered by the offset that the high watermark must reach.
+    /// The waiting requests, ordered by the offset that the high watermark must reach for each.
     by_end: BTreeSet<(Offset, WaiterId)>,
     last: u64,
 }

@@ -35,12 +35,12 @@ impl LogState {
         self.end
     }
 
-    /// Records before this offset are committed, as far as this replica knows.
+    /// The high watermark. Records before it are committed, as far as this replica knows.
     pub fn high_watermark(&self) -> Offset {
         self.high_watermark
     }
 
-    /// Which leader epochs the log has.
+    /// The log's leader epochs and their start offsets.
     pub fn epochs(&self) -> &LeaderEpochs {
         &self.epochs
     }

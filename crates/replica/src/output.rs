@@ -9,7 +9,7 @@ use crate::{ProduceError, ProposedIsr, WaiterId};
 pub enum Output {
     /// Record a new leader epoch at the log end offset. This replica is its leader.
     BeginEpoch {
-        /// The epoch.
+        /// The new leader epoch.
         epoch: LeaderEpoch,
         /// The first offset of the new leader epoch.
         start: Offset,
@@ -39,6 +39,7 @@ pub enum Output {
 pub struct Acked {
     /// The waiting request.
     pub waiter: WaiterId,
-    /// Whether the batch is committed.
+    /// `Ok` if the batch is committed with enough in-sync replicas, or else the error to return to
+    /// the producer.
     pub result: Result<(), ProduceError>,
 }

@@ -32,7 +32,7 @@ impl Acks {
     }
 }
 
-/// Whether a valid batch is new or a duplicate.
+/// The result of validating a produced batch: it is either new or a duplicate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
     /// Write the batch, then call [`Replica::appended`].
@@ -71,7 +71,8 @@ impl Prepared {
     }
 }
 
-/// Identifies a request waiting for acks=all. Ids increase monotonically.
+/// Identifies a request waiting for acks=all. Ids increase while the replica remains the leader,
+/// and restart when it regains leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WaiterId(pub u64);
 

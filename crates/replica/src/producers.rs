@@ -45,12 +45,13 @@ pub struct Producers {
     known: BTreeMap<ProducerId, Producer>,
     /// Open transactions, by first offset.
     ongoing: BTreeMap<Offset, ProducerId>,
-    /// Transactions that have ended above the high watermark: first offset, offset of the marker.
+    /// Completed transactions whose commit or abort marker is not yet below the high watermark.
+    /// Maps each transaction's first offset to the offset of its marker.
     undecided: BTreeMap<Offset, Offset>,
     end: Offset,
 }
 
-/// Whether a valid batch is new or a duplicate.
+/// The result of checking a batch against its producer's state: it is either new or a duplicate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Append,
@@ -150,8 +151,8 @@ impl Producers {
         self.end = self.end.max(offset);
     }
 
-    /// Removes producers that have been idle for `expiration_ms` (`producer.id.expiration.ms`).
-    /// `now_ms` is the Unix time in milliseconds.
+    /// Removes producers that have been idle for `expiration_ms` (`producer.id.expiration.ms`),
+    /// unless they have an open transaction. `now_ms` is the Unix time in milliseconds.
     pub fn expire(&mut self, now_ms: i64, expiration_ms: i64) {
         self.known.retain(|_, producer| {
             let idle_ms = now_ms.saturating_sub(producer.last_timestamp);
@@ -182,8 +183,8 @@ impl Marker {
     /// The decompression limit. A marker is only a few bytes.
     const LIMIT: usize = 64 * 1024;
 
-    /// The marker in a control batch; `None` where compaction has removed it, and in control
-    /// batches of KRaft.
+    /// Reads the transaction marker from a control batch. Returns `None` if compaction has removed
+    /// the record, or if it is another type of control record, such as KRaft's.
     fn read(batch: &RecordBatch) -> Result<Option<Self>, RecordsError> {
         let limit = DecompressLimit(Self::LIMIT);
         let records = batch.records(limit)?;

@@ -37,8 +37,9 @@ impl Progress {
         self.caught_up_at = since;
     }
 
-    /// Records a fetch. A follower that has reached the log end offset as of its previous fetch was
-    /// caught up at that time. Otherwise it could never catch up under continuous writes.
+    /// Records a fetch. A follower that has reached the leader's log end offset as of its previous
+    /// fetch counts as caught up at that earlier time. Without this rule, it might never count as
+    /// caught up under continuous writes.
     pub(crate) fn fetched(&mut self, follower: FollowerLog, log_end: Offset, now: Duration) {
         let caught_up = if follower.end >= log_end {
             Some(now)

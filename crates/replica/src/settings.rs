@@ -11,7 +11,7 @@ pub struct Settings {
     /// The configured `min.insync.replicas`. The effective value is capped at the replication
     /// factor.
     pub min_insync_replicas: usize,
-    /// `replica.lag.time.max.ms`.
+    /// `replica.lag.time.max.ms`: how long a follower may lag before it is removed from the ISR.
     pub lag_time_max: Duration,
 }
 

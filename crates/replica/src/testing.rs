@@ -54,7 +54,7 @@ impl MemoryLog {
         Some(&self.batches[last]).filter(|batch| end_of(batch) == end)
     }
 
-    /// How many batches end at an offset or before it.
+    /// The number of batches whose records are all before offset `end`.
     pub fn count_before(&self, end: Offset) -> usize {
         self.batches.partition_point(|batch| end_of(batch) <= end)
     }

@@ -1,8 +1,7 @@
 //! Comment stripping for schema files.
 
-/// Blanks out comments outside of strings, which Apache Kafka's own schema files have: `// …` to
-/// the end of the line, and `/* … */`. Lines and columns stay as they are, so that JSON errors name
-/// the right place.
+/// Replaces the `// …` and `/* … */` comments in a JSON schema file with spaces, leaving strings
+/// intact. Line and column numbers are preserved, so JSON errors point to the right place.
 pub fn without_comments(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut chars = text.chars().peekable();

@@ -30,7 +30,7 @@ pub enum SchemaError {
     /// A property is missing or invalid.
     #[error("{place}: {problem}")]
     Invalid {
-        /// Schema, struct and field, joined by dots.
+        /// The location of the problem in the schema, such as `Struct.Field`.
         place: String,
         /// A description of the problem.
         problem: String,

@@ -32,19 +32,19 @@ pub struct Schema {
     pub name: String,
     /// On requests: `broker` and `controller`, the listeners that serve the API.
     pub listeners: Vec<String>,
-    /// The versions that exist.
+    /// The message's supported versions (`validVersions`).
     pub valid_versions: Versions,
     /// The versions with compact lengths and tagged fields.
     pub flexible_versions: Versions,
     /// Whether the latest version may still change.
     pub latest_version_unstable: bool,
-    /// The message's own fields.
+    /// The message's top-level struct.
     pub root: Struct,
-    /// Every other struct, in the order in which they occur.
+    /// The common and nested structs, in order of definition.
     pub structs: Vec<Struct>,
 }
 
-/// A struct: the message itself, or one that its fields are made of.
+/// A struct definition: either the message itself or the type of a nested field.
 #[derive(Clone, Debug)]
 pub struct Struct {
     /// The name in the schema.
@@ -55,7 +55,7 @@ pub struct Struct {
     pub fields: Vec<Field>,
 }
 
-/// A field.
+/// The definition of a field in a struct.
 #[derive(Clone, Debug)]
 pub struct Field {
     /// The name in the schema.
@@ -74,7 +74,8 @@ pub struct Field {
     pub tag: Option<u32>,
     /// The versions in which the field has a compact length, if it overrides the message's.
     pub flexible_versions: Option<Versions>,
-    /// Whether a value is dropped silently in a version that lacks the field.
+    /// Whether a non-default value is silently dropped when encoding a version that lacks the
+    /// field. If not, encoding fails.
     pub ignorable: bool,
     /// The field's default value.
     pub default: Default,
@@ -113,15 +114,15 @@ pub enum Type {
     Uint32,
     /// A signed 64-bit integer.
     Int64,
-    /// A double.
+    /// A 64-bit floating-point number.
     Float64,
-    /// 16 bytes.
+    /// A 16-byte UUID.
     Uuid,
-    /// UTF-8 with its length.
+    /// A length-prefixed UTF-8 string.
     String,
-    /// Bytes with their length.
+    /// A length-prefixed byte array.
     Bytes,
-    /// Record batches with their length.
+    /// Length-prefixed record batches.
     Records,
     /// A struct of the same schema, by name.
     Struct(String),
@@ -153,7 +154,7 @@ impl Type {
 }
 
 impl std::fmt::Display for Type {
-    /// Uses the schema syntax.
+    /// Formats the type as in a schema file, such as `[]int32`.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::Bool => "bool",
@@ -177,15 +178,15 @@ impl std::fmt::Display for Type {
 /// A field's default value.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Default {
-    /// Null.
+    /// Null, which is allowed only for a nullable field.
     Null,
     /// The type's zero value: false, 0, empty, or a struct of defaults.
     Zero,
-    /// True.
+    /// The boolean `true`.
     True,
     /// An integer other than 0.
     Int(i64),
-    /// A number other than 0.
+    /// A floating-point number other than 0.
     Float(f64),
     /// A non-empty string.
     Text(String),
@@ -202,7 +203,7 @@ impl Schema {
         self.find(name).expect("parsing resolves every struct name")
     }
 
-    /// Whether lengths of `field` are compact in `version`.
+    /// Whether `field` has a compact (varint) length prefix in `version`.
     pub fn is_compact(&self, field: &Field, version: i16) -> bool {
         field
             .flexible_versions

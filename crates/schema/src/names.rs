@@ -1,6 +1,7 @@
 //! Case conversion for schema names.
 
-/// A schema's name in Rust's form for fields and modules: `ThrottleTimeMs` is `throttle_time_ms`.
+/// Converts a name to snake case, for Rust fields and modules: `ThrottleTimeMs` becomes
+/// `throttle_time_ms`.
 pub fn snake_case(name: &str) -> String {
     let chars: Vec<char> = name.chars().collect();
     let mut snake = String::with_capacity(name.len() + 8);
@@ -17,7 +18,7 @@ pub fn snake_case(name: &str) -> String {
     snake
 }
 
-/// A schema's name in the form that Kafka's JSON uses: `ThrottleTimeMs` is `throttleTimeMs`.
+/// Converts a name to camel case, as in Kafka's JSON: `ThrottleTimeMs` becomes `throttleTimeMs`.
 pub fn camel_case(name: &str) -> String {
     let mut chars = name.chars();
     match chars.next() {

@@ -103,7 +103,8 @@ impl Schema {
 }
 
 impl Schema {
-    /// Whether a field's struct leads back to itself, by structs or arrays of structs.
+    /// Whether the field's type contains a recursive struct. `path` holds the names of the
+    /// enclosing structs visited so far.
     fn contains_itself<'a>(&'a self, field: &'a Field, path: &mut Vec<&'a str>) -> bool {
         let Some(owner) = field.ty.struct_name().and_then(|name| self.find(name)) else {
             return false;

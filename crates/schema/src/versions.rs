@@ -13,7 +13,7 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// No version.
+    /// The empty range.
     pub const NONE: Self = Self { min: 0, max: -1 };
 
     /// The range from `min` to `max`, both included.

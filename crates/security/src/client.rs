@@ -19,7 +19,7 @@ pub struct ClientSecurity {
 }
 
 impl ClientSecurity {
-    /// Whether [`ClientSecurity::from_properties`] is responsible for a key.
+    /// Whether `key` is a security property, which [`ClientSecurity::from_properties`] handles.
     pub fn reads_key(key: &str) -> bool {
         key == PROTOCOL || key.starts_with("ssl.") || key.starts_with("sasl.")
     }

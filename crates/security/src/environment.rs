@@ -33,7 +33,8 @@ impl Environment {
             .filter(|value| !value.is_empty())
     }
 
-    /// The value of the last `-Dname=value` in `KAFKA_OPTS`, which Kafka's scripts split at whitespace.
+    /// The value of the last `-Dname=value` in `KAFKA_OPTS`. As in Kafka's scripts, the variable is
+    /// split at whitespace.
     pub(crate) fn java_property(&self, name: &str) -> Option<&str> {
         let mut options = self.variable("KAFKA_OPTS")?.split_whitespace().rev();
         options.find_map(|option| {

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-/// The limit for key stores, JAAS files, tokens and HTTP responses.
+/// The maximum size of a key store, JAAS file, token file or HTTP response, in bytes.
 pub(crate) const MAX_BYTES: usize = 8 << 20;
 
 pub(crate) fn read(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {

@@ -90,8 +90,8 @@ impl Endpoint {
         Ok(())
     }
 
-    /// Sends a request to the URL followed by `suffix`. I/O errors and the statuses 429 and 5xx are
-    /// retriable errors.
+    /// Sends a request to the endpoint's URL with `suffix` appended, and `form` as the body. I/O
+    /// errors and the statuses 429 and 5xx are returned as retriable errors.
     pub(crate) fn send(
         &self,
         method: &str,
@@ -192,7 +192,9 @@ impl Endpoint {
     }
 }
 
-/// Returns `None` unless `bytes` start with a complete response.
+/// Parses the HTTP response at the start of `bytes`, or returns `None` if it is incomplete or
+/// malformed. `is_closed` means that the server closed the connection, which ends a body without a
+/// declared length.
 pub fn parse_response(bytes: &[u8], is_closed: bool) -> Option<Response> {
     let mut headers = [httparse::EMPTY_HEADER; 100];
     let mut head = httparse::Response::new(&mut headers);

@@ -15,7 +15,7 @@ use crate::options::Options;
 pub(crate) const KEY: &str = "sasl.jaas.config";
 const FILE_PROPERTY: &str = "java.security.auth.login.config";
 
-/// A login module entry.
+/// A JAAS login module entry: a class name and its options.
 pub struct LoginModule {
     pub(crate) class: String,
     pub(crate) options: Options,
@@ -38,7 +38,8 @@ impl LoginModule {
     }
 }
 
-/// Finds the login module. `section` is the entry to use if the configuration is in a file.
+/// Loads the login module from `sasl.jaas.config`, or else from `section` of the JAAS file named in
+/// `KAFKA_OPTS`.
 pub(crate) fn load(
     options: &Options,
     env: &Environment,

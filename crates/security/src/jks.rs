@@ -18,13 +18,13 @@ pub struct Jks<'a> {
 
 /// An encrypted private key and its certificate chain.
 pub struct KeyEntry<'a> {
-    /// The seed of the key stream.
+    /// The salt from which, with the key password, the decryption key stream is derived.
     pub salt: &'a [u8; 20],
     /// The encrypted PKCS#8 key.
     pub ciphertext: &'a [u8],
     /// The digest of the key password and the plaintext.
     pub digest: &'a [u8; 20],
-    /// The chain, leaf first.
+    /// The DER certificate chain, leaf first.
     pub chain: Vec<&'a [u8]>,
 }
 
@@ -32,7 +32,8 @@ impl<'a> Jks<'a> {
     /// The first bytes of every JKS file.
     pub const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 
-    /// Returns `None` if the file is truncated or malformed.
+    /// Parses a JKS file without verifying its digest. Returns `None` if it is truncated or
+    /// malformed.
     pub fn parse(bytes: &'a [u8]) -> Option<Self> {
         const PRIVATE_KEY: usize = 1;
         const CERTIFICATE: usize = 2;

@@ -51,7 +51,8 @@ impl Options {
             .ok_or_else(|| Invalid::new(key, "a value is required"))
     }
 
-    /// The element of `allowed` that equals the value, ignoring case.
+    /// Returns the element of `allowed` that equals the key's value, ignoring case, or `None` if
+    /// the key is absent. Any other value is an error.
     pub(crate) fn one_of(
         &self,
         key: &'static str,

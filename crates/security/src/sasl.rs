@@ -49,7 +49,7 @@ const LOGIN_MODULES: &[(&str, &[&str])] = &[
 ];
 const PASSWORD_MECHANISMS: &[&str] = &["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"];
 
-/// One authentication, as a sequence of messages.
+/// The client side of one SASL authentication: a sequence of challenges and responses.
 pub trait SaslExchange: Send {
     /// Takes the server's last message, which is empty in the first call. Returns the next message
     /// to send, or `None` once authentication is complete. May block.
@@ -109,7 +109,8 @@ impl SaslClient {
         self.mechanism.start(host)
     }
 
-    /// The error for a server's rejection with `message`.
+    /// Builds the error for credentials that the server rejected. `message` is the server's error
+    /// message.
     pub fn rejection(&self, message: &str) -> SecurityError {
         let report = format!(
             "the server rejected the {} credentials ({message:?})",

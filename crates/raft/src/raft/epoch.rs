@@ -207,7 +207,8 @@ impl Raft {
         }
     }
 
-    /// The endpoints in the request, falling back to those in the voter set.
+    /// Returns the leader's endpoints from its request (`listed`), or from the voter set if the
+    /// request has none.
     fn endpoints_or_known<'a>(
         &self,
         leader: BrokerId,

@@ -106,7 +106,8 @@ impl Raft {
         None
     }
 
-    /// Whether a replica's log is a prefix of the local log, diverges from it, or needs a snapshot.
+    /// Compares a replica's log, which ends at `tip`, with the local log: the replica's log is a
+    /// prefix, has diverged, or must be replaced with a snapshot.
     fn position_of(&self, tip: OffsetAndEpoch) -> Position {
         // An empty replica catches up faster from a snapshot than from the log.
         let snapshot = self.log.latest_snapshot();

@@ -69,7 +69,8 @@ impl Raft {
         is_handled
     }
 
-    /// Truncates the log to the point where it diverges from the leader's.
+    /// Truncates the log to the point where it diverges from the leader's. If that would remove
+    /// committed records, reports an incident and returns false instead.
     fn cut(&mut self, leader: BrokerId, diverging: OffsetAndEpoch) -> bool {
         let to = self.log.truncation_offset(diverging);
         if let Some(high_watermark) = self.high_watermark.filter(|committed| to < *committed) {

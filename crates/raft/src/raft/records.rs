@@ -49,7 +49,8 @@ impl Raft {
         Ok(())
     }
 
-    /// Validates batches without modifying the log.
+    /// Validates batches without modifying the log. `may_have` decides whether a batch's leader
+    /// epoch is allowed.
     fn check(
         &self,
         batches: Bytes,

@@ -12,7 +12,7 @@ use crate::time::Now;
 use crate::{Endpoint, METADATA_TOPIC, METADATA_TOPIC_ID, Node, Output, ReplicaKey, Request, Send};
 
 impl Raft {
-    /// Sends a request, unless the node has one in flight or is in backoff.
+    /// Sends a request, unless a request to the same node is in flight or in retry backoff.
     pub(super) fn send(&mut self, to: Node, request: Request, now: Now) {
         if !self.peers.is_ready(to.id) {
             return;
@@ -30,7 +30,8 @@ impl Raft {
         Some(Node { id, endpoint })
     }
 
-    /// A bootstrap server with a placeholder id, or `None` if it is this node.
+    /// Returns the bootstrap server at `index`, or `None` if that address is this node's own. The
+    /// server's node id is unknown, so it gets a placeholder id.
     pub(super) fn bootstrap_node(&self, index: usize) -> Option<Node> {
         let endpoint: Endpoint = self.settings.bootstrap.get(index)?.clone();
         let own = self.settings.endpoints.endpoint(&self.settings.listener);

@@ -58,7 +58,8 @@ impl Raft {
     }
 
     /// Handles the epoch, leader and error of a response. Returns `None` if API-specific handling
-    /// should follow, and `Some(false)` if requests to the node should back off.
+    /// should follow. Otherwise handling is complete, and `Some(false)` means that requests to the
+    /// node should back off.
     pub(super) fn common_response(&mut self, said: ResponseInfo, now: Now) -> Option<bool> {
         let ResponseInfo {
             node,

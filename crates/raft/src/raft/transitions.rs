@@ -47,7 +47,7 @@ impl Raft {
         }
     }
 
-    /// Transitions to Unattached, on a newer epoch or when the leader is unreachable.
+    /// Transitions to Unattached, on a newer epoch or when no leader endpoint is known.
     pub(super) fn become_unattached(
         &mut self,
         epoch: LeaderEpoch,
@@ -75,7 +75,7 @@ impl Raft {
         self.complete_transition(now);
     }
 
-    /// Gives this node's vote to a candidate of its epoch.
+    /// Records and persists this node's vote for a candidate in the current epoch.
     pub(super) fn vote_for(&mut self, candidate: ReplicaKey, now: Now) {
         // Reset the election timer to give the candidate time to win.
         let again_at = now.after(self.random.spread(self.settings.election_timeout));
@@ -177,8 +177,8 @@ impl Raft {
         self.complete_transition(now);
     }
 
-    /// After a lost pre-vote, returns to Follower if the leader is reachable, or else to
-    /// Unattached.
+    /// After a lost pre-vote, returns to Follower if the leader and its endpoints are known, or
+    /// else to Unattached.
     pub(super) fn lose_pre_vote(&mut self, now: Now) {
         let Role::Prospective(role) = &self.role else {
             return;
@@ -242,7 +242,7 @@ impl Raft {
         epoch != self.epoch || self.leader().is_none_or(|known| known == said)
     }
 
-    /// Whether this node stood for election in the epoch.
+    /// Whether this node is a voter and the persisted state records a vote for itself.
     fn is_own_vote(&self, saved: ElectionState) -> bool {
         let local = self.settings.replica();
         self.is_voter() && saved.voted.is_some_and(|voted| voted.stands_for(local))
@@ -289,8 +289,8 @@ impl Raft {
         now.after(self.settings.fetch_timeout.mul_f64(1.5))
     }
 
-    /// Before a role change, drops in-flight requests and queues a leader's delayed fetches and
-    /// pending voter update to be failed.
+    /// Prepares a role change by dropping in-flight requests. A leader also sets aside its delayed
+    /// fetches and pending voter update, which `complete_transition` then fails.
     fn leave_role(&mut self) {
         self.peers.reset();
         if let Role::Leader(leader) = &mut self.role {

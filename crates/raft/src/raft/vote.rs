@@ -135,7 +135,8 @@ impl Raft {
         true
     }
 
-    /// Handles a request that failed without a response.
+    /// Handles a request that failed without a response. Returns false if requests to the
+    /// destination should back off.
     pub(super) fn handle_send_error(&mut self, error: SendError, now: Now) -> bool {
         match error {
             SendError::UnsupportedVersion if matches!(self.role, Role::Prospective(_)) => {

@@ -36,7 +36,7 @@ pub enum UpgradeError {
     /// The upgrade needs every voter's directory id, but only the local one is known.
     #[error("the directory ids of the other voters are unknown")]
     UnknownDirectories,
-    /// This node does not support the level.
+    /// This node does not support the requested `kraft.version` level.
     #[error("kraft.version {0} is not supported")]
     Unsupported(KRaftVersion),
 }
@@ -126,7 +126,7 @@ impl Raft {
         Ok(end)
     }
 
-    /// Whether [`Raft::upgrade`] would succeed.
+    /// Checks that [`Raft::upgrade`] would succeed, without changing any state.
     pub fn check_upgrade(
         &self,
         epoch: LeaderEpoch,
@@ -311,8 +311,8 @@ impl Raft {
         self.check_voters_committed()
     }
 
-    /// Requires a commit in this epoch, without which the leader cannot know whether earlier voter
-    /// changes are committed, and no pending update.
+    /// Checks that no voter update is pending and that the leader has committed a record in its
+    /// epoch. Until it has, it cannot know whether earlier voter changes are committed.
     fn check_committed(&self) -> Result<(), Refusal> {
         match &self.role {
             Role::Leader(leader) if leader.updating.is_some() => Err(Refusal::new(

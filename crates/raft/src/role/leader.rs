@@ -23,7 +23,7 @@ pub(crate) struct Leader {
     pub(crate) epoch_start: Offset,
     pub(crate) voters: BTreeMap<BrokerId, Replica>,
     pub(crate) observers: BTreeMap<ReplicaKey, Replica>,
-    /// Unknown until a majority has replicated a record of this epoch.
+    /// The high watermark; `None` until a majority has replicated a record of this epoch.
     pub(crate) high_watermark: Option<Offset>,
     /// The voters that have fetched since the check-quorum timer was reset.
     pub(crate) fetched: BTreeSet<BrokerId>,
@@ -32,7 +32,7 @@ pub(crate) struct Leader {
     /// When to resend BeginQuorumEpoch.
     pub(crate) begin_epoch_at: Duration,
     pub(crate) parked: Vec<Parked>,
-    /// The update of a voter that is not committed yet.
+    /// The UpdateRaftVoter request whose record is appended but not yet committed.
     pub(crate) updating: Option<VoterUpdate>,
 }
 
@@ -51,7 +51,7 @@ pub(crate) struct Fetch {
     pub(crate) version: i16,
     pub(crate) replica: ReplicaKey,
     pub(crate) epoch: LeaderEpoch,
-    /// The end of the replica's log.
+    /// The end of the fetching replica's log: its fetch offset and last fetched epoch.
     pub(crate) tip: OffsetAndEpoch,
     pub(crate) max_bytes: u32,
     /// The replica's high watermark, or the maximum offset if the request version has none.
@@ -193,7 +193,7 @@ impl Leader {
 
     /// Whether a Fetch can complete, given the log end offset. A voter waits for any new records.
     /// An observer waits for committed ones, which saves it a second Fetch to learn the high
-    /// watermark.
+    /// watermark. A higher high watermark than the sender knows also completes the Fetch.
     pub(crate) fn has_data(&self, fetch: &Fetch, end: Offset) -> bool {
         let reach = match self.is_voter(fetch.replica) {
             true => Some(end),
@@ -242,7 +242,8 @@ impl Leader {
         }
     }
 
-    /// Moves the high watermark to the offset that a majority of the voters has.
+    /// Advances the high watermark to the offset that a majority of the voters has reached. Returns
+    /// whether it advanced.
     fn advance(&mut self) -> bool {
         let mut ends: Vec<Option<Offset>> = self.voters.values().map(|voter| voter.end).collect();
         ends.sort_unstable_by_key(|end| Reverse(*end));
@@ -259,7 +260,7 @@ impl Leader {
         true
     }
 
-    /// The other voters, the one with the most records first.
+    /// The preferred successors for EndQuorumEpoch: the other voters, by descending log end offset.
     pub(crate) fn successors(&self, local: ReplicaKey) -> Vec<ReplicaKey> {
         let mut others: Vec<&Replica> = self
             .voters

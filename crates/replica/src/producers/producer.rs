@@ -49,7 +49,7 @@ impl ProducerBatch {
         Offset(self.last_offset.0 - i64::from(self.offset_delta))
     }
 
-    /// The first record's sequence number: after [`i32::MAX`] comes 0.
+    /// The first record's sequence number. Sequence numbers wrap from [`i32::MAX`] to 0.
     pub fn first_sequence(&self) -> i32 {
         self.last_sequence.wrapping_sub(self.offset_delta) & i32::MAX
     }

@@ -11,10 +11,10 @@ use super::{Producer, ProducerBatch, ProducerId, Producers};
 /// A producer snapshot is unreadable. The caller must use an older one or replay the whole log.
 #[derive(Debug, Error)]
 pub enum SnapshotError {
-    /// Too short for a version and a checksum.
+    /// The file, of this many bytes, is too short to hold a version and a checksum.
     #[error("producer snapshot is too short: {0} bytes")]
     Short(usize),
-    /// A version that no release of Kafka has written.
+    /// The file has an unsupported format version.
     #[error("unsupported producer snapshot version {0}, expected {VERSION}")]
     Version(i16),
     /// The stored checksum does not match the data.
@@ -32,7 +32,7 @@ pub enum SnapshotError {
 
 /// The only snapshot format version.
 const VERSION: i16 = 1;
-/// The start of the checksummed data, after the version and the checksum.
+/// The byte position where the checksummed data starts, after the version and the checksum.
 const COVERED_FROM: usize = 6;
 
 impl Producers {

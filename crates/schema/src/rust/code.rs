@@ -14,8 +14,8 @@ impl Code {
         Self::default()
     }
 
-    /// Adds a line. It is indented one step less if it begins with a closing bracket, and what
-    /// follows one step more if it ends with an opening one.
+    /// Appends a line. A leading closing bracket reduces the indentation from this line on, and a
+    /// trailing opening bracket increases it from the next line on.
     pub(super) fn line(&mut self, line: impl AsRef<str>) {
         let line = line.as_ref();
         if line.starts_with(['}', ')', ']']) {

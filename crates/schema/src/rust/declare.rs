@@ -4,7 +4,7 @@ use super::code::Code;
 use super::shape::{Shape, field_name};
 use crate::{Field, Struct};
 
-/// Declares a struct with its documentation, and its default value.
+/// Emits a struct's declaration, doc comments and `Default` implementation.
 pub(super) fn declare(shape: &Shape<'_>, owner: &Struct, code: &mut Code) {
     let name = shape.struct_name(&owner.name).to_owned();
     let schema = shape.schema;

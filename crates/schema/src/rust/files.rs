@@ -10,7 +10,7 @@ use crate::{Kind, Schema, Struct, snake_case};
 /// A file of generated code.
 #[derive(Clone, Debug)]
 pub struct GeneratedFile {
-    /// The name, without a folder.
+    /// The file name, without a directory.
     pub name: String,
     /// Rust source.
     pub text: String,
@@ -115,7 +115,7 @@ fn declare_module(module: &str, file: &str, about: &str, code: &mut Code) {
     code.line("}");
 }
 
-/// The code of the schemas that share a module: request and response, or a single one.
+/// Generates one module, for either a request and its response or a single schema.
 fn module_code(schemas: &[&Schema]) -> String {
     let mut code = Code::new();
     code.line("use alloc::vec::Vec;");

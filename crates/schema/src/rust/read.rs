@@ -102,10 +102,10 @@ fn read_value(shape: &Shape<'_>, owner: &Struct, field: &Field, tagged: bool, co
     }
 }
 
-/// How a field's value is read.
+/// The context for generating the code that decodes one field.
 struct Reading<'a> {
     shape: &'a Shape<'a>,
-    /// The field's name in an error.
+    /// The field's name for error messages, as `Struct.Field`.
     what: String,
     compact: String,
     /// The Rust expression for the field.

@@ -14,7 +14,7 @@ pub(super) enum Step<'a> {
 /// Adjacent fixed-size fields that are all present from some version onwards.
 #[derive(Default)]
 pub(super) struct Run<'a> {
-    /// The fields.
+    /// The fields in wire order.
     pub(super) fields: Vec<RunField<'a>>,
     /// The total size in bytes when all fields are present.
     pub(super) size: usize,
@@ -27,7 +27,7 @@ pub(super) struct RunField<'a> {
     pub(super) field: &'a Field,
     /// The condition under which the field is present.
     pub(super) when: When,
-    /// The field's byte position when all fields are present.
+    /// The field's byte position within the group when all of the group's fields are present.
     pub(super) at: usize,
 }
 
@@ -57,7 +57,7 @@ impl<'a> Run<'a> {
 }
 
 /// Groups a struct's fields into read or write steps, merging adjacent fixed-size fields. Fields
-/// that are never encoded in sequence come first, so that they do not split a group.
+/// that are tagged or absent in every version come first, so that they do not split a group.
 pub(super) fn steps<'a>(shape: &Shape<'_>, owner: &'a Struct) -> Vec<Step<'a>> {
     let mut absent = Vec::new();
     let mut steps = Vec::new();

@@ -7,7 +7,8 @@ use crate::{Default, Field, Schema, Struct, Type, Versions, snake_case};
 /// A schema, and the Rust names of its structs.
 pub(super) struct Shape<'a> {
     pub(super) schema: &'a Schema,
-    /// Structs whose Rust name is not the schema's.
+    /// Maps schema names to Rust names for the structs that were renamed because a request and its
+    /// response both define them.
     pub(super) renamed: BTreeMap<String, String>,
 }
 
@@ -67,7 +68,7 @@ impl<'a> Shape<'a> {
         self.renamed.get(name).map_or(name, String::as_str)
     }
 
-    /// Whether the message has tagged fields in any version.
+    /// Whether any valid version of the message is flexible, and so can carry tagged fields.
     pub(super) fn ever_flexible(&self) -> bool {
         !self
             .schema
@@ -81,8 +82,8 @@ impl<'a> Shape<'a> {
         When::in_versions(self.schema.flexible_versions, self.versions(owner))
     }
 
-    /// The expression for whether a field's length is compact: the local `flexible`, unless the
-    /// field overrides it.
+    /// The Rust expression for whether a field's length is compact. This is the generated variable
+    /// `flexible`, unless the field has its own `flexibleVersions`.
     pub(super) fn compact(&self, owner: &Struct, field: &Field) -> String {
         match field.flexible_versions {
             None => "flexible".to_owned(),
@@ -132,7 +133,8 @@ impl<'a> Shape<'a> {
         )
     }
 
-    /// The fields that are ever tagged, by tag.
+    /// The fields that are tagged in any version, sorted by tag. Each comes with its tag and the
+    /// condition under which it is tagged.
     pub(super) fn tagged_fields<'b>(&self, owner: &'b Struct) -> Vec<(u32, &'b Field, When)> {
         let mut fields: Vec<_> = owner
             .fields
@@ -204,7 +206,7 @@ impl<'a> Shape<'a> {
         }
     }
 
-    /// The expression for whether `self`'s field is other than its default.
+    /// The Rust expression that is true if the field has a non-default value.
     pub(super) fn is_set(&self, field: &Field) -> String {
         let name = field_name(field);
         let empties = matches!(

@@ -4,7 +4,7 @@ use super::code::Code;
 use super::shape::identifier;
 use crate::{Kind, Schema, Versions, snake_case};
 
-/// The name of the module of an API: that of its messages without `Request` and `Response`.
+/// The module name for an API: the message name in snake case, without `Request` or `Response`.
 pub(super) fn api_module(schema: &Schema) -> String {
     snake_case(api_name(schema))
 }
@@ -16,7 +16,7 @@ fn api_name(schema: &Schema) -> &str {
         .unwrap_or(name)
 }
 
-/// Implements `Request` for a request.
+/// Emits the implementation of the `Request` trait for a request schema.
 pub(super) fn request(schema: &Schema, code: &mut Code) {
     let name = api_name(schema);
     code.line(format!("impl Request for {} {{", schema.name));
@@ -53,7 +53,7 @@ pub(super) fn codecs<'a>(schemas: impl Iterator<Item = &'a Schema>, root: &str, 
     code.line("];");
 }
 
-/// Constants for every API key, and the table `KNOWN`, which is indexed by key.
+/// Generates a constant for every API key, and the table `KNOWN`, which is indexed by key.
 pub(super) fn api_keys(schemas: &[&Schema]) -> String {
     let mut requests: Vec<&Schema> = schemas
         .iter()
@@ -99,11 +99,11 @@ pub(super) fn api_keys(schemas: &[&Schema]) -> String {
     code.into_text()
 }
 
-/// Constants for every error code and the table `KNOWN`, in ascending order, from lines of
-/// `code name exception retriable invalid_metadata` separated by tabs, after a heading.
+/// Generates a constant for every error code, and the table `KNOWN` in input order. `table` has a
+/// header line, then the tab-separated columns `code name exception retriable invalid_metadata`.
 ///
 /// # Errors
-/// The line that is not of that form.
+/// Returns the first malformed line.
 pub fn error_codes(table: &str) -> Result<String, String> {
     let mut constants = Code::new();
     let mut known = Code::new();

@@ -3,7 +3,7 @@
 use super::{StructValue, Value};
 use crate::{Field, Schema, Struct, Type};
 
-/// Encodes a message in a version.
+/// Encodes `value` as the given version of the schema's message.
 ///
 /// The value must match the schema. A mismatch is encoded on a best-effort basis and is not
 /// reported.

@@ -140,7 +140,7 @@ impl Random<'_> {
         }
     }
 
-    /// An integer: often small, often an extreme of some width.
+    /// A random integer, biased towards small values and the limits of each bit width.
     fn integer(&mut self) -> i64 {
         let bits = (self.next)();
         match self.below(6) {

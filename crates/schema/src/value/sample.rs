@@ -4,8 +4,8 @@ use super::random::default_value;
 use super::{StructValue, Value};
 use crate::{Field, Schema, Struct, Type};
 
-/// The smallest instance of a message: numbers 0, strings and byte arrays empty (also where they
-/// may be null), every array one element, nullable structs present, tagged fields at their default.
+/// Builds a minimal sample message. Numbers are 0, strings and byte arrays are empty, and arrays
+/// have one element. Tagged fields keep their defaults, and no other encoded field is null.
 pub fn smallest(schema: &Schema, version: i16) -> StructValue {
     smallest_with_records(schema, version, &[])
 }

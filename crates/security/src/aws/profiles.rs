@@ -6,8 +6,8 @@ use crate::environment::Environment;
 use crate::options::Options;
 use crate::{SecurityError, files};
 
-/// The settings of a profile, which are empty if it does not exist. The credentials file takes
-/// precedence.
+/// Loads the settings of an AWS profile, which are empty if the profile does not exist. The
+/// credentials file takes precedence over the config file.
 pub(super) fn load(name: &str, env: &Environment) -> Result<Options, SecurityError> {
     let mut settings = Vec::new();
     for (variable, file) in [

@@ -99,7 +99,8 @@ impl Provider {
         Ok(provider)
     }
 
-    /// The region in a broker's host name, or else the configured one.
+    /// The AWS region in a broker's host name, falling back to `KAFKA_OPTS`, the environment and
+    /// then the AWS profile.
     pub(crate) fn region(&self, host: &str) -> Result<String, SecurityError> {
         let in_host = host
             .rsplit_once(".amazonaws.com")

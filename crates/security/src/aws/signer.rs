@@ -13,18 +13,18 @@ const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 const MSK_SERVICE: &str = "kafka-cluster";
 const MSK_CONNECT: &[(&str, &str)] = &[("Action", "kafka-cluster:Connect")];
 
-/// Signs requests, which are valid for 15 minutes.
+/// Signs AWS requests with Signature Version 4. A signature is valid for 15 minutes.
 pub struct Signer<'a> {
-    /// The signing key.
+    /// The AWS credentials to sign with.
     pub credentials: &'a Credentials,
     /// The region of the service.
     pub region: &'a str,
-    /// The signing time, in seconds.
+    /// The signing time, in seconds since the Unix epoch.
     pub unix_time: u64,
 }
 
 impl Signer<'_> {
-    /// The AWS_MSK_IAM message for a broker.
+    /// Builds the signed JSON payload that the AWS_MSK_IAM mechanism sends to the broker at `host`.
     pub fn msk_payload(&self, host: &str) -> String {
         self.presign(MSK_SERVICE, host, MSK_CONNECT, |query| {
             let fixed = [
@@ -41,7 +41,7 @@ impl Signer<'_> {
         })
     }
 
-    /// The OAUTHBEARER token for any broker in the region.
+    /// Builds an OAUTHBEARER token that is valid for any Amazon MSK broker in the region.
     pub fn msk_token(&self) -> String {
         let host = format!("kafka.{}.amazonaws.com", self.region);
         let query = self.presign(MSK_SERVICE, &host, MSK_CONNECT, encode_form);

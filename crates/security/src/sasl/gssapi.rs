@@ -16,8 +16,9 @@ const KRB5_PROPERTY: &str = "java.security.krb5.conf";
 const ADVICE: &str =
     "check sasl.kerberos.service.name, krb5.conf, and the principal and keyTab in sasl.jaas.config";
 
-/// The `krb5.conf` that `KAFKA_OPTS` names, if the system's Kerberos library would read another.
-/// That library reads only `KRB5_CONFIG`, which a multi-threaded process cannot safely set.
+/// Returns the value that `KRB5_CONFIG` needs for the system's Kerberos library to read the
+/// `krb5.conf` named in `KAFKA_OPTS`, or `None` if no change is needed. This crate does not set the
+/// variable itself, because that is unsafe in a multi-threaded process.
 pub fn required_krb5_config() -> Option<String> {
     conflicting_config(&Environment::of_process()).map(str::to_owned)
 }

@@ -282,7 +282,8 @@ impl ClientCredentials {
     }
 }
 
-/// Extracts the token and its remaining lifetime, which is zero if unknown.
+/// Extracts the token and its remaining lifetime from a token endpoint's response. The lifetime is
+/// zero if it is unknown.
 pub fn parse_token_response(
     status: u16,
     body: &[u8],

@@ -123,7 +123,7 @@ pub struct ServerFirst<'a> {
 }
 
 impl<'a> ServerFirst<'a> {
-    /// Parses and validates the response to a message with `client_nonce`.
+    /// Parses and validates the SCRAM server-first message, whose nonce must extend `client_nonce`.
     pub fn parse(message: &'a str, client_nonce: &str) -> Result<Self, SecurityError> {
         let mut attributes = message.split(',');
         let mut next = |name: &str| attributes.next()?.strip_prefix(name);

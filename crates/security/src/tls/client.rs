@@ -42,8 +42,8 @@ impl TlsClient {
         })
     }
 
-    /// Creates the state of one connection to `host`. Hidden, like the other methods for `klamm-net`,
-    /// to keep the `openssl` crate out of the stable API.
+    /// Creates the OpenSSL state for one connection to `host`. This and the other methods for
+    /// `klamm-net` are hidden from the docs to keep the `openssl` crate out of the stable API.
     #[doc(hidden)]
     pub fn session(&self, host: &str) -> Result<Ssl, SecurityError> {
         let host = host.trim_end_matches('.');
@@ -100,7 +100,7 @@ impl TlsClient {
         }
     }
 
-    /// Explains a failed handshake.
+    /// Converts a failed TLS handshake to an error that names the likely cause and what to check.
     #[doc(hidden)]
     pub fn handshake_error(&self, host: &str, ssl: &SslRef, error: &ssl::Error) -> SecurityError {
         if ssl.verify_result() != X509VerifyResult::OK {

@@ -14,7 +14,8 @@ use crate::options::Options;
 const PROTOCOLS: &str = "ssl.enabled.protocols";
 const CIPHER_SUITES: &str = "ssl.cipher.suites";
 
-/// Builds a context with the configured protocol versions, cipher suites, trust store and key store.
+/// Builds an OpenSSL context with the configured protocol versions, cipher suites, trust store and
+/// key store.
 pub(super) fn builder(
     method: SslMethod,
     options: &Options,

@@ -22,7 +22,7 @@ use crate::options::Options;
 const KEY_PASSWORD: &str = "ssl.key.password";
 const INLINE_CHAIN: &str = "ssl.keystore.certificate.chain";
 
-/// The property names of one kind of store.
+/// The names of the `ssl.*` properties that configure either the key store or the trust store.
 struct Keys {
     location: &'static str,
     inline: &'static str,
@@ -74,8 +74,9 @@ pub(super) fn trusted(options: &Options) -> Result<Option<Vec<X509>>, Invalid> {
     Ok(Some(certificates))
 }
 
-/// Loads the key store, if one is configured. A store of only certificates has no identity, which
-/// Kafka allows unless the store is PEM.
+/// Loads the private key and certificate chain from the key store. Returns `None` if no store is
+/// configured, or if a JKS or PKCS#12 store has no private key. As in Kafka, a PEM store must have
+/// one.
 pub(super) fn identity(options: &Options) -> Result<Option<Identity>, Invalid> {
     let Some(store) = Store::open(options, &KEYSTORE)? else {
         options.reject(&[INLINE_CHAIN], "ssl.keystore.key must be set too")?;
@@ -199,8 +200,8 @@ impl<'a> Store<'a> {
         Ok(jks)
     }
 
-    /// JKS encrypts a key by XOR with a chain of SHA-1 digests, each of the password and the
-    /// previous digest.
+    /// Decrypts a JKS private key. JKS encrypts a key by XOR with a chain of SHA-1 digests, each of
+    /// the password and the previous digest.
     fn jks_key(&self, entry: &KeyEntry<'_>) -> Result<PKey<Private>, Invalid> {
         let password = match self.options.get(KEY_PASSWORD) {
             Some(password) => utf16(password),
@@ -304,8 +305,8 @@ impl<'a> Store<'a> {
     }
 }
 
-/// Enables RC2 and DES, with which older keytool and openssl releases encrypt files. If the provider
-/// is not installed, only such files fail to load.
+/// Enables RC2 and DES, with which older keytool and openssl releases encrypt files. If OpenSSL's
+/// legacy provider is not installed, only such files fail to load.
 fn load_legacy_ciphers() {
     static PROVIDER: OnceLock<Option<Provider>> = OnceLock::new();
     PROVIDER.get_or_init(|| Provider::try_load(None, "legacy", true).ok());
@@ -315,8 +316,8 @@ fn utf16(password: &str) -> Vec<u8> {
     password.encode_utf16().flat_map(u16::to_be_bytes).collect()
 }
 
-/// The label and body of each block. OpenSSL's own reader needs line breaks, which PEM text in a
-/// properties file usually lacks.
+/// Returns the label and body of each PEM block. OpenSSL's own reader needs line breaks, which PEM
+/// text in a properties file usually lacks.
 fn pem_blocks(text: &str) -> impl Iterator<Item = (&str, &str)> {
     let blocks = text.split("-----BEGIN ").skip(1);
     blocks.filter_map(|block| block.split("-----END ").next()?.split_once("-----"))

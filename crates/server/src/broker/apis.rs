@@ -1,7 +1,8 @@
 //! The broker's APIs: the route table, and the handlers grouped by subject.
 //!
-//! Each route declares the authorization that its API requires. Brokers have no authorizer yet, so the
-//! APIs that they serve themselves allow every client; the controller authorizes the forwarded ones.
+//! Each route declares the authorization that its API requires. Brokers have no authorizer yet, so
+//! the APIs that they serve themselves allow every client; the controller authorizes the forwarded
+//! ones.
 
 mod alter_configs;
 mod call;

@@ -57,13 +57,13 @@ pub(crate) enum ChannelError {
     /// The quorum leader is unknown.
     #[error("no active controller is known; check that the controllers are running and reachable")]
     NoController,
-    /// The controller supports no API version that can encode the request.
+    /// The controller and klamm have no version of the request's API in common.
     #[error(
         "{server}: the controller supports {api} versions {offered}, but klamm needs one of \
          {needed}"
     )]
     Unsupported {
-        /// The controller.
+        /// The controller's address.
         server: ServerAddress,
         /// The request's API.
         api: ApiKey,

@@ -13,14 +13,16 @@ use crate::rpc::{Authorization, ErrorResponse, RequestError, Route, decode, resp
 
 /// A request that changes the configs of several resources, each with its own result.
 pub(super) trait ConfigRequest: ErrorResponse {
-    /// Returns a request with the valid resources, if any, and a response with the others' errors.
+    /// Validates each resource. Returns a request with the valid resources, if there are any, and a
+    /// response with the errors of the invalid ones.
     fn split(&self, view: &View<'_>) -> (Option<Self>, Self::Response);
 
     /// Combines the broker's errors with the controller's response, in request order.
     fn merge(&self, errors: Self::Response, response: Self::Response) -> Self::Response;
 }
 
-/// Forwards the valid resources of a request and refuses the others.
+/// Builds a route that forwards a request's valid resources to the controller and returns errors
+/// for the invalid ones.
 pub(super) const fn validated<R: ConfigRequest>() -> Route<Call> {
     Route::new::<R>(Authorization::ByController, |call: Call, frame| {
         Box::pin(async move {

@@ -29,14 +29,14 @@ impl<'a> ClusterView<'a> {
         all.filter(|(broker, _)| !broker.fenced)
     }
 
-    /// All brokers, including fenced ones.
+    /// The brokers that have this listener, including fenced ones, with their endpoints.
     pub(super) fn all(self) -> impl Iterator<Item = (&'a Broker, &'a Endpoint)> {
         let brokers = self.image.cluster().brokers();
         brokers.filter_map(move |broker| Some((broker, broker.listeners.get(self.listener)?)))
     }
 
     /// The broker to report to clients as the controller. Every broker forwards admin requests, so
-    /// this broker (`own`) reports itself unless it is fenced.
+    /// this broker (`own`) reports itself, or the first unfenced broker if it is fenced.
     pub(super) fn controller(self, own: BrokerId) -> BrokerId {
         let mut alive = self.alive().map(|(broker, _)| broker.id);
         let first = alive.next();
@@ -45,8 +45,8 @@ impl<'a> ClusterView<'a> {
         named.unwrap_or(BrokerId::NONE)
     }
 
-    /// The partition's leader, or why it is unavailable. `has_listener_error` is whether the request's
-    /// version supports LISTENER_NOT_FOUND.
+    /// The partition's leader, or the error code for why it is unavailable. `has_listener_error` is
+    /// true if the request's version supports LISTENER_NOT_FOUND.
     pub(super) fn leader(
         self,
         partition: &Partition,
@@ -61,7 +61,8 @@ impl<'a> ClusterView<'a> {
         }
     }
 
-    /// The replicas that cannot be read from.
+    /// The partition's offline replicas: those in an offline log directory, or on a broker that is
+    /// unregistered, is fenced or lacks this listener.
     pub(super) fn offline(self, partition: &Partition) -> SmallVec<[i32; 4]> {
         let is_offline = |id: BrokerId| match self.image.cluster().broker(id) {
             None => true,

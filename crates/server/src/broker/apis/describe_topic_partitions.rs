@@ -80,7 +80,8 @@ struct Page<'a> {
 }
 
 impl Page<'_> {
-    /// Adds a topic to this page of the response. Returns whether to continue with the next topic.
+    /// Adds a topic's partitions, starting at index `from`, to this page of the response. Returns
+    /// whether to continue with the next topic.
     fn add(&mut self, name: &SmallString, topic: Option<&Topic>, from: i32) -> bool {
         if self.left == 0 {
             self.response.next_cursor = Some(cursor(name, from));

@@ -29,7 +29,7 @@ const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The only version of the principal format.
 const PRINCIPAL_VERSION: i16 = 0;
 
-/// Forwards a request and relays the controller's response.
+/// Builds a route that forwards a request to the active controller and relays its response.
 pub(super) const fn forwarded<R: ErrorResponse>() -> Route<Call> {
     Route::new::<R>(Authorization::ByController, |call: Call, frame| {
         Box::pin(async move {
@@ -70,7 +70,8 @@ pub(super) const fn forwarded_and_awaited<R: Change>() -> Route<Call> {
 pub(super) enum Forwarded<R: ErrorResponse> {
     /// The controller's encoded response, with its header.
     Response(Bytes),
-    /// An error response from this broker.
+    /// An error response built by this broker, because forwarding failed or the controller rejected
+    /// the Envelope request.
     Failed(R::Response),
 }
 
@@ -182,7 +183,8 @@ fn envelope(client: &Client, frame: Bytes) -> EnvelopeRequest {
     }
 }
 
-/// The principal as Kafka's own serializer writes it: a version, then the data.
+/// Serializes the client's principal as Apache Kafka does: a 16-bit version, then
+/// `DefaultPrincipalData`.
 fn principal(client: &Client) -> Bytes {
     let (kind, name) = client.principal.split_once(':').unwrap_or_default();
     let data = DefaultPrincipalData {

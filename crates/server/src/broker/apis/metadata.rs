@@ -12,7 +12,7 @@ use crate::rpc::cluster_operations;
 
 /// From this version on, a null topic list requests all topics; before, an empty list does.
 const NULLABLE_TOPICS: i16 = 1;
-/// From this version on, unavailable replicas are listed too.
+/// From this Metadata version on, the replica and ISR lists include unavailable brokers.
 const NAMES_DEAD_REPLICAS: i16 = 1;
 /// From this version on, clients understand LISTENER_NOT_FOUND.
 const KNOWS_LISTENERS: i16 = 6;

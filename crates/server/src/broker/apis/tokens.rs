@@ -1,5 +1,5 @@
-//! Delegation tokens, which require an authenticated client. All listeners are PLAINTEXT, so the broker
-//! rejects these requests itself: the controller would trust a forwarded one.
+//! The delegation token APIs, which require an authenticated client. All listeners are PLAINTEXT,
+//! so the broker rejects these requests itself: the controller would trust a forwarded one.
 
 use klamm_controller::{
     CreateDelegationToken, DelegationTokenConfig, DescribeDelegationToken, TokenRequester,
