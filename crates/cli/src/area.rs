@@ -7,7 +7,7 @@ const CLEAR_BELOW: &str = "\x1b[J";
 /// redraw erases an echoed `^C`.
 #[derive(Debug, Default)]
 pub(crate) struct Area {
-    /// The current height in lines.
+    /// The number of lines drawn last time, which the next redraw overwrites.
     drawn: Cell<usize>,
 }
 
@@ -23,7 +23,7 @@ impl Area {
         text
     }
 
-    /// Returns the terminal output that prints a permanent line and redraws the status lines below
+    /// Returns the terminal output that prints the permanent line `stays` and redraws `lines` below
     /// it.
     pub(crate) fn above(&self, stays: &str, lines: &[String]) -> String {
         let mut text = self.top();

@@ -6,8 +6,8 @@ use clap::Command;
 
 /// Rewrites `-flag` as `--flag`, and `--topic -name` as `--topic=-name`.
 ///
-/// A flag is never taken as a topic name. With clap's `allow_hyphen_values`, an empty shell variable
-/// in `--topic $TOPIC --dry-run` would swallow `--dry-run`.
+/// A flag is never taken as a topic name. With clap's `allow_hyphen_values`, an empty shell
+/// variable in `--topic $TOPIC --dry-run` would swallow `--dry-run`.
 pub(crate) fn normalize(root: &Command, args: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut args = args.into_iter().peekable();
     let mut normalized: Vec<_> = args.by_ref().take(2).collect();

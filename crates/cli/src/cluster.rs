@@ -8,7 +8,7 @@ pub(crate) struct Cluster {
     /// The live brokers.
     pub(crate) brokers: BTreeMap<BrokerId, Broker>,
     pub(crate) partitions: BTreeMap<TopicPartition, PartitionDescription>,
-    /// Topics requested by name that the user may not describe.
+    /// Topics requested by name that the user is not authorized to describe.
     pub(crate) unauthorized: BTreeSet<String>,
 }
 

@@ -21,19 +21,21 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// request.
 const DEFAULT_REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The cluster that a command operates on, before connecting.
+/// The bootstrap addresses and client settings of the cluster that a command operates on.
 #[derive(Clone, Debug)]
 pub(crate) struct Target {
     client: ClientBuilder,
 }
 
 impl Target {
-    /// Loads the properties file, if any, applies the flags, and prints the warnings.
+    /// Builds the client settings from the flags, the environment and the properties file, and
+    /// prints any configuration warnings.
     pub(crate) fn new(args: &ConnectionArgs, out: &Output) -> Result<Self, Problem> {
         Self::load(args, out, true)
     }
 
-    /// Like [`Target::new`], but the environment cannot select the cluster.
+    /// Like [`Target::new`], but requires the command line to name the cluster: `KLAMM_*`
+    /// environment variables are ignored unless `--bootstrap-server` is given.
     pub(crate) fn without_default_cluster(
         args: &ConnectionArgs,
         out: &Output,
@@ -91,7 +93,7 @@ impl Target {
         Ok(Self { client })
     }
 
-    /// Whether the bootstrap servers are controllers, which serve no metadata.
+    /// Whether the bootstrap servers are controllers, which do not serve topic metadata.
     pub(crate) fn is_controllers(&self) -> bool {
         matches!(self.client.config.bootstrap, Bootstrap::Controllers(_))
     }
@@ -113,7 +115,8 @@ impl Target {
     }
 }
 
-/// Reports a client error, whose text names the server, the cause and usually the next step.
+/// Converts a client error into a user-facing error with the headline `what`. Adds a next step for
+/// timeouts and unsupported APIs.
 pub(crate) fn client_problem(what: &str, error: &ClientError) -> Problem {
     let problem = Problem::failure(what).because(error.to_string());
     match error {
@@ -162,7 +165,8 @@ fn config_flag(args: &ConnectionArgs) -> Option<&Path> {
         .or(args.admin_config.as_deref())
 }
 
-/// The bootstrap list that takes precedence over the file's, if any.
+/// Returns the bootstrap list, from a flag or the environment, that overrides the one in the
+/// properties file. `None` means that the file's list applies.
 fn bootstrap_override(
     args: &ConnectionArgs,
     properties: &Properties,

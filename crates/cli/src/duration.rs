@@ -1,13 +1,13 @@
 use std::fmt;
 use std::time::Duration;
 
-/// The supported duration units, smallest first.
+/// The suffix and length in milliseconds of each supported unit, smallest first.
 const UNITS: [(&str, u64); 4] = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000)];
 
 /// The largest timeout in Kafka's protocol: an int32 of milliseconds.
 const MAX_MILLIS: u64 = i32::MAX as u64;
 
-/// Reads `500ms`, `30s`, `5m` or `1h`.
+/// Parses a duration such as `500ms`, `30s`, `5m` or `1h`.
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
     let digits = text.len() - text.trim_start_matches(|c: char| c.is_ascii_digit()).len();
     let (number, unit) = text.split_at(digits);

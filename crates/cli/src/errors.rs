@@ -14,7 +14,7 @@ pub(crate) struct Problem {
 }
 
 impl Problem {
-    /// Invalid arguments or input files. No request was sent.
+    /// Creates an error for invalid arguments or input files (exit status 2).
     pub(crate) fn misuse(what: impl Into<String>) -> Self {
         Self {
             exit: Exit::Misuse,
@@ -24,7 +24,7 @@ impl Problem {
         }
     }
 
-    /// A runtime, network or cluster failure.
+    /// Creates an error for a runtime, network or cluster failure (exit status 1).
     pub(crate) fn failure(what: impl Into<String>) -> Self {
         Self {
             exit: Exit::Failed,
@@ -32,7 +32,7 @@ impl Problem {
         }
     }
 
-    /// The command was stopped by a signal.
+    /// Creates an error for a command that a signal stopped (exit status 128 + signal number).
     pub(crate) fn interrupted(by: Interrupted, what: impl Into<String>) -> Self {
         Self {
             exit: Exit::Interrupted(by.0),

@@ -4,12 +4,13 @@ use std::pin::Pin;
 
 use crate::exit::Signal;
 
-/// Handles SIGINT, SIGTERM and SIGHUP, starting with the first [`Interrupt::race`].
+/// Cancels async work on SIGINT, SIGTERM or SIGHUP. The first [`Interrupt::race`] installs the
+/// signal handlers.
 ///
 /// SIGHUP stays ignored under `nohup`.
 pub(crate) struct Interrupt {
-    /// Completes when a signal arrives. It lasts for the whole command, so that no signal between
-    /// two waits is lost.
+    /// Completes when a signal arrives. It is kept across calls to `race`, so that a signal between
+    /// two calls is not lost.
     signal: Pin<Box<dyn Future<Output = Signal>>>,
     received: Option<Signal>,
 }
@@ -92,8 +93,8 @@ async fn hangup() {
     }
 }
 
-/// Whether the process may run under `nohup`. Querying `sigaction` needs unsafe code, so this reads
-/// procfs. Without procfs, only a terminal on standard error rules `nohup` out.
+/// Whether SIGHUP is ignored, as under `nohup`. Reads procfs, because `sigaction` needs unsafe
+/// code. Without procfs, assumes that it is ignored unless standard error is a terminal.
 #[cfg(unix)]
 fn hangup_is_ignored() -> bool {
     use std::io::IsTerminal;

@@ -92,7 +92,8 @@ fn select(cluster: &Cluster, topics: &[TopicArg]) -> Result<Cluster, Problem> {
     Ok(selected)
 }
 
-/// Includes fenced brokers, so that a rack has the same members after one of them fails.
+/// Returns the IDs of the brokers in `racks`, and fails if a rack has none. Fenced brokers are
+/// included, so that a rack has the same members after one of them fails.
 async fn brokers_in_racks(admin: &Admin, racks: &[String]) -> Result<BTreeSet<BrokerId>, Problem> {
     let mut members = BTreeSet::new();
     for rack in racks {
@@ -140,7 +141,7 @@ async fn weigh(
     Ok(())
 }
 
-/// Counts the partitions that have their planned leader.
+/// Counts the plan's leader changes that have already taken effect in `cluster`.
 fn completed_moves(plan: &Plan, cluster: &Cluster) -> usize {
     let is_complete = |change: &&Move| {
         let partition = cluster.partition(&change.topic, change.partition);

@@ -1,7 +1,7 @@
 //! Logging to standard error that can neither block nor kill a node.
 //!
-//! Threads that log only append to a bounded queue, and one thread writes it out. A line that does not
-//! fit in the queue or cannot be written is dropped and counted.
+//! Threads that log only append to a bounded queue, and one thread writes it out. A line that does
+//! not fit in the queue or cannot be written is dropped and counted.
 
 use std::io::{self, Write};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, mpsc};
@@ -18,7 +18,8 @@ use crate::escape::printable;
 /// The log queue's capacity: enough for the burst of leader changes when a large broker fails.
 const QUEUE_BYTES: usize = 16 << 20;
 
-/// How long an exiting process waits for the queued lines, and then again for its final error.
+/// How long an exiting process waits for the queued log lines to be written. Printing its final
+/// error has a separate timeout of the same length.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 static QUEUE: OnceLock<Arc<LogQueue>> = OnceLock::new();
@@ -61,8 +62,8 @@ pub(crate) fn flush() {
     }
 }
 
-/// Runs `print`, which writes a command's final error. A command that logs waits only a bounded time
-/// for it, so that a failed node exits even if standard error is blocked.
+/// Runs `print`, which writes a command's final error. If logging was started, waits at most
+/// `EXIT_TIMEOUT`, so that a failed node exits even if standard error is blocked.
 pub(crate) fn print_before_exit(print: impl Fn() + Send + Sync + 'static) {
     if QUEUE.get().is_none() {
         return print();
@@ -90,7 +91,7 @@ struct LogQueue {
 struct State {
     lines: Vec<String>,
     bytes: usize,
-    /// Dropped lines that the log has not reported yet.
+    /// The number of lines dropped since the last warning about dropped lines.
     dropped: u64,
     is_writing: bool,
 }
@@ -108,7 +109,8 @@ impl LogQueue {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Queues one event as exactly one line, whatever text a peer managed to get into it.
+    /// Queues an event as one line, or drops it if the queue is full. Control characters are
+    /// escaped, so that text from a peer cannot forge log lines.
     fn push(&self, event: &str) {
         let line = [&printable(event.strip_suffix('\n').unwrap_or(event)), "\n"].concat();
         let mut state = self.lock();

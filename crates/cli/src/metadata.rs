@@ -5,7 +5,7 @@ use klamm_client::{
 
 use crate::cluster::{Broker, Cluster};
 
-/// Whether to fetch eligible leader replicas, which needs DescribeTopicPartitions.
+/// Selects whether to fetch eligible leader replicas (ELR), which needs DescribeTopicPartitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Elr {
     Wanted,
@@ -60,7 +60,8 @@ pub(crate) async fn cluster(
     })
 }
 
-/// Falls back to Metadata, without the ELR, for brokers older than Kafka 3.7.
+/// Fetches metadata, including the ELR, with DescribeTopicPartitions. If the broker does not
+/// support that API, falls back to a Metadata request, which lacks the ELR.
 async fn with_elr(admin: &Admin, topics: &TopicSelection) -> Result<ClusterMetadata, ClientError> {
     let described = tokio::try_join!(
         admin.describe_cluster(DescribeClusterOptions::default()),

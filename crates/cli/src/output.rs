@@ -153,7 +153,7 @@ impl Output {
         })
     }
 
-    /// Whether the session is interactive.
+    /// Whether the user can be prompted: standard input and standard error are both terminals.
     pub(crate) fn can_ask(&self) -> bool {
         self.stderr_is_terminal && io::stdin().is_terminal()
     }

@@ -58,7 +58,7 @@ impl fmt::Display for InvalidName {
     }
 }
 
-/// Validates a topic name.
+/// Validates the length and characters of a topic name.
 pub(crate) fn check_name(text: &str) -> Result<(), InvalidName> {
     check(text, "._-")
 }
@@ -82,7 +82,7 @@ impl fmt::Display for TopicArg {
 }
 
 impl TopicArg {
-    /// Whether `topic` matches.
+    /// Whether `topic` equals this name or matches this pattern.
     pub(crate) fn matches(&self, topic: &str) -> bool {
         match self {
             Self::Name(name) => name == topic,
@@ -115,7 +115,8 @@ pub(crate) fn any_matches(topics: &[TopicArg], topic: &str) -> bool {
     topics.is_empty() || topics.iter().any(|arg| arg.matches(topic))
 }
 
-/// Matches in O(pattern x text) time by backtracking only to the last `*`.
+/// Whether all of `text` matches the glob `pattern`. Backtracks only to the last `*`, so the time
+/// is at most proportional to the product of their lengths.
 fn glob(pattern: &[u8], text: &[u8]) -> bool {
     let (mut p, mut t) = (0, 0);
     let mut star: Option<(usize, usize)> = None;

@@ -350,7 +350,7 @@ async fn controllers_elect_without_metadata() {
     let refused = klamm(&format!("{line} --dry-run")).await;
     expect![[r#"
         --- stderr
-        error: --dry-run does not work with controllers
+        error: --dry-run does not work with --bootstrap-controller
           cause: controllers do not serve topic metadata
           next step: use --bootstrap-server with a broker
         --- exit 2

@@ -164,7 +164,7 @@ async fn controllers_are_refused() {
     let finished = klamm("leaders --bootstrap-controller 127.0.0.1:1").await;
     expect![[r#"
         --- stderr
-        error: klamm leaders does not work with controllers
+        error: klamm leaders does not work with --bootstrap-controller
           cause: controllers do not serve topic metadata
           next step: use --bootstrap-server with a broker
         --- exit 2

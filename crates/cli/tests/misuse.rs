@@ -100,7 +100,7 @@ async fn nothing_is_sent_and_the_status_is_2() {
         For more information, try '--help'.
 
         $ klamm elect --election-type preferred --all-topic-partitions --bootstrap-controller 127.0.0.1:1 --dry-run
-        error: --dry-run does not work with controllers
+        error: --dry-run does not work with --bootstrap-controller
           cause: controllers do not serve topic metadata
           next step: use --bootstrap-server with a broker
 

@@ -110,7 +110,7 @@ impl DrillArgs {
             || timeout.is_some()
     }
 
-    /// Rejects a duration and rate that would exceed the record limit.
+    /// Rejects a `--duration` and `--rate` that would produce more than `MAX_RECORDS` records.
     pub(super) fn check(&self) -> Result<(), Problem> {
         let seconds = self.duration.map_or(0.0, |duration| duration.as_secs_f64());
         let records = seconds * f64::from(self.rate);

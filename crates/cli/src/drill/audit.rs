@@ -2,7 +2,7 @@
 
 use super::load::Sent;
 
-/// Verification counts, summed over all partitions.
+/// Record counts from comparing what was produced with what was read back, over all partitions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Audit {
     pub(super) sent: u64,

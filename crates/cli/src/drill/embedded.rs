@@ -30,7 +30,7 @@ use crate::table::plural;
 
 const TOPIC: &str = "drill";
 const REPLICATION: i16 = 3;
-/// Timeout of each step.
+/// The timeout of each admin call, and of each wait for the cluster to reach an expected state.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The names of the drill phases for which the report shows leader counts per broker.
 const PHASES: [&str; 4] = ["before", "failover", "restart", "election"];

@@ -46,7 +46,8 @@ enum Outcome {
     Aborted(Interrupted),
 }
 
-/// Produces until `--duration` or a signal, then verifies the records. A further signal aborts.
+/// Produces until `--duration` elapses or a signal arrives, then verifies the records. A signal
+/// after that aborts the drill.
 pub(super) async fn run(
     args: &DrillArgs,
     target: &Target,
@@ -282,7 +283,7 @@ impl Setup {
 
 /// Prints cluster events as they occur.
 struct Monitor<'a> {
-    /// When the producer started.
+    /// When the producer started, relative to the start of the drill.
     from: Duration,
     before: Arc<Snapshot>,
     events: broadcast::Receiver<ClusterEvent>,
@@ -351,7 +352,8 @@ async fn print_events(
     }
 }
 
-/// Returns the number of affected partitions and the maximum produce latency of each.
+/// Returns the number of affected partitions and the maximum produce latency of each. A partition
+/// is affected if, after `from`, its leader changed or a record took longer than `STALL`.
 fn affected(sent: &[Vec<Sent>], history: &History, from: Duration) -> (usize, Vec<Duration>) {
     let mut waits = Vec::new();
     let mut affected = 0;

@@ -51,7 +51,8 @@ pub(super) fn changes(before: &Snapshot, now: &Snapshot) -> Vec<Change> {
     changes
 }
 
-/// The changes of each broker and partition, in chronological order.
+/// Each broker's liveness changes and each partition's leader changes, in chronological order.
+/// Times are relative to the start of the drill.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct History {
     /// When each broker came online (`true`) or went offline.

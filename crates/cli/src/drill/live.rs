@@ -21,7 +21,7 @@ pub(super) struct Live {
     cluster: Option<Arc<WatchState>>,
     /// Samples of the producer's counters over the last second.
     last: VecDeque<Sample>,
-    /// Every broker that was seen.
+    /// Every broker seen so far. Metadata omits offline brokers, but the display still lists them.
     known: BTreeSet<BrokerId>,
 }
 

@@ -21,7 +21,7 @@ pub(super) const MAX_RECORDS: u64 = 5_000_000;
 /// The producer's `delivery.timeout.ms` and `max.block.ms`; exceeds the drill's other timeouts.
 const DELIVERY: Duration = Duration::from_secs(120);
 
-/// The target and rate of the load.
+/// The topic to produce to, and the produce rate.
 #[derive(Clone, Debug)]
 pub(super) struct LoadSpec {
     pub(super) topic: SmallString,
@@ -47,7 +47,7 @@ pub(super) struct Counts {
     acked: AtomicU64,
     /// Total latency of the acknowledged records, in microseconds.
     waited_us: AtomicU64,
-    /// Maximum latency since the last `take_longest`.
+    /// Maximum acknowledgement latency since the last `take_longest`, in microseconds.
     longest_us: AtomicU64,
 }
 
@@ -94,7 +94,8 @@ impl Counts {
     }
 }
 
-/// A record that was sent. Records of a partition are numbered from 0.
+/// The timing and outcome of a produced record. Its index in its partition's list is the sequence
+/// number that was sent as the record's value.
 #[derive(Clone, Debug)]
 pub(super) struct Sent {
     /// Send time, relative to the start of the drill.
@@ -157,7 +158,7 @@ impl Load {
         self.sending.is_finished()
     }
 
-    /// Returns the live counters.
+    /// Returns the shared counters that the producer keeps updating.
     pub(super) fn counts(&self) -> Arc<Counts> {
         Arc::clone(&self.counts)
     }
@@ -175,7 +176,7 @@ impl Load {
     }
 }
 
-/// Converts a producer error for display.
+/// Converts a producer error into a user-facing error.
 pub(super) fn produce_problem(error: &ProduceError) -> Problem {
     Problem::failure("failed to produce records").because(error.to_string())
 }

@@ -115,7 +115,8 @@ pub(super) fn with_leader(again: &[(usize, Duration)]) -> Option<String> {
     Some(format!("{count} {has} a leader again{times}"))
 }
 
-/// Formats a duration per partition, or the range if there are many partitions.
+/// Formats `(partition, duration)` pairs as the end of a message. Lists each duration if there are
+/// only a few and they differ, and otherwise their range. Returns `None` if `times` is empty.
 pub(super) fn timed(preposition: &str, times: &[(usize, Duration)]) -> Option<String> {
     let spans = times.iter().map(|(_, span)| *span);
     let (least, most) = (
@@ -151,7 +152,7 @@ fn have(count: usize) -> Option<(String, &'static str)> {
     (count > 0).then(|| (plural(count, "partition"), has))
 }
 
-/// Lists the first partition indexes and counts the rest.
+/// Lists up to `MAX_NAMED` partition indexes, followed by "and N more" for the rest.
 pub(super) fn named(partitions: &[usize]) -> String {
     let numbers = partitions.iter().take(MAX_NAMED);
     let numbers: Vec<String> = numbers.map(ToString::to_string).collect();
@@ -162,7 +163,7 @@ pub(super) fn named(partitions: &[usize]) -> String {
     }
 }
 
-/// Formats a duration in milliseconds, or in seconds from 10 s.
+/// Formats a duration in milliseconds if it is under 10 s, and otherwise in seconds.
 pub(super) fn format_duration(span: Duration) -> String {
     if span < Duration::from_secs(10) {
         format!("{} ms", span.as_millis())

@@ -39,7 +39,8 @@ struct Scene<'a> {
     data: PageData<'a>,
     /// The brokers shown. A broker's position in the list determines its colour.
     brokers: Vec<BrokerId>,
-    /// Index and maximum latency of each partition shown; the slowest ones if there are too many.
+    /// The index and maximum produce latency of each partition shown. If there are more than
+    /// `MAX_PARTITIONS`, those with the highest latency are kept.
     partitions: Vec<(usize, Option<Duration>)>,
     end: Duration,
 }
@@ -60,7 +61,7 @@ impl<'a> Scene<'a> {
         }
     }
 
-    /// A caption that explains the selection, if partitions are omitted.
+    /// Returns a caption that says which partitions are shown, or `None` if all of them are.
     fn chosen(&self) -> Option<String> {
         let all = self.data.sent.len();
         let some = self.partitions.len();

@@ -17,7 +17,7 @@ use crate::table::plural;
 pub(super) struct ReadTimeouts {
     /// How long one consumer may go without receiving data.
     pub(super) idle: Duration,
-    /// How long to retry without completing another partition.
+    /// How long to keep retrying. The timer restarts whenever a partition has been read to its end.
     pub(super) retry: Duration,
 }
 
@@ -42,7 +42,7 @@ pub(super) struct ReadBack {
     pub(super) last_error: Option<String>,
 }
 
-/// Reads every partition that acknowledged records.
+/// Consumes, from beginning to end, every partition that has at least one acknowledged record.
 pub(super) async fn read_back(
     client: ClientBuilder,
     topic: &SmallString,
@@ -100,7 +100,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Reads as many of the remaining partitions as possible with one consumer.
+    /// Reads as many of the remaining partitions as possible with one consumer. Skips a log that is
+    /// too short to hold all its acknowledged records, unless `are_short_logs_read` is set.
     async fn read_some(&mut self, are_short_logs_read: bool) -> Result<(), String> {
         let options = ConsumerOptions {
             offset_reset: OffsetReset::None,

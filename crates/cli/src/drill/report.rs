@@ -25,9 +25,9 @@ pub(super) struct Report {
     pub(super) audit: Audit,
     /// Why partitions could not be read back.
     pub(super) unread: Option<String>,
-    /// Summary of the maximum produce latency of each affected partition.
+    /// The minimum, median and maximum of the affected partitions' worst produce latencies.
     pub(super) unavailability: Option<Spread>,
-    /// Summary of the leaderless intervals.
+    /// The minimum, median and maximum length of the intervals in which a partition had no leader.
     pub(super) leaderless: Option<Spread>,
     /// The number of partitions that the failover affected.
     pub(super) affected: usize,
@@ -59,7 +59,7 @@ pub(super) enum ClusterKind {
 /// Maximum number of delivery errors reported.
 const MAX_FAILURES: usize = 5;
 
-/// Returns the first distinct delivery errors.
+/// Returns up to `MAX_FAILURES` distinct delivery errors.
 pub(super) fn failures(sent: &[Vec<Sent>]) -> Vec<String> {
     let mut failures: Vec<String> = Vec::new();
     for failure in sent

@@ -6,7 +6,7 @@ use std::time::Duration;
 use klamm_client::{Admin, BrokerId, ClientError, LeaderEpoch, SmallString, TopicSelection};
 use tokio::time::Instant;
 
-/// A partition as a broker describes it.
+/// A partition's leader and replication state, from a Metadata response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct PartitionState {
     pub(super) leader: Option<BrokerId>,
@@ -24,7 +24,7 @@ pub(super) struct Snapshot {
     pub(super) at: Duration,
     /// The live brokers.
     pub(super) brokers: BTreeSet<BrokerId>,
-    /// All partitions of the topic, in order.
+    /// The state of every partition of the drill's topic, by partition index.
     pub(super) led: Vec<PartitionState>,
 }
 
@@ -88,7 +88,8 @@ impl Snapshot {
         self
     }
 
-    /// Counts leaders per broker, including zero counts for `brokers`.
+    /// Counts the partitions that each broker leads. Every ID in `brokers` gets an entry, even if
+    /// its count is zero.
     pub(super) fn leads(
         &self,
         brokers: impl IntoIterator<Item = BrokerId>,

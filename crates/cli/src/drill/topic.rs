@@ -17,7 +17,8 @@ const MIN_REPLICAS: usize = 2;
 /// Timeout for deleting the topic.
 const DELETION: Duration = Duration::from_secs(15);
 
-/// A topic that stays available with one replica offline.
+/// The name and layout of the drill's topic, chosen so that it stays writable with one replica
+/// offline.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DrillTopic {
     pub(super) name: SmallString,

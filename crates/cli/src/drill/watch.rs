@@ -105,7 +105,9 @@ impl Watch {
         self.state.now.send_modify(|now| now.killed = None);
     }
 
-    /// Waits until a snapshot requested after this call satisfies the predicate.
+    /// Waits up to `limit` for a snapshot that was requested after this call and satisfies
+    /// `predicate`. On timeout, the error holds the last polling error if the cluster is
+    /// unreachable.
     pub(super) async fn until(
         &self,
         limit: Duration,
@@ -176,7 +178,7 @@ impl Default for WatchState {
 }
 
 impl WatchState {
-    /// Returns the latest state.
+    /// Returns the latest known cluster state.
     pub(super) fn now(&self) -> Latest {
         self.now.borrow().clone()
     }

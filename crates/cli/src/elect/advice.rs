@@ -5,8 +5,8 @@ use crate::cluster::Cluster;
 use super::args::ElectionType;
 use super::outcome::{Failure, NOT_ASKED, OUTCOME_UNKNOWN};
 
-/// Advice for an ElectLeaders timeout. The server responded to earlier requests, which did not
-/// involve the controller quorum.
+/// Advice for an ElectLeaders timeout. The controller quorum is the likely cause, because the
+/// server responded to the earlier requests, which did not need the quorum.
 pub(crate) const CHECK_CONTROLLER: &str = "elections need the active \
     controller, which may be down or unreachable: check the controller quorum, or raise \
     --timeout if it is only slow";
@@ -91,7 +91,7 @@ const ADVICE: &[(i16, &str)] = &[
     ),
 ];
 
-/// What to do about an error code.
+/// Returns advice for the operator about a Kafka error code.
 pub(crate) fn advice_for_code(code: i16) -> &'static str {
     match ADVICE.binary_search_by_key(&code, |(code, _)| *code) {
         Ok(index) => ADVICE[index].1,
@@ -99,7 +99,7 @@ pub(crate) fn advice_for_code(code: i16) -> &'static str {
     }
 }
 
-/// What to do about a failure.
+/// Returns advice for the operator about a failed election, even one that got no response.
 pub(crate) fn advice(failure: &Failure) -> &'static str {
     match failure.code {
         Some(code) => advice_for_code(code),
@@ -116,7 +116,8 @@ pub(crate) fn advice(failure: &Failure) -> &'static str {
     }
 }
 
-/// Explains a partition's failure from metadata.
+/// Explains why a partition's election failed, such as "preferred broker 2 is down". Returns `None`
+/// if the metadata shows no reason.
 pub(crate) fn detail(
     election: ElectionType,
     failure: &Failure,

@@ -29,7 +29,7 @@ const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout of the final metadata request after a signal.
 const FINAL_METADATA_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// An election in progress.
+/// Sends the ElectLeaders requests of one command and collects the per-partition results.
 pub(super) struct Election<'a> {
     target: &'a Target,
     admin: &'a Admin,
@@ -42,7 +42,7 @@ pub(super) struct Election<'a> {
 }
 
 impl<'a> Election<'a> {
-    /// An election that has not begun. `admin` is connected to `target`.
+    /// Creates an election without sending any request. `admin` must be connected to `target`.
     pub(super) fn new(
         target: &'a Target,
         admin: &'a Admin,
@@ -60,7 +60,8 @@ impl<'a> Election<'a> {
         }
     }
 
-    /// Runs the election. `planned` lists the partitions that it is known to cover.
+    /// Requests elections for the `planned` partitions, in batches if `--batch-size` is set. An
+    /// unbatched cluster-wide election sends a null list, so it may cover other partitions too.
     pub(super) async fn execute(&mut self, planned: &[TopicPartition], interrupt: &mut Interrupt) {
         if self.request.uses_null_list() {
             return self.wave(ElectionScope::All, planned, interrupt).await;
@@ -137,8 +138,8 @@ impl<'a> Election<'a> {
         }
     }
 
-    /// Records the outcome of a cancelled call: unknown for the request in flight, and not
-    /// requested for any named partitions after it.
+    /// Records the results of a call that a signal cancelled. Partitions in the in-flight request
+    /// get an unknown outcome, and those left for later requests are marked as not requested.
     fn call_cancelled(&mut self, requested: &[TopicPartition], by_name: bool) {
         let mut pending: Vec<_> = requested
             .iter()
@@ -226,7 +227,9 @@ impl<'a> Election<'a> {
         }
     }
 
-    /// Polls metadata until it reflects the elections or the propagation timeout expires.
+    /// Polls metadata until it reflects the elections or `PROPAGATION_TIMEOUT` expires. Fetches
+    /// only once if the election was interrupted. Returns `None` if a fetch fails or is
+    /// interrupted.
     pub(super) async fn describe_after(
         &self,
         before: &Cluster,

@@ -10,10 +10,10 @@ use crate::errors::Problem;
 use crate::patterns::check_name;
 use klamm_client::TopicPartition;
 
-/// Size limit of the file, enough for a million partitions.
+/// The size limit of the `--path-to-json-file` input, enough for a million partitions.
 pub(super) const MAX_BYTES: u64 = 128 << 20;
 
-/// The file's schema. Unknown fields are ignored.
+/// The content of the `--path-to-json-file` input. Unknown fields are ignored.
 #[derive(Deserialize)]
 struct Document {
     partitions: Vec<Object<Entry>>,

@@ -7,7 +7,8 @@ use klamm_client::{ErrorCode, PartitionError};
 pub(crate) enum Outcome {
     /// A new leader was elected.
     Elected,
-    /// The partition already had the requested leader.
+    /// The preferred replica was already the leader or, for an unclean election, the partition
+    /// already had a leader.
     NotNeeded,
     /// The election failed, or its outcome is unknown.
     Failed(Failure),
@@ -31,7 +32,7 @@ impl Outcome {
     }
 }
 
-/// Why a partition has no new leader.
+/// Why a partition's election failed, was not requested, or has an unknown outcome.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Failure {
     /// Kafka's error code, or `None` without a response.
@@ -42,10 +43,11 @@ pub(crate) struct Failure {
     pub(crate) message: Option<String>,
 }
 
-/// The request got no response, so the leader may have changed or may still change.
+/// The error name for a request that got no response. The leader may have changed or may still
+/// change.
 pub(crate) const OUTCOME_UNKNOWN: &str = "OUTCOME_UNKNOWN";
 
-/// The command stopped before sending the request.
+/// The error name for an election that was never requested because the command stopped early.
 pub(crate) const NOT_ASKED: &str = "NOT_ASKED";
 
 impl From<Result<(), PartitionError>> for Outcome {

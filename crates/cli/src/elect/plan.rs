@@ -12,7 +12,7 @@ use super::request::{Request, Scope, Selection};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Forecast {
     pub(crate) outcome: Outcome,
-    /// The expected leader.
+    /// The expected leader after the election, or `None` if there would be no leader.
     pub(crate) leader: Option<BrokerId>,
 }
 

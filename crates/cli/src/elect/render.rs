@@ -15,7 +15,7 @@ use super::report::{Counts, Report, Row};
 /// Maximum number of partitions listed under an error or before the prompt.
 const MAX_NAMED: usize = 10;
 
-/// The results, for standard output.
+/// Renders the report in `format`, for standard output.
 pub(crate) fn results(report: &Report, format: Format, look: Look) -> String {
     match format {
         Format::Table => table(report, look),
@@ -54,7 +54,8 @@ fn table(report: &Report, look: Look) -> String {
     out
 }
 
-/// The forecast shown before the confirmation prompt. It lists the first leader changes.
+/// Renders the forecast shown before the confirmation prompt. Lists up to `MAX_NAMED` partitions,
+/// starting with those that would get a new leader.
 pub(crate) fn preview(mut forecast: Report, look: Look) -> String {
     let total = plural(forecast.rows.len(), "partition");
     let elected = forecast.counts().elected;
@@ -189,7 +190,8 @@ fn group(rows: &[(&Row, &Failure)], look: Look) -> String {
     out
 }
 
-/// Summarizes the failures that have no server response.
+/// Returns a suffix for the summary that counts the failures without a server response, such as "
+/// (of these 2 not requested, 1 unknown)". It is empty if there are none.
 fn without_response(report: &Report) -> String {
     let count = |name: &str| {
         let failures = report.rows.iter().filter_map(|row| row.outcome.failure());
@@ -213,7 +215,7 @@ fn without_response(report: &Report) -> String {
     }
 }
 
-/// The last line of a report.
+/// Renders the report's last line, which counts the partitions by outcome.
 pub(crate) fn summary(report: &Report, look: Look) -> String {
     let Counts {
         elected,
@@ -284,7 +286,7 @@ fn code_and_name(outcome: &Outcome) -> (Option<i16>, &str) {
     }
 }
 
-/// The JSON object; `docs/elect.md` describes it.
+/// The top-level object of `--output json`, described in `docs/elect.md`.
 #[derive(Serialize)]
 struct Document<'a> {
     election_type: &'static str,

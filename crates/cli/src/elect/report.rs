@@ -58,7 +58,7 @@ pub(crate) struct Counts {
 }
 
 impl Leader {
-    /// The JSON value; -1 means leaderless, as in Kafka.
+    /// The leader ID for JSON output: -1 if leaderless, as in Kafka, and `None` if unknown.
     pub(super) fn id(self) -> Option<i32> {
         match self {
             Self::Unknown => None,
@@ -67,7 +67,7 @@ impl Leader {
         }
     }
 
-    /// The value in table and plain output.
+    /// The leader for table and plain output: its ID, `none` if leaderless, or `-` if unknown.
     pub(super) fn word(self) -> String {
         match self {
             Self::Unknown => "-".to_owned(),

@@ -10,7 +10,7 @@ use klamm_client::TopicPartition;
 
 use super::args::{ElectArgs, ElectionType};
 
-/// A validated command line.
+/// The validated arguments of `klamm elect`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Request {
     pub(crate) election: ElectionType,
@@ -27,9 +27,9 @@ pub(crate) struct Request {
 pub(crate) enum Scope {
     /// Every partition that the election type applies to.
     All,
-    /// Explicit partitions, which may not exist.
+    /// Partitions that the user listed by topic name and number. They are not known to exist.
     Listed(Vec<TopicPartition>),
-    /// Partitions selected from metadata.
+    /// Partitions that must be looked up in metadata, as for a topic pattern or `--partition all`.
     Selected(Selection),
     /// Partitions listed in a file; `None` is standard input.
     File(Option<PathBuf>),
@@ -65,7 +65,7 @@ impl Request {
         Ok(request)
     }
 
-    /// Whether a single request with a null partition list covers the whole cluster.
+    /// Whether to send ElectLeaders with a null partition list, which means the whole cluster.
     pub(crate) fn uses_null_list(&self) -> bool {
         self.scope == Scope::All && self.batch_size.is_none()
     }
@@ -88,7 +88,7 @@ impl Request {
             _ => return Ok(()),
         };
         Err(
-            Problem::misuse(format!("{what} does not work with controllers"))
+            Problem::misuse(format!("{what} does not work with --bootstrap-controller"))
                 .because("controllers do not serve topic metadata")
                 .next(next),
         )
@@ -192,7 +192,7 @@ impl Selection {
 pub(crate) enum PartitionSet {
     /// Every partition of the topic.
     All,
-    /// A sorted, non-empty list without duplicates.
+    /// Partition numbers, sorted and without duplicates. Never empty.
     Numbers(Vec<i32>),
 }
 
@@ -200,7 +200,7 @@ pub(crate) enum PartitionSet {
 const MAX_NUMBERS: usize = 100_000;
 
 impl PartitionSet {
-    /// Pairs each topic with each listed partition number.
+    /// Pairs each topic with each listed partition number. Yields nothing for `All`.
     fn of<'a>(&'a self, topics: &'a [&str]) -> impl Iterator<Item = TopicPartition> + 'a {
         let numbers = match self {
             Self::All => &[],

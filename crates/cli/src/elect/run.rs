@@ -212,7 +212,8 @@ async fn wait_for_preferred(
     }
 }
 
-/// Saves the election for `klamm apply`. There is nothing to restore, so progress is not recorded.
+/// Saves the election as a plan file for `klamm apply`. The file is not updated as the election
+/// runs, because an election leaves nothing for `klamm restore` to undo.
 async fn save_plan(admin: &Admin, planned: &[TopicPartition], path: &Path) -> Result<(), Problem> {
     let mut journal = Journal::open(path)?;
     let cluster = read_cluster(admin).await.map_err(read_problem)?;

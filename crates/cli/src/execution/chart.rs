@@ -37,8 +37,8 @@ impl BrokerRow {
     }
 }
 
-/// Draws kept leaders as blocks, gained ones as `+` and lost ones as `-`. A narrow terminal gets
-/// only the numbers.
+/// Renders each broker's leader count before and after a change, with a bar that shows an increase
+/// as `+` and a decrease as `-`. The bars are omitted on a narrow terminal.
 pub(crate) fn chart(rows: &[BrokerRow], look: Look) -> String {
     let Some(highest) = rows
         .iter()

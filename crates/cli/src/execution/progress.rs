@@ -11,11 +11,11 @@ use crate::table::plural;
 const WIDTH_WITH_BAR: usize = 70;
 const BAR_WIDTH: usize = 20;
 
-/// A progress bar on a terminal, and elsewhere one line per wave (batch of leadership changes). A
-/// single wave is not shown. Dropping the value erases the bar.
+/// Shows a progress bar on a terminal, and otherwise prints one line per wave (batch of leadership
+/// changes). Neither appears if there is only one wave. The bar is erased on drop.
 pub(crate) struct Progress<'a> {
     out: &'a Output,
-    /// The terminal line, once something has been drawn.
+    /// The terminal region that holds the progress line, or `None` until the first draw.
     area: Option<Area>,
     is_waiting: bool,
     wave: usize,

@@ -44,7 +44,8 @@ impl Explain<'_> {
         }
     }
 
-    /// Whether a bare body is a request or a response.
+    /// Returns the direction in which to decode a body: a response with `--response`, and otherwise
+    /// a request.
     pub(super) fn body_direction(&self) -> Direction {
         if self.args.response {
             Direction::Response
@@ -53,7 +54,8 @@ impl Explain<'_> {
         }
     }
 
-    /// The API and version from the flags, for responses and bodies, which do not contain them.
+    /// Returns the API and version selected by `--api` and `--version`. Responses and `--body-only`
+    /// input need them; full requests have them in their header, and yield `None`.
     pub(super) fn api_from_flags(&self) -> Result<Option<ApiVersion>, Problem> {
         let args = self.args;
         let Some(name) = &args.api else {
@@ -83,7 +85,8 @@ impl Explain<'_> {
         Ok(Some(api))
     }
 
-    /// Prints a decoded tree. Malformed input is printed too, but yields a failure exit code.
+    /// Prints a decoded tree, labelled with its byte position `place` in the input, if given.
+    /// Malformed input is printed too, but yields a failure exit status.
     pub(super) fn show(&self, tree: &Tree, place: Option<usize>) -> Result<Exit, EarlyExit> {
         match self.args.output {
             Format::Json => self.out.results(&json::decoded(tree, place))?,

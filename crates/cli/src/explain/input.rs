@@ -169,7 +169,7 @@ impl Source {
         Some(path.parent()?.file_name()?.to_string_lossy().into_owned())
     }
 
-    /// Reads the whole input, up to the size limit.
+    /// Reads the whole input, or fails if it exceeds `MAX_BYTES`.
     pub(super) fn read_all(self) -> Result<Vec<u8>, Problem> {
         let name = self.name.clone();
         self.read_at_most(MAX_BYTES)

@@ -81,7 +81,8 @@ impl Explain<'_> {
         }
     }
 
-    /// Determines the record format from `--topic`, the file type or the directory name.
+    /// Determines how to decode record keys and values, from `--topic`, the file type or the
+    /// directory name.
     pub(super) fn contents(&self, source: &Source, form: Form) -> Contents {
         match &self.args.topic {
             Some(topic) => Contents::of_topic(topic),

@@ -37,7 +37,7 @@ const LIMITS: HttpLimits = HttpLimits {
 };
 
 impl Explain<'_> {
-    /// Serves requests until SIGINT or SIGTERM.
+    /// Serves HTTP requests until SIGINT, SIGTERM or SIGHUP.
     pub(super) fn serve(&self) -> Result<Exit, EarlyExit> {
         let (port, show_secrets) = (self.args.capture.port.unwrap_or(0), self.args.show_secrets);
         let bound = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, port));
@@ -54,7 +54,7 @@ impl Explain<'_> {
         let mut closed = None;
         let exit = block_on(async {
             let listener = TcpListener::from_std(listener).map_err(|error| {
-                Problem::failure("failed to start the async runtime").because(error.to_string())
+                Problem::failure("failed to set up the HTTP listener").because(error.to_string())
             })?;
             let server = Arc::new(Server::new(address.port(), show_secrets));
             // Print the address only after installing the signal handlers: a script may signal at

@@ -8,7 +8,8 @@ use klamm_explain::html::Site;
 use crate::errors::Problem;
 use crate::input::{limited, text};
 
-/// The manifest of generated files. Only these may be replaced or removed.
+/// The name of the manifest, which lists the generated files so that a later run can remove
+/// obsolete ones. Its presence also marks the directory as safe to overwrite.
 const MANIFEST: &str = ".klamm-site";
 /// The manifest's first line. One path per line follows.
 const MANIFEST_HEADER: &str =
@@ -80,7 +81,8 @@ fn is_below(line: &str) -> bool {
     !line.is_empty() && !line.starts_with('#') && Path::new(line).components().all(is_plain)
 }
 
-/// Removes a file and any directories left empty, without following symbolic links.
+/// Removes a file and any directories left empty. Keeps the file if a symbolic link puts its
+/// directory outside `folder`.
 fn remove(folder: &Path, path: &str) -> Result<(), Problem> {
     let file = folder.join(path);
     let parent = file.parent().unwrap_or(folder);

@@ -92,8 +92,9 @@ impl Transition<'_> {
         })
     }
 
-    /// Infers the cause from earlier records. Returns `None` if a healthy leader was removed, which
-    /// only the next broker event can explain.
+    /// Infers the cause from the brokers' current state and the `preceding` broker event. Returns
+    /// `None` if the old leader still appears healthy, so that only a later record can explain the
+    /// change.
     pub(super) fn cause(&self, cluster: &Cluster, preceding: Option<BrokerEvent>) -> Option<Cause> {
         let Self { before, after } = self;
         let Some(old) = before.leader().known() else {

@@ -65,7 +65,8 @@ impl FetchError {
     }
 }
 
-/// Tries each controller in turn. A failover or log retention during a read restarts the read.
+/// Fetches and replays the metadata log, trying each controller until it finds the active one.
+/// Starts over if a failover or log retention interrupts the read.
 pub(super) async fn read(target: &Target, filter: &Filter) -> Result<History, Problem> {
     if !target.is_controllers() {
         return Err(Problem::misuse("brokers do not serve the metadata log").next(LISTENER_HINT));
@@ -167,8 +168,9 @@ impl Session {
         Ok(replay.finish())
     }
 
-    /// Finds the epoch of the snapshot at the log start offset, which no API returns. A fetch past
-    /// that offset is redirected to a snapshot exactly if its epoch is older.
+    /// Finds the epoch of the snapshot at the log start offset by binary search, as no API returns
+    /// it. The controller redirects a fetch past that offset to a snapshot if and only if the
+    /// fetch's `last_fetched_epoch` is lower than the epoch sought.
     async fn oldest_snapshot_epoch(&mut self, log_start: i64) -> Result<i32, FetchError> {
         let (mut low, mut high) = (0, self.epoch);
         while low < high {
@@ -267,7 +269,8 @@ impl Session {
     }
 }
 
-/// A Raft fetch also returns uncommitted batches, and may end with a partial one. Skips both.
+/// Replays the complete batches below `high_watermark`. A Raft fetch also returns uncommitted
+/// batches, and may end with a partial one.
 fn replay_committed(
     records: &[u8],
     high_watermark: i64,

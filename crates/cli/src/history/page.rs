@@ -84,7 +84,7 @@ fn content(history: &History, filter: &Filter, html: &mut Html) {
     });
 }
 
-/// One partition and its changes, of which there is at least one.
+/// One row of the timeline: a partition and its leader changes, of which there is at least one.
 struct Lane<'a> {
     topic: &'a str,
     partition: i32,
@@ -97,12 +97,13 @@ struct Timeline<'a> {
     end: Timestamp,
     lanes: Vec<Lane<'a>>,
     partition_count: usize,
-    /// In the order of their colours.
+    /// The brokers shown. A broker's position in the list determines its colour.
     brokers: Vec<BrokerId>,
 }
 
 impl<'a> Timeline<'a> {
-    /// Returns `None` if there are no changes.
+    /// Builds a timeline of the partitions with the most leader changes. Returns `None` if there
+    /// are no changes.
     fn new(history: &'a History, filter: &'a Filter) -> Option<Self> {
         let mut lanes = BTreeMap::new();
         for change in &history.changes {

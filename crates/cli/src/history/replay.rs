@@ -12,11 +12,11 @@ use serde::Serialize;
 use super::args::Filter;
 use super::cause::{BrokerEvent, Cause, Transition};
 
-/// The matching leader changes, in log order.
+/// The leader changes that match the command's filter, in log order.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct History {
     pub(super) log: LogRange,
-    /// The number of earlier matching changes that exceeded the limit.
+    /// The number of older matching changes that were dropped because of `--limit`.
     pub(super) omitted: usize,
     pub(super) changes: VecDeque<Change>,
 }
@@ -45,8 +45,8 @@ pub(super) struct Change {
     pub(super) isr: Vec<i32>,
     pub(super) cause: Cause,
     pub(super) unclean: bool,
-    /// Whether the cause is still undetermined. A controller can write the record that fences or
-    /// unregisters a broker after the resulting leader changes, so a later record may supply it.
+    /// Whether earlier records left the cause undetermined. A controller can write the record that
+    /// fences or unregisters a broker after the resulting leader changes.
     #[serde(skip)]
     awaits_cause: bool,
 }
@@ -85,7 +85,7 @@ pub(super) struct Replay<'a> {
 }
 
 impl<'a> Replay<'a> {
-    /// `image` is the state before `start_offset`.
+    /// Starts a replay at `start_offset`. `image` is the cluster metadata before that offset.
     pub(super) fn new(image: Image, start_offset: i64, filter: &'a Filter) -> Self {
         let log = LogRange {
             start_offset,
@@ -177,19 +177,22 @@ impl<'a> Replay<'a> {
     }
 }
 
-/// Turns records into leader changes. A run is a sequence of consecutive partition change records.
-/// It ignores batch boundaries, because a controller both splits and merges operations.
+/// Turns metadata records into leader changes. Consecutive `PartitionChangeRecord`s form a "run",
+/// which the broker event before or after it may explain. Runs ignore batch boundaries, because a
+/// controller can split one operation over several batches or put several in one.
 struct Collector<'a> {
     filter: &'a Filter,
     history: History,
-    /// The broker event directly before the current run.
+    /// The broker event directly before the current sequence of partition change records.
     preceding: Option<BrokerEvent>,
-    /// The number of changes collected in the current run.
+    /// The number of leader changes collected from the current sequence of partition change
+    /// records.
     run_len: usize,
 }
 
 impl Collector<'_> {
-    /// `image` is the state before the entry. Applying the entry reports an unknown partition.
+    /// Collects the leader changes that `entry` makes to `image`. Unknown topics and partitions are
+    /// ignored here; the caller gets the error when it applies the entry.
     fn observe(&mut self, image: &Image, entry: &Entry) -> Result<(), ApplyError> {
         if !matches!(entry.record, Record::PartitionChange(_)) {
             self.end_run(BrokerEvent::of(&entry.record));
@@ -262,7 +265,8 @@ impl Collector<'_> {
         self.run_len += 1;
     }
 
-    /// Attributes the run's unexplained changes to `following`, if it took their leader offline.
+    /// Ends the current sequence of partition change records. Its unexplained leader changes are
+    /// attributed to the event `following` if that event took their previous leader offline.
     fn end_run(&mut self, following: Option<BrokerEvent>) {
         let run_len = mem::take(&mut self.run_len);
         if let Some(event) = following.filter(|event| event.cause != Cause::BrokerUnfenced) {

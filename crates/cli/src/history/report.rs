@@ -59,7 +59,7 @@ pub(super) fn cells(change: &Change) -> [String; COLUMNS.len()] {
     ]
 }
 
-/// The number of changes and the range of the log.
+/// Renders a summary with the number of leader changes and the offset range that was read.
 pub(super) fn summary(history: &History) -> String {
     let log = &history.log;
     let shown = history.changes.len();

@@ -4,7 +4,7 @@ use klamm_protocol::records::{ControlKey, ControlType, DecompressLimit, RecordBa
 
 use super::replay::ReplayError;
 
-/// Builds an image from the chunks of a snapshot.
+/// Builds a metadata image from a KRaft snapshot that is fed to it in chunks.
 #[derive(Default)]
 pub(super) struct SnapshotLoader {
     cutter: Cutter,

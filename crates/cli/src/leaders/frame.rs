@@ -18,8 +18,8 @@ const HOME: &str = "\x1b[H";
 const CLEAR_LINE_REST: &str = "\x1b[K";
 const CLEAR_BELOW: &str = "\x1b[J";
 
-/// The latest report and its age. The cursor stays visible, so there is no terminal state to
-/// restore when the process is suspended or killed.
+/// The `--watch` display, which shows the latest report and its age. It leaves the cursor visible,
+/// so there is no terminal state to restore when the process is suspended or killed.
 pub(super) struct Frame<'a> {
     out: &'a Output,
     format: Format,
@@ -31,7 +31,7 @@ pub(super) struct Frame<'a> {
 
 enum Status {
     Fresh,
-    /// The refresh in progress has missed its interval.
+    /// The current refresh is late, so the displayed report is marked as stale.
     Overdue,
     Failed(Problem),
 }

@@ -161,7 +161,7 @@ fn ids(ids: &[BrokerId]) -> String {
         .join(",")
 }
 
-/// The JSON object; `docs/leaders.md` describes it.
+/// The top-level object of `--output json`, described in `docs/leaders.md`.
 #[derive(Serialize)]
 struct Document<'a> {
     counts: Totals,

@@ -23,7 +23,7 @@ pub(crate) fn run(args: &LeadersArgs, out: &Output) -> Result<Exit, Problem> {
     let target = Target::new(&args.connection, out)?;
     if target.is_controllers() {
         return Err(
-            Problem::misuse("klamm leaders does not work with controllers")
+            Problem::misuse("klamm leaders does not work with --bootstrap-controller")
                 .because("controllers do not serve topic metadata")
                 .next("use --bootstrap-server with a broker"),
         );
@@ -70,7 +70,8 @@ struct View<'a> {
     partitions: bool,
     format: Format,
     out: &'a Output,
-    /// Whether unmatched filters have been reported.
+    /// Whether the warnings about filters that match nothing were printed. `--watch` prints them
+    /// only once.
     warned: Cell<bool>,
 }
 

@@ -16,11 +16,11 @@ pub(crate) struct Snapshot {
     pub(crate) totals: Totals,
 }
 
-/// One broker's counts over the matching partitions.
+/// One broker's leader and replica counts over the partitions that match the filter.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct BrokerRow {
     pub(crate) broker: i32,
-    /// `host:port`; `None` where the broker is down.
+    /// The broker's `host:port`, or `None` if it is down.
     pub(crate) address: Option<String>,
     pub(crate) rack: Option<String>,
     pub(crate) up: bool,

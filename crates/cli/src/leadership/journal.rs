@@ -34,7 +34,8 @@ impl<'a> Journal<'a> {
         self.file.plan()
     }
 
-    /// Prepares a new plan to replace the stored one.
+    /// Prepares `plan` to supersede the plan in the file, if any. Fails if the stored plan must not
+    /// be overwritten. Does not write the file.
     pub(crate) fn admit(&self, plan: &mut Plan, cluster: &Cluster) -> Result<(), Problem> {
         let refusal = |error: PlanError| {
             Problem::failure(format!("refusing to overwrite {}", self.path.display()))
@@ -53,7 +54,8 @@ impl<'a> Journal<'a> {
         })
     }
 
-    /// Saves the plan of a dry run, unless it continues one that has been started.
+    /// Saves the plan of a dry run. If it continues a plan whose execution has started, prints a
+    /// warning and leaves the file unchanged.
     pub(crate) fn save_draft(&mut self, plan: &Plan, out: &Output) -> Result<(), Problem> {
         let path = self.path.display();
         if plan.state() == State::Planned {

@@ -10,7 +10,7 @@ use crate::args::Format;
 use crate::execution::{BrokerRow, chart};
 use crate::table::{Align, Cell, Look, Style, Table, closing, plural, printable, word, wrapped};
 
-/// How many partitions the summary names for each reason.
+/// The maximum number of partitions listed under each reason for a skip or failure.
 const MAX_NAMED: usize = 10;
 
 #[derive(Default, Serialize)]

@@ -26,11 +26,11 @@ const UNCHANGED: &str = "nothing was changed";
 /// Where a command's plan comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Source {
-    /// A planner.
+    /// Computed from the cluster's current state, for `drain`, `transfer` and `balance`.
     New,
-    /// The plan file.
+    /// Read from the plan file, for `apply`.
     Stored,
-    /// The plan file, executed backwards.
+    /// Read from the plan file and undone, for `restore`.
     Reversed,
 }
 
@@ -98,7 +98,9 @@ impl<'a> Session<'a> {
         })
     }
 
-    /// Does everything that precedes the first change. Returns `None` if that completes the command.
+    /// Validates the plan, prompts for confirmation and saves it, without changing the cluster.
+    /// Returns `None` if there is nothing to execute: in a dry run, or if the plan is already
+    /// restored.
     async fn prepare<'b>(
         &mut self,
         admin: &'b Admin,
@@ -209,7 +211,7 @@ pub(crate) fn broker_target(args: &ConnectionArgs, out: &Output) -> Result<Targe
     let target = Target::new(args, out)?;
     if target.is_controllers() {
         return Err(
-            Problem::misuse("this command does not work with controllers")
+            Problem::misuse("this command does not work with --bootstrap-controller")
                 .because("controllers do not serve topic metadata")
                 .next("use --bootstrap-server with a broker"),
         );

@@ -41,7 +41,7 @@ pub(crate) fn at_the_controller(context: &mut Context) {
     .assert_eq(&elect("--all-topic-partitions"));
     expect![[r#"
         --- errors
-        error: --dry-run does not work with controllers
+        error: --dry-run does not work with --bootstrap-controller
           cause: controllers do not serve topic metadata
           next step: use --bootstrap-server with a broker
         --- exit status 2
@@ -49,7 +49,7 @@ pub(crate) fn at_the_controller(context: &mut Context) {
     .assert_eq(&elect("--all-topic-partitions --dry-run"));
     expect![[r#"
         --- errors
-        error: a topic pattern, or --topic without partition numbers, does not work with controllers
+        error: a topic pattern, or --topic without partition numbers, does not work with --bootstrap-controller
           cause: controllers do not serve topic metadata
           next step: use --bootstrap-server with a broker, or name topics and partitions
         --- exit status 2
@@ -57,7 +57,7 @@ pub(crate) fn at_the_controller(context: &mut Context) {
     .assert_eq(&elect("--topic turn*"));
     expect![[r#"
         --- errors
-        error: --batch-size with --all-topic-partitions does not work with controllers
+        error: --batch-size with --all-topic-partitions does not work with --bootstrap-controller
           cause: controllers do not serve topic metadata
           next step: use --bootstrap-server with a broker, or leave --batch-size out
         --- exit status 2
@@ -66,7 +66,7 @@ pub(crate) fn at_the_controller(context: &mut Context) {
     let leaders = klamm(&format!("leaders --bootstrap-controller {controller}"));
     expect![[r#"
         --- errors
-        error: klamm leaders does not work with controllers
+        error: klamm leaders does not work with --bootstrap-controller
           cause: controllers do not serve topic metadata
           next step: use --bootstrap-server with a broker
         --- exit status 2

@@ -11,7 +11,7 @@ use super::{Scene, seconds};
 
 /// Number of distinct broker colours.
 const COLOURS: usize = 8;
-/// Minimum width of an outage, so that short ones stay visible.
+/// Minimum drawn width of an outage, in SVG units, so that short ones stay visible.
 const MIN_WIDTH: f64 = 2.0;
 /// Events closer than this, in SVG units, share a marker.
 const MARK: f64 = 60.0;
@@ -218,7 +218,8 @@ fn marks(scene: &Scene<'_>, html: &mut Html) {
     });
 }
 
-/// Groups nearby events into `(x, first number, last number)`.
+/// Groups events that are close enough to share a marker. Returns each group's x coordinate and the
+/// numbers of its first and last events, counted from 1.
 fn groups(scene: &Scene<'_>) -> Vec<(f64, usize, usize)> {
     let mut groups: Vec<(f64, usize, usize)> = Vec::new();
     for (index, event) in scene.data.report.events.iter().enumerate() {

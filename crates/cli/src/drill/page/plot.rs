@@ -9,7 +9,7 @@ use super::super::load::Sent;
 pub(super) const WIDTH: f64 = 1_000.0;
 /// Plot height in SVG units.
 pub(super) const HEIGHT: f64 = 100.0;
-/// Number of time buckets.
+/// The number of equal time intervals into which the drill is divided for plotting.
 const BUCKETS: usize = 120;
 
 /// Throughput and latency per time bucket.
@@ -66,7 +66,8 @@ impl Buckets {
         path
     }
 
-    /// The powers of ten that bound the latencies in milliseconds, or `None` without data.
+    /// Returns the exponents `(low, high)` of the logarithmic latency axis, which runs from 10^low
+    /// to 10^high ms. Returns `None` if no record was acknowledged.
     pub(super) fn decades(&self) -> Option<(i32, i32)> {
         let waits = || self.waits_ms.iter().flatten();
         let least = waits().map(|(middle, _)| *middle).min_by(f64::total_cmp)?;
@@ -111,7 +112,7 @@ pub(super) fn short(number: f64) -> String {
     text.strip_suffix(".0").map_or(text.clone(), str::to_owned)
 }
 
-/// The x coordinate of a time.
+/// Returns the x coordinate of time `at` on an axis that runs from zero to `end`.
 pub(super) fn place(at: Duration, end: Duration) -> f64 {
     let end = end.as_secs_f64().max(f64::MIN_POSITIVE);
     (at.as_secs_f64() / end).clamp(0.0, 1.0) * WIDTH

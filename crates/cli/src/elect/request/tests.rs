@@ -264,19 +264,19 @@ fn controllers_refuse_what_needs_metadata() {
         --path-to-json-file f.json --batch-size 5
           works
         --all-topic-partitions --dry-run
-          error: --dry-run does not work with controllers
+          error: --dry-run does not work with --bootstrap-controller
           cause: controllers do not serve topic metadata
           next step: use --bootstrap-server with a broker
         --topic a --topic b
-          error: a topic pattern, or --topic without partition numbers, does not work with controllers
+          error: a topic pattern, or --topic without partition numbers, does not work with --bootstrap-controller
           cause: controllers do not serve topic metadata
           next step: use --bootstrap-server with a broker, or name topics and partitions
         --topic a* --partition 0
-          error: a topic pattern, or --topic without partition numbers, does not work with controllers
+          error: a topic pattern, or --topic without partition numbers, does not work with --bootstrap-controller
           cause: controllers do not serve topic metadata
           next step: use --bootstrap-server with a broker, or name topics and partitions
         --all-topic-partitions --batch-size 5
-          error: --batch-size with --all-topic-partitions does not work with controllers
+          error: --batch-size with --all-topic-partitions does not work with --bootstrap-controller
           cause: controllers do not serve topic metadata
           next step: use --bootstrap-server with a broker, or leave --batch-size out
     "#]].assert_eq(&shown);

@@ -54,7 +54,7 @@ pub(crate) struct CaptureArgs {
 pub(crate) struct Range(pub(crate) u64, pub(crate) u64);
 
 impl CaptureArgs {
-    /// The first capture flag on the command line, in declaration order.
+    /// Returns the name of the first capture flag that is set, in declaration order.
     pub(crate) fn first_given(&self) -> Option<&'static str> {
         self.given().next()
     }

@@ -20,7 +20,7 @@ pub(super) struct Printer<'a> {
     text: String,
     count: u64,
     is_sound: bool,
-    /// The first output error.
+    /// The first error in writing to standard output. Nothing more is written after it.
     end: Option<EarlyExit>,
 }
 
@@ -33,7 +33,7 @@ enum Content {
     Lines,
     /// Every field of every message.
     Trees,
-    /// Messages, findings and statistics as JSON.
+    /// Messages, anomalies such as unanswered requests, and statistics, as JSON.
     Json,
 }
 

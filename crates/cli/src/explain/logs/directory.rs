@@ -18,7 +18,7 @@ pub(super) struct Listing {
     directories: Vec<String>,
     /// Names of unrecognised files.
     unknown: Vec<String>,
-    /// Whether the listing stopped at the entry limit.
+    /// Whether the directory has more than `MAX_FILES` entries, so that some are not listed.
     pub(super) is_truncated: bool,
 }
 
@@ -28,7 +28,7 @@ pub(super) struct LogFile {
     pub(super) name: String,
     pub(super) form: Form,
     pub(super) size: Option<u64>,
-    /// The base offset in the file name.
+    /// The record offset in the file name, if any, such as a segment's base offset.
     offset: Option<i64>,
 }
 

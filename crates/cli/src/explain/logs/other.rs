@@ -57,7 +57,7 @@ impl Explain<'_> {
         self.show(&producers(bytes, &self.options()), None)
     }
 
-    /// Prints a producer state snapshot on one line.
+    /// Prints a short summary of a producer state snapshot. JSON output still includes every field.
     pub(super) fn producers_in_short(&self, source: Source) -> Result<Exit, EarlyExit> {
         if self.args.output == Format::Json {
             return self.producers(source);

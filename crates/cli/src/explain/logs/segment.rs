@@ -9,8 +9,8 @@ use crate::explain::args::Format;
 use crate::explain::input::{Source, unreadable};
 use crate::explain::run::{EarlyExit, Explain};
 
-/// The maximum length of the data after the last batch. Kafka's segments are smaller than this, even
-/// when preallocated, so only an input such as `/dev/zero` exceeds it.
+/// The maximum length of the data after the last batch. Kafka's segments are smaller than this,
+/// even when preallocated, so only an input such as `/dev/zero` exceeds it.
 const MAX_TAIL_BYTES: u64 = 2 << 30;
 /// The size of one read.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -115,7 +115,7 @@ impl Printer<'_> {
         Ok(true)
     }
 
-    /// Prints one line per record.
+    /// Prints one line per record that matches the filter. `at` is the batch's byte position.
     fn lines(&mut self, batch: &Batch, at: u64) -> Result<(), EarlyExit> {
         let options = self.explain.options();
         let is_json = self.explain.args.output == Format::Json;
@@ -156,7 +156,7 @@ impl Printer<'_> {
         self.write_if(TEXT_BYTES)
     }
 
-    /// Prints every field of a batch if one of its records matches the filter.
+    /// Prints every field of a batch, unless `--type` is given and no record matches the filter.
     fn tree(&mut self, batch: &Batch, piece: Piece) -> Result<(), EarlyExit> {
         let options = self.explain.options();
         let before = self.counts.shown;

@@ -6,7 +6,7 @@ use klamm_protocol::{ApiVersion, Bytes};
 use crate::explain::input::parse_text_file;
 
 const ANY_NOTATION: &str = "hex, base64 or a byte array";
-/// The maximum number of form fields.
+/// The maximum number of form fields to parse. Further fields are ignored.
 const MAX_PAIRS: usize = 32;
 
 /// The fields of a form or query string.
