@@ -32,7 +32,7 @@ use crate::text::base64_url;
 use crate::words;
 use crate::{Direction, NoSuchVersion, Node, Options, Region, Role, Tree, Value, smallest_frame};
 
-/// The smallest instance of a message, as one JSON object on one line.
+/// Formats the smallest instance of a request or response as one JSON line.
 pub fn smallest(api: ApiVersion, direction: Direction) -> Result<String, NoSuchVersion> {
     let frame = smallest_frame(api, direction)?;
     let tree = match direction {
@@ -46,8 +46,9 @@ pub fn smallest(api: ApiVersion, direction: Direction) -> Result<String, NoSuchV
     }))
 }
 
-/// Formats a tree as one JSON line, including header and body values. `place` is the frame's offset
-/// in its stream. The output is several times larger than the input, so it is streamed.
+/// Formats a decoded message as one JSON line, including header and body values. `place` is the
+/// frame's byte position in its stream. The output is several times larger than the input, so it is
+/// streamed.
 pub fn decoded(tree: &Tree, place: Option<usize>) -> impl fmt::Display + '_ {
     Line(Message {
         tree,

@@ -96,8 +96,8 @@ pub enum Value {
     Hidden(usize),
 }
 
-/// The lookup key for a description. Names refer to schemas, or to formats without one, such as
-/// `RecordBatch`.
+/// Identifies a message, struct or field, to look up its documentation text. Names refer to
+/// schemas, or to formats without one, such as `RecordBatch`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
     /// A message as a whole.
@@ -133,7 +133,7 @@ pub struct Node {
     pub role: Role,
     /// The message section that contains the node.
     pub part: Part,
-    /// The value.
+    /// The decoded value.
     pub value: Value,
     /// How the value, or its length, is encoded.
     pub encoding: &'static str,
@@ -145,7 +145,7 @@ pub struct Node {
     pub prefix: usize,
     /// An interpretation of the value, such as an error name, a date or attribute flags.
     pub note: Option<Cow<'static, str>>,
-    /// The lookup key for the description.
+    /// The message, struct or field whose documentation describes this node.
     pub place: Option<Place>,
     /// The child nodes, in wire order.
     pub children: Vec<Node>,
@@ -154,7 +154,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// The node's description, or an empty string.
+    /// The documentation of the node's message, struct or field; empty if there is none.
     pub fn about(&self) -> &'static str {
         self.place.and_then(about::find).unwrap_or_default()
     }
@@ -223,7 +223,7 @@ impl Severity {
 /// An error or notice from the decoder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// The severity.
+    /// How the problem affected decoding.
     pub severity: Severity,
     /// The byte offset within the input, or within the enclosing decompressed data.
     pub offset: usize,
@@ -257,7 +257,7 @@ pub struct Subject {
     pub message_version: Option<i16>,
     /// The API and version of a request or response.
     pub api: Option<ApiVersion>,
-    /// Whether the message is a request or a response.
+    /// Request or response; `None` for other data, such as a record.
     pub direction: Option<Direction>,
     /// The version of the header, if there is one.
     pub header_version: Option<i16>,

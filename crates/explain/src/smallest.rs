@@ -33,7 +33,7 @@ pub struct NoSuchVersion {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("{name} has no version {version}")]
 pub struct NoSuchRecord {
-    /// The name of the type.
+    /// The name of the record type.
     pub name: &'static str,
     /// The requested version.
     pub version: i16,

@@ -91,7 +91,8 @@ pub(crate) struct Walk {
     inner: Option<ApiVersion>,
     /// The name and version of the outermost version-prefixed message.
     message: Option<(&'static str, i16)>,
-    /// Suppresses follow-on errors while a truncated batch is decoded.
+    /// Whether errors are suppressed. Set inside a truncated batch, where they would only repeat
+    /// that it is truncated.
     quiet: bool,
     problems: Vec<Problem>,
 }
@@ -307,8 +308,8 @@ impl Walk {
         result
     }
 
-    /// Whether to mask undecoded bytes. This includes the metadata log, which stores credentials
-    /// and passwords.
+    /// Whether to mask undecoded bytes because they may contain secrets. Any record of the metadata
+    /// log may, since that log stores credentials and passwords.
     fn hides_unread(&self) -> bool {
         let may_hold = self.sensitive || self.contents == Contents::Metadata;
         may_hold && !self.options.show_secrets

@@ -9,7 +9,8 @@ use libloading::Library;
 
 use crate::Error;
 
-/// MIT Kerberos. Other implementations differ in struct layout and extensions.
+/// The shared library of MIT Kerberos. Other GSS-API implementations are not supported, because
+/// they differ in struct layout and extensions.
 const LIBRARY: &str = "libgssapi_krb5.so.2";
 
 /// `gss_OID_desc`.
@@ -20,12 +21,12 @@ pub(crate) struct Oid {
 }
 
 impl Oid {
-    /// 1.2.840.113554.1.2.2
+    /// The Kerberos 5 mechanism: 1.2.840.113554.1.2.2.
     pub(crate) const KERBEROS: &Self = &Self::new(b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02");
-    /// 1.2.840.113554.1.2.2.1
+    /// The name type of Kerberos principals: 1.2.840.113554.1.2.2.1.
     pub(crate) const PRINCIPAL_NAME: &Self =
         &Self::new(b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x02\x01");
-    /// 1.2.840.113554.1.2.1.4
+    /// The name type of `service@host` names: 1.2.840.113554.1.2.1.4.
     pub(crate) const HOST_BASED_SERVICE: &Self =
         &Self::new(b"\x2a\x86\x48\x86\xf7\x12\x01\x02\x01\x04");
 
@@ -112,7 +113,7 @@ type Unused = *mut c_void;
 
 macro_rules! functions {
     ($($name:ident($($argument:ident: $type:ty),*);)*) => {
-        /// Each function takes a minor status to fill, and returns the major status.
+        /// The loaded GSS-API functions. Each sets a minor status and returns the major status.
         pub(crate) struct Api {
             $(pub(crate) $name:
                 unsafe extern "C" fn(minor: &mut u32, $($argument: $type),*) -> u32,)*
@@ -174,7 +175,7 @@ impl Api {
             .ok_or(Error::Library(LIBRARY))
     }
 
-    /// Runs a function and returns its major status, unless that is an error.
+    /// Runs a GSS-API call and returns its major status, or the library's error message.
     pub(crate) fn check(&self, call: impl FnOnce(&mut u32) -> u32) -> Result<u32, Error> {
         const ERROR_BITS: u32 = 0xffff_0000;
         const MAJOR: c_int = 1;

@@ -57,9 +57,9 @@ pub enum LogError {
     /// A file is malformed or has an unsupported format.
     #[error("{}: {problem}", file.display())]
     Unreadable {
-        /// The file.
+        /// The path of the unreadable file.
         file: PathBuf,
-        /// The problem and the suggested fix.
+        /// A description of the problem, with a suggested fix if there is one.
         problem: String,
     },
     /// The offset is outside the log's range.
@@ -81,7 +81,7 @@ pub enum LogError {
     /// The data to append ends with a partial batch.
     #[error("cannot append {len} bytes: the last {left} are an incomplete batch")]
     Incomplete {
-        /// The total size in bytes.
+        /// The size of the data to append, in bytes.
         len: usize,
         /// The number of bytes after the last complete batch.
         left: usize,
@@ -132,7 +132,7 @@ pub enum After {
     /// The file is a snapshot, which is only renamed into place once complete.
     #[error("a completed snapshot cannot contain a torn write")]
     Snapshot,
-    /// The caller reported that the log was flushed up to this offset.
+    /// The log is known to have been flushed up to this offset.
     #[error("everything before offset {0} was flushed")]
     Flushed(Offset),
 }
@@ -150,7 +150,7 @@ pub enum Damage {
     /// The length field is invalid.
     #[error("invalid batch length {0}")]
     Length(i32),
-    /// The magic byte is unknown or below 2, the format that brokers have written since 2017.
+    /// The magic byte is not 2. klamm supports only message format v2.
     #[error("the batch has magic {0}, not 2 (klamm supports only message format v2)")]
     Magic(i8),
     /// The stored checksum does not match the data.

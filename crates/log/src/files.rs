@@ -100,7 +100,7 @@ impl OpenFiles {
 /// All file caches in the process.
 static ALL: Mutex<Vec<Weak<OpenFiles>>> = Mutex::new(Vec::new());
 
-/// Evicts one file from any cache. Returns `false` if all caches are empty.
+/// Evicts one file from any cache to free a descriptor. Returns `false` if all caches are empty.
 pub(crate) fn evict_one() -> bool {
     let all = ALL.lock().unwrap_or_else(PoisonError::into_inner).clone();
     let mut all = all.iter().filter_map(Weak::upgrade);

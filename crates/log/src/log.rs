@@ -287,7 +287,7 @@ impl Log {
 }
 
 trait Segments {
-    /// The index of the segment that contains an offset.
+    /// The position, in this sequence, of the segment that contains `offset`.
     fn rposition_of(self, offset: Offset) -> usize;
 }
 

@@ -2,7 +2,7 @@
 
 use klamm_protocol::Offset;
 
-/// The digits of an offset in a file name.
+/// The number of digits in the zero-padded offset of a file name.
 pub(crate) const OFFSET_DIGITS: usize = 20;
 
 /// The type of a segment file, which determines its suffix.
@@ -10,13 +10,14 @@ pub(crate) const OFFSET_DIGITS: usize = 20;
 pub(crate) enum Kind {
     /// Record batches.
     Log,
-    /// Offsets and their positions.
+    /// The index from offsets to byte positions.
     OffsetIndex,
-    /// Timestamps and their offsets.
+    /// The index from timestamps to offsets.
     TimeIndex,
-    /// Aborted transactions. klamm writes none, but removes what it finds with the segment.
+    /// The index of aborted transactions. klamm never writes one, but deletes an existing one with
+    /// its segment.
     TransactionIndex,
-    /// The state of producers before this offset.
+    /// The producer state as of the offset in the file name.
     ProducerSnapshot,
 }
 

@@ -32,7 +32,7 @@ pub(crate) struct Found {
 }
 
 impl Found {
-    /// Where the next batch begins.
+    /// The byte position just after this batch.
     pub(crate) fn end(&self) -> u64 {
         self.position + self.len
     }
@@ -183,7 +183,7 @@ impl Scanner {
         Ok(Step::Batch(found))
     }
 
-    /// Whether a complete message in format v0 or v1, with a valid CRC, starts at the position.
+    /// Whether the scanner is at a complete message in format v0 or v1 with a valid CRC.
     pub(crate) fn is_at_legacy_message(&mut self) -> io::Result<bool> {
         let prefix = self.bytes(self.position, LENGTH_COUNTS_FROM as usize)?;
         let length = prefix.last_chunk().copied().map_or(0, u32::from_be_bytes);

@@ -38,13 +38,13 @@ pub(crate) struct Active {
     pub(crate) offsets: Index,
     pub(crate) times: Index,
     pub(crate) latest: Latest,
-    /// The last offset, of the batches that were read since the segment was opened.
+    /// The last offset of the most recently appended or scanned batch, if any.
     last_offset: Option<Offset>,
     /// The largest timestamp of the first batch.
     pub(crate) first_timestamp: Option<i64>,
     /// The Unix time of the first append in milliseconds, if known.
     pub(crate) created_ms: Option<i64>,
-    /// The position of the batch of the last index entry.
+    /// The byte position that the last offset index entry points to; 0 if there is none.
     indexed: u64,
     interval: u64,
 }
@@ -79,8 +79,8 @@ impl Active {
         Ok(Self::empty(base, interval))
     }
 
-    /// Loads a segment's indexes, or returns `None` if they are invalid. The caller must
-    /// [`Active::add`] the batches after the last indexed one.
+    /// Loads a segment's indexes, or returns `None` if they are missing or invalid. The caller must
+    /// [`Active::add`] the last indexed batch and all later ones.
     pub(crate) fn load(
         files: &LogFiles,
         segment: Segment,
@@ -110,7 +110,8 @@ impl Active {
         Ok(Some(active))
     }
 
-    /// Reads the first batch's timestamp and adds the batches after the last indexed one.
+    /// Completes a loaded segment: reads the first batch's timestamp, then scans from the last
+    /// indexed batch to the end.
     pub(crate) fn read_rest(&mut self, files: &LogFiles, segment: Segment) -> Result<(), LogError> {
         let read = || LogError::io("read", segment.path(files));
         if let Step::Batch(first) = segment
@@ -132,7 +133,8 @@ impl Active {
         }
     }
 
-    /// Discards the batches from `position`, which must be a batch boundary.
+    /// Updates the size and indexes after the caller has truncated the log file to `position`,
+    /// which must be a batch boundary.
     pub(crate) fn truncate(&mut self, files: &LogFiles, position: u64) -> io::Result<()> {
         let before = |entry: Entry| entry.value >= 0 && (entry.value as u64) < position;
         self.offsets.retain_while(files, before)?;
@@ -171,7 +173,7 @@ impl Active {
         Ok(())
     }
 
-    /// `index.interval.bytes`.
+    /// The approximate number of bytes between index entries (`index.interval.bytes`).
     pub(crate) fn interval(&self) -> u64 {
         self.interval
     }
@@ -346,6 +348,6 @@ impl Segment {
     }
 }
 
-/// An index entry does not point to a batch boundary.
+/// The error for an offset index entry that points to no batch, or to one past the wanted offset.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct InvalidIndexEntry;

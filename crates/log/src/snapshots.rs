@@ -250,7 +250,7 @@ impl Snapshot {
         }
     }
 
-    /// Checks every batch.
+    /// Verifies the length, magic byte and CRC of every batch.
     pub fn verify(&self) -> Result<(), LogError> {
         let mut scanner = self.scanner(0);
         while self.step(&mut scanner)?.is_some() {}

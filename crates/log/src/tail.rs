@@ -97,10 +97,11 @@ fn next_whole_batch(
     Ok(None)
 }
 
-/// Whether some sector between two positions was never written.
+/// Whether a disk sector between the byte positions `start` and `end` is all zeros, which suggests
+/// that it was never written.
 ///
-/// `damage` is that of the batch at `start`. The start of its sector was written together with the
-/// batch before, so the first sector to look at begins in the middle.
+/// `damage` is the defect of the batch at `start`. The first sector is checked only from `start`
+/// on, because its earlier bytes belong to the previous batch.
 fn has_hole(file: &Arc<dyn File>, start: u64, end: u64, damage: Damage) -> io::Result<bool> {
     let mut bytes = Scanner::new(Arc::clone(file), start, end, SCAN_WINDOW);
     let mut at = start;

@@ -22,7 +22,7 @@ pub struct MemDir {
 #[derive(Debug, Default)]
 struct Disk {
     names: BTreeMap<String, usize>,
-    /// The names that survive a crash.
+    /// The directory entries as of the last directory fsync, which survive a crash.
     durable_names: BTreeMap<String, usize>,
     files: Vec<Contents>,
     fault: Option<Fault>,
@@ -44,14 +44,14 @@ pub struct Fault {
     pub operation: Operation,
     /// The number of operations of the selected kind that succeed before the fault fires.
     pub after: usize,
-    /// The error: such as `StorageFull`, or `Other` for an I/O error.
+    /// The error that the operation returns, such as `StorageFull`.
     pub error: io::ErrorKind,
 }
 
 /// A kind of file system operation that can fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// A write. The first half of the data is written before it fails.
+    /// A write. About two thirds of the data are written before it fails.
     Write,
     /// A change of a file's length.
     SetSize,
@@ -59,7 +59,7 @@ pub enum Operation {
     Sync,
     /// A flush of a directory.
     SyncDir,
-    /// A read.
+    /// A read of a file's data or size.
     Read,
     /// Opening, creating, renaming or deleting a file.
     Name,
@@ -72,7 +72,8 @@ pub enum Crash {
     Process,
     /// All unflushed data is lost.
     Lose,
-    /// A random subset of the 512-byte sectors, file sizes and directory entries.
+    /// A random subset of the unflushed 512-byte sectors, file sizes and directory entries
+    /// survives.
     Random,
 }
 

@@ -77,19 +77,20 @@ codes! {
 codes! {
     /// An operation on a resource.
     Operation {
-        /// Every operation. Valid only in ACLs.
+        /// A wildcard with which an ACL allows or denies every operation. A request is always
+        /// authorized for a specific operation instead.
         All = 2,
-        /// Read.
+        /// Read from a resource, such as fetching from a topic.
         Read = 3,
-        /// Write.
+        /// Write to a resource, such as producing to a topic.
         Write = 4,
-        /// Create.
+        /// Create a resource, such as a topic.
         Create = 5,
-        /// Delete.
+        /// Delete a resource or its records.
         Delete = 6,
-        /// Alter.
+        /// Change a resource, such as adding partitions to a topic.
         Alter = 7,
-        /// Describe.
+        /// Read a resource's metadata.
         Describe = 8,
         /// Inter-broker requests.
         ClusterAction = 9,
@@ -109,7 +110,7 @@ codes! {
 }
 
 codes! {
-    /// Whether an ACL allows or denies.
+    /// The effect of a matching ACL: allow or deny.
     Permission {
         /// Denies access, overriding any ACL that allows it.
         Deny = 2,
@@ -131,7 +132,7 @@ pub struct Acl {
     pub resource_type: ResourceType,
     /// The resource's name, a prefix of it, or `*`.
     pub resource_name: Box<str>,
-    /// Whether the resource name is matched literally or as a prefix.
+    /// How the resource name is matched: literally or as a prefix.
     pub pattern: PatternType,
     /// The principal, such as `User:alice`. `User:*` matches all users.
     pub principal: Box<str>,
@@ -139,7 +140,7 @@ pub struct Acl {
     pub host: Box<str>,
     /// The operation that is allowed or denied.
     pub operation: Operation,
-    /// Whether the ACL allows or denies the operation.
+    /// The ACL's effect on the operation: allow or deny.
     pub permission: Permission,
 }
 
@@ -185,8 +186,8 @@ impl Acls {
         self.by_id.iter().map(|(id, acl)| (*id, acl))
     }
 
-    /// Authorizes an action. Super users are always allowed, and deny ACLs override allow ACLs. For
-    /// a resource without ACLs, the configuration decides.
+    /// Whether an action is allowed. Super users are always allowed, and deny ACLs override allow
+    /// ACLs. For a resource without ACLs, `allow.everyone.if.no.acl.found` decides.
     pub fn allow(&self, action: &Action<'_>, config: &AuthorizerConfig) -> bool {
         if config.super_users.contains(action.principal) {
             return true;
@@ -322,8 +323,8 @@ impl Acl {
             && self.is_operation(action.operation)
     }
 
-    /// Read, Write, Delete and Alter imply Describe, and AlterConfigs implies DescribeConfigs.
-    /// These implications apply only to allow ACLs.
+    /// Whether this ACL covers the operation `wanted`. In allow ACLs only, Read, Write, Delete and
+    /// Alter imply Describe, and AlterConfigs implies DescribeConfigs.
     fn is_operation(&self, wanted: Operation) -> bool {
         use Operation::*;
         if self.operation == All || self.operation == wanted {

@@ -75,9 +75,9 @@ impl Broker {
         self.log_dirs.is_empty() || self.log_dirs.iter().any(|id| !cordoned.contains(id))
     }
 
-    /// Whether the broker has group and transaction coordinators, which klamm brokers lack. klamm
-    /// advertises the ELR feature but not `group.version`; Apache Kafka advertises both since 4.0
-    /// and neither before.
+    /// Whether the broker has group and transaction coordinators, which klamm brokers lack. A klamm
+    /// broker is recognised by advertising the ELR feature without `group.version`; Apache Kafka
+    /// advertises both since 4.0 and neither before.
     pub fn has_coordinators(&self) -> bool {
         let names = |feature: Feature| self.features.contains_key(feature.name);
         names(Feature::GROUP_VERSION) || !names(Feature::ELIGIBLE_LEADER_REPLICAS_VERSION)
@@ -213,7 +213,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// A registered broker.
+    /// Looks up a broker's registration.
     pub fn broker(&self, id: BrokerId) -> Option<&Broker> {
         self.brokers.get(&id)
     }
@@ -228,7 +228,7 @@ impl Cluster {
         self.brokers.values()
     }
 
-    /// A registered controller.
+    /// Looks up a controller's registration.
     pub fn controller(&self, id: BrokerId) -> Option<&Controller> {
         self.controllers.get(&id)
     }

@@ -1,5 +1,5 @@
 //! Apache Kafka 4.4.0's config definitions, one table per resource type: value types, valid ranges,
-//! defaults, and the node keys that topics and groups inherit from.
+//! defaults, and the broker configs ("node keys") that topics and groups inherit from.
 //!
 //! Parsing, validation and error messages follow Kafka, so each implementation accepts the values
 //! that the other stores.
@@ -102,9 +102,9 @@ pub struct ConfigKey {
     pub kind: ConfigType,
     /// The default value, if any.
     pub default: Option<&'static str>,
-    /// The node keys to inherit from if the resource sets no value, in order of precedence.
+    /// The broker configs to inherit from if the resource sets no value, in order of precedence.
     pub synonyms: &'static [Synonym],
-    /// Whether the key is internal to Kafka's tests. It can be set but is not listed.
+    /// Whether Kafka defines the config as internal: it can be set but is not listed by default.
     pub internal: bool,
     check: Check,
 }
@@ -119,8 +119,9 @@ pub struct Synonym {
 }
 
 impl Synonym {
-    /// Converts a value to the other key's unit. Any negative retention time becomes -1, which means
-    /// unlimited. Text that is not a number is returned unchanged, so it stays invalid.
+    /// Converts this broker config's value to the unit of the inheriting config. Any negative
+    /// retention time becomes -1, which means unlimited. Text that is not a number is returned
+    /// unchanged, so it stays invalid.
     pub fn convert<'a>(&self, value: &'a str) -> Cow<'a, str> {
         match ConfigType::Long.parse(value) {
             Ok(ConfigValue::Number(..0)) if RETENTION_TIMES.contains(&self.name) => "-1".into(),
@@ -139,7 +140,7 @@ pub enum ConfigError {
     /// The value is invalid for its key.
     #[error("Invalid value {value} for configuration {key}: {what}")]
     Value {
-        /// The key.
+        /// The config name.
         key: &'static str,
         /// The value, as Kafka shows it.
         value: String,
@@ -193,7 +194,7 @@ pub fn config_key(kind: crate::ConfigResourceKind, name: &str) -> Option<&'stati
     table.iter().find(|key| key.name == name)
 }
 
-/// Defines a public key with a default value.
+/// Defines a non-internal config with a default value.
 const fn row(
     name: &'static str,
     kind: ConfigType,
@@ -229,8 +230,8 @@ fn check_each<'a>(
     Ok(())
 }
 
-/// Resolves a key from the resource, then the node, then the default. Invalid node values are
-/// skipped, because they are stored without validation.
+/// Resolves a config from the resource's `own` value, then the broker configs in `node`, then the
+/// default. Invalid values are skipped, because broker configs are stored without validation.
 fn effective<'a>(
     key: &'static ConfigKey,
     own: Option<&str>,

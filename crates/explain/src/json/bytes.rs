@@ -24,7 +24,7 @@ impl<'a> Hex<'a> {
         Self::without(bytes, Vec::new())
     }
 
-    /// Masks the sorted ranges in `hidden`.
+    /// Formats `bytes` as hex, masking the ranges in `hidden`, which must be sorted.
     pub(super) fn without(bytes: &'a [u8], hidden: Vec<Range<usize>>) -> Self {
         Self { bytes, hidden }
     }
@@ -67,7 +67,7 @@ impl Serialize for Base64<'_> {
     }
 }
 
-/// A JSON object on one line.
+/// Displays a value as compact JSON followed by a newline.
 pub(super) struct Line<T>(pub(super) T);
 
 impl<T: Serialize> fmt::Display for Line<T> {

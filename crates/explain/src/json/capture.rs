@@ -160,7 +160,7 @@ fn seconds(nanos: u64) -> f64 {
     nanos as f64 / 1e9
 }
 
-/// A time in UTC with nanoseconds.
+/// Formats a capture timestamp as RFC 3339 in UTC, with nanoseconds.
 fn time(time: Time) -> String {
     let millis = utc((time.0 / 1_000_000).cast_signed()).unwrap_or_default();
     let nanos = time.0 % 1_000_000;

@@ -155,7 +155,7 @@ pub fn log_end(
     })) + "\n"
 }
 
-/// An entry of an index, as one JSON object on one line.
+/// Formats an offset, time or transaction index entry as one JSON line.
 pub fn index_entry(entry: &IndexEntry) -> String {
     let object = match entry {
         IndexEntry::Offset { offset, position } => {
@@ -187,7 +187,8 @@ pub fn log_file(name: &str, form: &str, size: Option<u64>) -> String {
     line(&json!({"kind": "file", "file": name, "form": form, "size": size})) + "\n"
 }
 
-/// A text file, as one JSON object on one line.
+/// Formats the contents of a text file in a log directory, such as `leader-epoch-checkpoint`, as
+/// one JSON line.
 pub fn text_file(text: &str) -> String {
     line(&json!({"kind": "text", "text": text})) + "\n"
 }
@@ -203,7 +204,7 @@ pub fn index_end(entries: usize, rest: &[u8]) -> String {
     line(&json!({"kind": "end", "entries": entries, "stopped": stopped})) + "\n"
 }
 
-/// Formats a batch error as one JSON line.
+/// Formats the error `what` in the batch at byte position `at` as one JSON line.
 pub fn log_problem(at: u64, what: &str) -> String {
     line(&json!({"kind": "problem", "position": at, "what": what})) + "\n"
 }

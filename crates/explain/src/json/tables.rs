@@ -38,7 +38,7 @@ pub fn list() -> String {
     out
 }
 
-/// The name of a listener in the schemas.
+/// The name of a listener type, as written in the `listeners` field of Kafka's message schemas.
 pub(crate) fn listener(listener: Listener) -> &'static str {
     match listener {
         Listener::Broker => "broker",

@@ -55,7 +55,7 @@ impl Batch {
         self.header().map(|header| header.partition_leader_epoch.0)
     }
 
-    /// A batch-level error, such as a checksum mismatch. Records are not checked.
+    /// Verifies the batch's CRC and describes a mismatch. A truncated batch is not checked.
     pub fn problem(&self) -> Option<String> {
         if self.is_cut {
             return None;
@@ -167,9 +167,9 @@ pub struct Entry {
     pub version: Option<i16>,
     /// Whether the record is a control record.
     pub is_control: bool,
-    /// The key.
+    /// The record's key.
     pub key: Content,
-    /// The value.
+    /// The record's value.
     pub value: Content,
     /// Names and values of the headers.
     pub headers: Vec<(String, Option<Bytes>)>,
@@ -229,7 +229,7 @@ pub enum Content {
     Null,
     /// Opaque application data.
     Bytes(Bytes),
-    /// A decoded message.
+    /// Data in a format that Kafka defines, such as an offset commit, decoded into fields.
     Opened(Box<Tree>),
 }
 
@@ -260,7 +260,7 @@ impl Content {
         matches!(self, Self::Opened(_))
     }
 
-    /// The version of the message.
+    /// The schema version of a decoded key or value; `None` for null or opaque data.
     fn version(&self) -> Option<i16> {
         match self {
             Self::Opened(tree) => tree.subject.message_version,

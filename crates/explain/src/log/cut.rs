@@ -3,7 +3,8 @@ use klamm_protocol::records::BatchHeader;
 
 use crate::words::{self, does};
 
-/// The batch size limit. Brokers accept 1 MiB by default.
+/// The largest batch that is buffered; a larger declared size counts as corruption. Brokers accept
+/// 1 MiB by default.
 pub const MAX_BATCH_BYTES: usize = 256 << 20;
 
 /// The length of the offset and length fields, which the batch length excludes.

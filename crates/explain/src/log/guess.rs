@@ -1,7 +1,7 @@
 use super::{Batch, Content, Cutter, Entry};
 use crate::{Contents, Options};
 
-/// The limits on bytes and records to sample.
+/// The limits on the bytes and records sampled to detect a segment's record format.
 const MAX_BYTES: usize = 1 << 20;
 const MAX_RECORDS: usize = 20;
 
@@ -49,7 +49,7 @@ impl Contents {
 }
 
 impl Entry {
-    /// Whether the value and any key decoded without errors.
+    /// Whether the key and value decoded without errors or notices. One of the two may be null.
     fn is_whole(&self) -> bool {
         let is_whole = |content: &Content| match content {
             Content::Opened(tree) => tree.problems.is_empty(),

@@ -36,7 +36,7 @@ pub enum IndexEntry {
     Time {
         /// Milliseconds since the Unix epoch.
         timestamp: i64,
-        /// The offset.
+        /// The offset up to which `timestamp` is the largest timestamp.
         offset: i64,
     },
     /// A transaction that was aborted.

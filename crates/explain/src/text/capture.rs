@@ -11,7 +11,8 @@ use crate::catalog::is_removed;
 use crate::time::utc;
 use crate::words::{self, bytes};
 
-/// Shown in place of error codes, which cannot be read without a schema.
+/// Shown in place of error codes for an API version that Kafka has removed. Such a body has no
+/// schema, so its error codes cannot be read.
 const REMOVED: &str = "removed version: body not decoded";
 
 /// The headings of [`message_line`].

@@ -17,7 +17,7 @@ pub fn log_headings(look: Look) -> String {
     look.bold(&line) + "\n"
 }
 
-/// A record of a log on one line, and a line for each problem with it.
+/// Formats a log record on one line, followed by one line per decoding error.
 pub fn log_entry(batch: &Batch, entry: &Entry, look: Look) -> String {
     let [offset_width, epoch_width, kind_width] = WIDTHS;
     let epoch = batch
@@ -56,7 +56,7 @@ pub fn log_entry(batch: &Batch, entry: &Entry, look: Look) -> String {
     line
 }
 
-/// Formats a batch error.
+/// Formats the error `what` in the batch at byte position `at`.
 pub fn log_problem(at: u64, what: &str, look: Look) -> String {
     problem_line(&format!("batch at byte {at}: {what}"), look)
 }
@@ -120,7 +120,7 @@ pub fn log_total(batches: u64, records: u64, shown: u64, size: u64, look: Look) 
     look.dim(&text) + "\n"
 }
 
-/// An entry of an index on one line.
+/// Formats an offset, time or transaction index entry on one line.
 pub fn index_entry(entry: &IndexEntry) -> String {
     match entry {
         IndexEntry::Offset { offset, position } => {
@@ -169,7 +169,7 @@ pub fn log_file(name: &str, size: Option<u64>, look: Look) -> String {
     format!("{}{size}\n", look.bold(name))
 }
 
-/// The fields of a message on one line, and a line for each problem with it.
+/// Formats a message's fields on one line, followed by one line per decoding problem.
 pub fn in_short(tree: &Tree, look: Look) -> String {
     let mut text = fields(&tree.root.children) + "\n";
     for problem in &tree.problems {
@@ -178,7 +178,7 @@ pub fn in_short(tree: &Tree, look: Look) -> String {
     text
 }
 
-/// Truncates text to `width` columns.
+/// Truncates text to `width` characters, including a final ellipsis.
 fn cut(text: &str, width: usize) -> String {
     if text.chars().count() <= width {
         return text.to_owned();

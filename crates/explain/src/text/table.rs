@@ -9,7 +9,8 @@ use crate::Part;
 const GAP: &str = "  ";
 /// The minimum width of a shortened column.
 const MIN_TEXT_WIDTH: usize = 12;
-/// In a table with a wrapped column, a wider cell overflows instead of widening every row.
+/// The maximum column width in a table whose last column wraps. A wider cell overflows instead of
+/// widening every row.
 const MAX_PADDED_WIDTH: usize = 64;
 /// With less space than this, a wrapped cell moves below the rest of its row.
 const MIN_WRAP_WIDTH: usize = 24;

@@ -101,7 +101,7 @@ pub(crate) fn bytes_shown(bytes: &[u8]) -> String {
     }
 }
 
-/// Lower-case hexadecimal digits.
+/// Formats bytes as lower-case hex.
 pub(crate) fn hex(bytes: &[u8]) -> String {
     let digit = |value: u8| char::from_digit(value.into(), 16).unwrap_or('0');
     bytes

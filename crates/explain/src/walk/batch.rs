@@ -20,7 +20,7 @@ const CRC_COVERS_FROM: usize = 21;
 /// The position of the length field.
 const LENGTH: usize = 8;
 
-/// The batch header fields, in wire order.
+/// The name, type and size in bytes of each batch header field, in wire order.
 const HEADER: &[(&str, &str, usize)] = &[
     ("BaseOffset", "int64", 8),
     ("BatchLength", "int32", 4),

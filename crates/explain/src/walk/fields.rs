@@ -328,7 +328,7 @@ fn type_name(ty: &'static Type) -> Cow<'static, str> {
     }
 }
 
-/// Formats the bytes of an address field as an IP address.
+/// Formats a `ClientHostAddress` field as an IP address; `None` for any other field.
 fn address(name: &str, bytes: &[u8]) -> Option<Cow<'static, str>> {
     if name != "ClientHostAddress" {
         return None;
@@ -341,7 +341,7 @@ fn address(name: &str, bytes: &[u8]) -> Option<Cow<'static, str>> {
     Some(address.to_string().into())
 }
 
-/// Interprets an integer field, for example as an error name or a date.
+/// Returns the API name or error name for a field that holds an API key or an error code.
 fn note(name: &str, ty: &Type, value: i64) -> Option<Cow<'static, str>> {
     if *ty != Type::Int16 {
         return None;

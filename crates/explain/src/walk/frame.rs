@@ -52,8 +52,8 @@ impl Walk {
         self.body(api, Direction::Response, subject, out)
     }
 
-    /// The version in which to decode the response body. For an unsupported ApiVersions version,
-    /// which klamm may not know either, servers respond with version 0 (KIP-511).
+    /// The version in which to decode the response body. This is the request's version, except that
+    /// an ApiVersions response with `UNSUPPORTED_VERSION` uses version 0 (KIP-511).
     fn response_version(&mut self, api: ApiVersion) -> ApiVersion {
         const UNSUPPORTED_VERSION: i16 = 35;
         let says_unsupported = self.peek_i16(0) == Some(UNSUPPORTED_VERSION);

@@ -34,7 +34,7 @@ pub(crate) enum Embedded {
 }
 
 impl Walk {
-    /// The format embedded in a field, if known.
+    /// The format of the message inside a bytes field, such as a consumer assignment, if known.
     pub(super) fn embedded(&self, message: &Schema, field: &Field) -> Option<Embedded> {
         if self.nesting >= MAX_NESTING {
             return None;

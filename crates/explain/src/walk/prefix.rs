@@ -9,7 +9,7 @@ use crate::words::bytes;
 /// A decoded length prefix.
 #[derive(Clone, Copy)]
 pub(super) struct Length {
-    /// The offset of the prefix.
+    /// The byte position of the prefix.
     pub(super) offset: usize,
     /// The size of the prefix in bytes.
     pub(super) taken: usize,

@@ -10,7 +10,7 @@ use crate::time::utc;
 use crate::words;
 
 impl Walk {
-    /// Reads the number of records declared in the batch header.
+    /// Reads as many records as the batch header declares.
     pub(super) fn records(
         &mut self,
         header: &BatchHeader,

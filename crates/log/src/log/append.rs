@@ -213,8 +213,9 @@ impl Log {
         self.or_failed(stored)
     }
 
-    /// Writes the leader epoch checkpoint after the first batches, so that a checkpoint without
-    /// batches proves data loss. If the checkpoint is missing, opening the log scans all batches.
+    /// Writes a log's first leader epoch checkpoint. Unlike later ones it is written after the
+    /// batches, so that a checkpoint without batches proves data loss. If a crash leaves no
+    /// checkpoint, opening the log scans all batches.
     fn write_first_epochs(&self) -> Result<(), LogError> {
         if self.options.refuse_emptied {
             self.unflushed()?.flush()?;

@@ -27,7 +27,8 @@ pub enum Recover {
     All,
     /// Verify the segments that extend past this recovery point.
     From(Offset),
-    /// Only the tail, because the log was closed cleanly. Holds the log end offset, if known.
+    /// Verify only the tail, because the log was closed cleanly. Holds the log end offset, if
+    /// known.
     Closed(Option<Offset>),
 }
 
@@ -202,8 +203,9 @@ fn read_epochs(dir: &dyn Dir) -> Result<Option<LeaderEpochs>, LogError> {
     Ok((!entries.is_empty()).then(|| LeaderEpochs::from_entries(entries)))
 }
 
-/// Returns the last leader epoch of an empty log if it indicates data loss. An epoch that starts at
-/// or before `known_to` does not: it is retained when a snapshot replaces the earlier records.
+/// Returns the last checkpointed leader epoch of an empty log if it shows that records were lost.
+/// An epoch that starts at or before the recovery point `known_to` shows no loss, because it is
+/// retained when a snapshot replaces the earlier records.
 ///
 /// Apache Kafka checkpoints an epoch before writing its first batch. A new Apache Kafka controller
 /// killed between the two is indistinguishable from one that lost its log, and must be reformatted.

@@ -13,7 +13,7 @@ use crate::scan::{Scanner, Step};
 use crate::segment::LOOKUP_WINDOW;
 use crate::storage::File;
 
-/// A range of a segment's file.
+/// A byte range of a segment file, which can be read or sent without locking the log.
 #[derive(Clone, Debug)]
 pub struct Slice {
     pub(super) file: Option<Arc<dyn File>>,
@@ -88,7 +88,7 @@ pub(super) struct LogPrefix {
 }
 
 impl LogPrefix {
-    /// Whether the prefix has since been truncated.
+    /// Whether the log has been truncated before `end` since this handle was created.
     pub(super) fn is_truncated(&self) -> bool {
         let mut truncations = &self.truncations;
         while let Some(cut) = truncations.0.get() {
@@ -199,7 +199,7 @@ impl Slice {
         Ok(bytes.into())
     }
 
-    /// Reads the bytes.
+    /// Reads the whole slice into memory.
     pub fn bytes(&self) -> Result<Bytes, LogError> {
         self.read(0, self.len)
     }

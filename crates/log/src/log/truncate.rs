@@ -146,7 +146,7 @@ impl Log {
         Ok(removed)
     }
 
-    /// Where the second segment begins.
+    /// The base offset of the second-oldest segment.
     fn second_base(&self) -> Offset {
         self.closed.get(1).unwrap_or(&self.active.segment).base
     }

@@ -18,14 +18,14 @@ pub enum OffsetCheckpoint {
     LogStart,
 }
 
-/// An offset of a partition.
+/// One partition's entry in an offset checkpoint file.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PartitionOffset {
     /// The topic's name.
     pub topic: String,
     /// The partition.
     pub partition: PartitionIndex,
-    /// The offset.
+    /// The recovery point, high watermark or log start offset, depending on the file.
     pub offset: Offset,
 }
 
@@ -52,7 +52,7 @@ impl OffsetCheckpoint {
         })
     }
 
-    /// Replaces the file.
+    /// Atomically replaces the checkpoint file with `entries`.
     pub fn write(self, dir: &dyn Dir, entries: &[PartitionOffset]) -> Result<(), LogError> {
         let lines = entries.iter().map(|entry| {
             let PartitionOffset {

@@ -68,7 +68,7 @@ impl DirLock {
     /// The file's name.
     pub const FILE_NAME: &'static str = ".lock";
 
-    /// Takes the lock.
+    /// Locks the log directory `dir`. Fails without waiting if it is already locked.
     pub fn acquire(dir: &Path) -> Result<Self, LockError> {
         let error = |source| LockError::Io {
             dir: dir.to_owned(),

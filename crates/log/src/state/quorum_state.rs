@@ -16,17 +16,17 @@ pub struct QuorumState {
     pub leader_epoch: LeaderEpoch,
     /// The vote that the node cast in `leader_epoch`, if any.
     pub voted: Option<Vote>,
-    /// The voters, stored only in file version 0 (kraft.version 0). Their presence selects the
-    /// version to write.
+    /// The ids of a static quorum's voters (`kraft.version` 0). The file is written in version 0 if
+    /// this is `Some`, and otherwise in version 1, which stores no voters.
     pub static_voters: Option<Vec<BrokerId>>,
 }
 
-/// A vote.
+/// The candidate that a node voted for in a quorum election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Vote {
-    /// The candidate.
+    /// The candidate's node id.
     pub id: BrokerId,
-    /// The candidate's metadata directory id; absent in version 0.
+    /// The candidate's metadata directory id; `None` in version 0 of the `quorum-state` file.
     pub directory_id: Option<Uuid>,
 }
 

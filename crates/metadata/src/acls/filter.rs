@@ -39,12 +39,12 @@ pub enum UnknownFilter {
     Entry,
 }
 
-/// A filter as it is on the wire.
+/// An ACL filter with the unvalidated codes of a DescribeAcls or DeleteAcls request.
 #[derive(Clone, Copy, Debug)]
 pub struct WireFilter<'a> {
     /// The kind of resource, or 1 for any.
     pub resource_type: i8,
-    /// The resource's name.
+    /// The resource's name, or `None` for any.
     pub resource_name: Option<&'a str>,
     /// The pattern type; 1 is ANY and 2 is MATCH.
     pub pattern_type: i8,

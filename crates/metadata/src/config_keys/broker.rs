@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use super::{Check, ConfigError, ConfigType, ConfigValue, TOPIC_KEYS, row};
 
-/// The node keys for the retention time, in order of precedence.
+/// The broker configs for the retention time, in order of precedence.
 pub(super) const RETENTION_TIMES: &[&str] = &[
     "log.retention.ms",
     "log.retention.minutes",
@@ -27,7 +27,7 @@ pub struct BrokerKey {
     pub internal: bool,
 }
 
-/// Kafka 4.4.0's node keys, one per line: name, type, dynamic and internal flags, default.
+/// Kafka 4.4.0's broker configs, one per line: name, type, dynamic and internal flags, default.
 const FACTS: &str = include_str!("../../facts/broker-configs.tsv");
 
 static KEYS: LazyLock<BTreeMap<&'static str, BrokerKey>> = LazyLock::new(|| {
@@ -49,13 +49,13 @@ fn read(line: &'static str) -> Option<BrokerKey> {
     })
 }
 
-/// Looks up a node key. A listener-prefixed name resolves to its base key.
+/// Looks up a broker or controller config. A listener-prefixed name resolves to its base config.
 pub fn broker_key(name: &str) -> Option<&'static BrokerKey> {
     KEYS.get(name)
         .or_else(|| KEYS.get(mechanism_base(listener_base(name)?)))
 }
 
-/// All node keys, sorted by name.
+/// All broker and controller configs, sorted by name.
 pub fn broker_keys() -> impl Iterator<Item = &'static BrokerKey> {
     KEYS.values()
 }
@@ -89,8 +89,8 @@ impl BrokerKey {
         }
     }
 
-    /// The synonyms of a node key in order of precedence: smaller units before larger ones, and a
-    /// listener-prefixed key before its base key.
+    /// The synonyms of a broker config, including itself, in order of precedence: smaller units
+    /// before larger ones, and a listener-prefixed name before its base name.
     pub fn synonyms(name: &str) -> Vec<&str> {
         const UNITS: &[&[&str]] = &[
             &["log.roll.ms", "log.roll.hours"],

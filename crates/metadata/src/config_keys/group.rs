@@ -188,7 +188,7 @@ const fn internal(key: ConfigKey) -> ConfigKey {
     }
 }
 
-/// Each bounded group key, with the node keys that hold its minimum and maximum.
+/// Each bounded group config, with the broker configs that hold its minimum and maximum.
 const BOUNDS: &[(&str, Option<&str>, Option<&str>)] = &[
     between(
         "consumer.heartbeat.interval.ms",

@@ -73,8 +73,8 @@ pub enum Explicit {
     Invalid,
 }
 
-/// The configuration of a node: its dynamic values, the cluster defaults and its file, in order of
-/// precedence.
+/// The configuration of a node: its dynamic values, the cluster defaults and its properties file,
+/// in order of precedence.
 ///
 /// Controllers store dynamic broker configs without validation, so lookups skip invalid values.
 #[derive(Clone)]
@@ -94,7 +94,7 @@ impl<'a> NodeConfig<'a> {
         }
     }
 
-    /// Resolves a topic key from the topic's `own` value and the node's synonyms for the key.
+    /// Resolves a topic config from the topic's `own` value, then the broker configs it inherits.
     pub fn resolve(&self, key: &ConfigKey, own: Option<&str>) -> Explicit {
         // Only the first synonym is ever dynamic, so this order also ranks dynamic above static.
         let inherit = |synonym: &'static Synonym| {
@@ -136,7 +136,7 @@ impl<'a> NodeConfig<'a> {
     }
 
     /// Validates changes to the dynamic configs of a scope; a value of `None` deletes its key.
-    /// Faults in the stored configs do not block a change, so that they can be repaired.
+    /// Invalid values that are already stored do not block a change, so that they can be repaired.
     pub fn validate_changes(
         &self,
         scope: Scope,
@@ -181,7 +181,7 @@ impl<'a> NodeConfig<'a> {
         validate_retention_defaults(&|name| self.value(name))
     }
 
-    /// The values that are set for a node key, by precedence, with `None` for each invalid one.
+    /// The values set for a broker config, highest precedence first; `None` for each invalid one.
     fn candidates(&self, name: &str) -> impl Iterator<Item = Option<&'a str>> + use<'a> {
         let dynamic = |scope: Scope, values: &BTreeMap<&str, &'a str>| {
             let value = *values.get(name)?;

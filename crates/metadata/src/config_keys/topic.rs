@@ -50,8 +50,8 @@ pub fn validate_topic<'a>(
     Ok(())
 }
 
-/// Resolves a topic config from the topic's override, then the node, then Kafka's default. Returns
-/// `None` for an unknown key.
+/// Resolves a topic config from the topic's override, then the broker configs in `node`, then
+/// Kafka's default. Returns `None` if the key is unknown or has neither a value nor a default.
 pub fn topic_config<'a>(
     name: &str,
     own: Option<&str>,
