@@ -28,8 +28,8 @@ pub struct DeleteAcls<'a> {
 }
 
 impl DeleteAcls<'_> {
-    /// Processes each filter independently. An ACL that matches several filters is deleted once and
-    /// appears in each result.
+    /// Deletes the ACLs that match the filters. Each filter succeeds or fails independently. An ACL
+    /// that matches several filters is deleted once and appears in each result.
     pub fn decide(&self, view: &View<'_>) -> Decision<DeleteAclsResponse> {
         let mut removed = BTreeSet::new();
         let mut results = Vec::with_capacity(self.request.filters.len());

@@ -47,8 +47,8 @@ impl<'a> Named<'a> {
 }
 
 impl DeleteTopics<'_> {
-    /// Validates each topic independently. The resulting records are applied atomically. The
-    /// response does not reveal topics that the client may not describe.
+    /// Deletes the requested topics in one atomic write. Each topic is validated independently.
+    /// Error results do not reveal the names of topics that the client may not describe.
     pub fn decide(&self, view: &View<'_>) -> Decision<DeleteTopicsResponse> {
         let names = self
             .request

@@ -190,8 +190,8 @@ fn client_metrics(view: &View<'_>, name: &str) -> Result<Vec<Described>, Refusal
     ))
 }
 
-/// Describes the keys in `table` and any others that are set, sorted by name. `of_node` maps a key
-/// to the node key that it inherits from.
+/// Describes a resource's configs, sorted by name: the non-internal keys in `table`, and any other
+/// key that is set. `of_node` maps a key to the broker config that it inherits from.
 fn described(
     view: &View<'_>,
     table: &'static [ConfigKey],
@@ -232,7 +232,8 @@ fn described(
     all.into_iter().map(describe).collect()
 }
 
-/// The key's own or inherited value, in Kafka's canonical format.
+/// The effective value of `key` in Kafka's canonical format: `own`, the value set on the resource
+/// itself, or else the inherited value.
 fn canonical(view: &View<'_>, key: &'static ConfigKey, own: Option<&str>) -> Option<String> {
     let inherited = || view.inherited(key, node_value).1;
     let text = own.map_or_else(inherited, |own| Some(own.into()))?;
@@ -298,7 +299,8 @@ fn own_node(view: &View<'_>) -> Vec<Described> {
     described.collect()
 }
 
-/// The effective value of a node key. A dynamic value for any synonym hides the static value.
+/// The effective value of a broker config on this node. A dynamic value for any synonym hides the
+/// static value.
 fn held<'a>(view: &View<'a>, name: &str, synonyms: &[&str]) -> Option<&'a str> {
     let [node, all_nodes, file, default] = NODE_SOURCES;
     let of = |source, name| node_value(view, source, name);
@@ -319,8 +321,8 @@ const NODE_SOURCES: [ConfigSource; 4] = [
     ConfigSource::Default,
 ];
 
-/// Lists the values of a node key's synonyms by precedence. As in Apache Kafka, entries before the
-/// first one named `main` are dropped.
+/// Lists every value of the synonymous broker configs `names`, highest precedence first. As in
+/// Apache Kafka, entries before the first one named `main` are dropped.
 fn node_synonyms(view: &View<'_>, main: &str, names: &[&str]) -> Vec<DescribeConfigsSynonym> {
     let set = NODE_SOURCES.iter().flat_map(|source| {
         names.iter().filter_map(|name| {
@@ -331,7 +333,7 @@ fn node_synonyms(view: &View<'_>, main: &str, names: &[&str]) -> Vec<DescribeCon
     set.skip_while(|set| *set.name != *main).collect()
 }
 
-/// Looks up a node key in one source, ignoring invalid dynamic values.
+/// Looks up a broker config in one source, ignoring invalid dynamic values.
 fn node_value<'a>(view: &View<'a>, source: ConfigSource, name: &str) -> Option<&'a str> {
     let value = view.node_value_of(source, name)?;
     let is_dynamic = matches!(source, ConfigSource::Node | ConfigSource::AllNodes);

@@ -23,7 +23,7 @@ pub struct ElectLeaders<'a> {
     pub version: i16,
     /// Whether the client may alter the cluster.
     pub authorized: bool,
-    /// When the request arrived.
+    /// When the request arrived. Its `timeout_ms` counts from this time.
     pub arrived: Now,
 }
 
@@ -59,7 +59,8 @@ impl ElectLeaders<'_> {
         decision
     }
 
-    /// The election type; version 0 has none and means preferred.
+    /// The requested election type, or `None` if it is unknown. Version 0 has no such field, and
+    /// always requests a preferred election.
     fn wanted(&self) -> Option<Wanted> {
         match (self.version, self.request.election_type) {
             (0, _) | (_, 0) => Some(Wanted::Preferred),
@@ -165,7 +166,7 @@ fn elect_all<R>(
     results.collect()
 }
 
-/// The elections of one topic's partitions.
+/// The settings shared by the requested elections for one topic's partitions.
 struct TopicElection<'a> {
     view: &'a View<'a>,
     topic: &'a Topic,

@@ -40,7 +40,7 @@ pub enum How {
 }
 
 impl How {
-    /// Whether committed records may be lost.
+    /// Whether the election was unclean, meaning that the new leader may lack committed records.
     pub fn is_unclean(self) -> bool {
         matches!(self, Self::LastKnownLeader | Self::Unclean)
     }
@@ -61,7 +61,7 @@ pub struct Candidates<'a> {
     pub leader: BrokerId,
     /// Whether the partition's leader is still recovering from an unclean election.
     pub recovery: LeaderRecoveryState,
-    /// Whether the cluster has eligible leader replicas.
+    /// Whether the eligible leader replicas feature (KIP-966) is enabled.
     pub elr_enabled: bool,
 }
 

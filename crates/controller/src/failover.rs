@@ -12,13 +12,13 @@ mod tests;
 /// The broker state change that triggers elections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Event {
-    /// No change; only leaderless partitions get an election.
+    /// No broker changes state; the elections of leaderless partitions are only retried.
     Nothing,
     /// The broker becomes electable.
     Unfenced(BrokerId),
     /// The broker leaves the ISR and cannot be elected, but keeps its data.
     Removed(BrokerId),
-    /// Like `Removed`, but the broker may have lost data.
+    /// Like `Removed`, but the broker may have lost data, so it also leaves the ELR.
     UncleanShutdown(BrokerId),
 }
 
@@ -26,7 +26,7 @@ enum Event {
 /// fenced.
 ///
 /// With [`Why::ConnectionLost`] the broker may still be alive, so only clean elections run.
-/// [`elect_leaderless`] runs the deferred ones once its session expires.
+/// [`elect_leaderless`] runs the deferred unclean elections once the broker's session expires.
 pub fn fence(view: &View<'_>, broker: &Broker, why: Why) -> Decision<()> {
     let mut decision = Decision::answer(());
     if !broker.fenced {

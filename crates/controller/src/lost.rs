@@ -16,13 +16,14 @@ mod tests;
 /// its session would have expired or it is unfenced.
 #[derive(Clone, Debug, Default)]
 pub struct Lost {
-    /// Each broker's session expiry time.
+    /// The session expiry time of each early-fenced broker.
     brokers: BTreeMap<BrokerId, Now>,
 }
 
 impl Lost {
-    /// Creates the state of a newly active controller with early fencing enabled. It cannot know
-    /// when brokers were fenced, so it waits for every fenced broker until `session_end`.
+    /// Creates the state of a newly active controller with early fencing enabled. The controller
+    /// cannot know why brokers were fenced, so it treats every fenced broker as early-fenced until
+    /// `session_end`.
     pub fn new(cluster: &Cluster, session_end: Now) -> Self {
         let mut lost = Self::default();
         for broker in cluster.brokers().filter(|broker| broker.fenced) {
@@ -36,7 +37,7 @@ impl Lost {
         self.brokers.insert(id, session_end);
     }
 
-    /// Extends every broker session by the time for which the controller was stalled.
+    /// Extends the wait for each early-fenced broker by the duration of a controller stall.
     pub(crate) fn extend(&mut self, stall: Duration) {
         for session_end in self.brokers.values_mut() {
             *session_end = session_end.after(stall);
@@ -58,8 +59,8 @@ impl Lost {
         self.brokers.values().min().copied()
     }
 
-    /// Whether an early-fenced broker other than `coming`, which is being unfenced, may hold the
-    /// partition's only complete copy.
+    /// Whether an early-fenced broker may hold the partition's only complete copy, because it is in
+    /// the ISR, ELR or last known ELR. `coming` is a broker that is being unfenced, and is ignored.
     pub(crate) fn may_have(
         &self,
         cluster: &Cluster,

@@ -131,7 +131,8 @@ fn begun<'a>(
     WantedChange::new(place, partition, rules).assignment(replicas, removing, adding)
 }
 
-/// Reverts to the original assignment. This loses records if only added replicas are in sync.
+/// Cancels a reassignment by reverting to the original replicas. If only added replicas are in
+/// sync, this may lose records, so it fails unless the topic allows unclean elections.
 fn cancelled<'a>(
     view: &View<'_>,
     topic: &Topic,

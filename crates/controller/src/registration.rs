@@ -28,7 +28,7 @@ pub struct Registration<'a> {
     pub version: i16,
     /// The cluster's id.
     pub cluster_id: &'a str,
-    /// The offset of the next record, which becomes the broker's epoch.
+    /// The metadata log's end offset, which becomes the broker epoch of a new incarnation.
     pub next_offset: Offset,
     /// The connection state of the broker's previous incarnation.
     pub earlier: EarlierRun,
@@ -51,7 +51,8 @@ pub enum EarlierRun {
 pub struct Registered {
     /// The response.
     pub response: BrokerRegistrationResponse,
-    /// When the previous incarnation's session would have expired. The caller passes it to
+    /// When the previous incarnation's session would have expired; `None` if it already has, or if
+    /// the broker was fenced or had no previous incarnation. The caller passes the time to
     /// [`Lost::add`](crate::Lost::add) to defer unclean elections, because the new incarnation may
     /// still have the data.
     pub awaited_until: Option<Now>,
@@ -80,7 +81,7 @@ pub enum RegistrationError {
     /// The broker does not support a feature's finalized level.
     #[error("the broker supports {name} {min} to {max}; the cluster has {level}")]
     Feature {
-        /// The feature.
+        /// The name of the feature.
         name: String,
         /// The finalized level.
         level: i16,

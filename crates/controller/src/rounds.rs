@@ -7,11 +7,11 @@ use crate::{Decision, ElectionKind, View, WantedChange, Why};
 #[cfg(test)]
 mod tests;
 
-/// The maximum number of elections per round, as in Apache Kafka.
+/// The maximum number of leader elections in one run of a periodic task, as in Apache Kafka.
 pub const MAX_ELECTIONS_PER_ROUND: usize = 1000;
 
 /// Runs up to `max_elections` preferred leader elections (`auto.leader.rebalance.enable`). The
-/// response is whether another round should follow immediately.
+/// decision's response is true if the limit stopped the run, so that another should follow at once.
 pub fn rebalance(view: &View<'_>, max_elections: usize) -> Decision<bool> {
     let places = view.image().topics().off_preferred();
     elect(
@@ -24,7 +24,8 @@ pub fn rebalance(view: &View<'_>, max_elections: usize) -> Decision<bool> {
 }
 
 /// Runs up to `max_elections` unclean elections for leaderless partitions whose topics allow them.
-/// The response is whether another round should follow immediately.
+/// The decision's response is true if the limit stopped the run, so that another should follow at
+/// once.
 pub fn elect_uncleanly(view: &View<'_>, max_elections: usize) -> Decision<bool> {
     let topics = view.image().topics();
     let allowed = topics.leaderless().filter(|(place, _)| {

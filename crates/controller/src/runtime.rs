@@ -19,8 +19,8 @@
 //! change reports and snapshots) waits for the high watermark.
 //!
 //! A controller that steps down must discard its uncommitted records. It therefore keeps a
-//! copy-on-write checkpoint of a recent committed image, and resumes replay from there. A sole voter
-//! cannot be replaced, so it saves that memory.
+//! copy-on-write checkpoint of a recent committed image, and resumes replay from there. A sole
+//! voter keeps no checkpoint, because no other controller can replace it.
 
 mod activation;
 mod active;
@@ -65,13 +65,13 @@ const REPORTED_STALL: Duration = Duration::from_secs(1);
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum Error<E> {
-    /// The storage failed.
+    /// Reading or writing the metadata storage failed.
     #[error(transparent)]
     Storage(#[from] E),
-    /// A new cluster cannot be bootstrapped.
+    /// The metadata log is empty, and there are no bootstrap records to initialise it with.
     #[error("the metadata log is empty and there are no bootstrap records")]
     NoBootstrap,
-    /// The activation records could not be written.
+    /// The records that a controller appends on becoming active could not be written.
     #[error(transparent)]
     Activation(WriteError),
 }
@@ -100,7 +100,8 @@ impl<T> Runtime<T> {
         }
     }
 
-    /// Performs pending storage operations and returns the next output.
+    /// Performs pending storage operations, replays committed records, and activates or steps down
+    /// if the Raft leader changed. Returns the next output, or `None` if there is nothing to do.
     pub fn poll<S: MetadataStorage>(
         &mut self,
         raft: &mut DurableRaft,
@@ -232,7 +233,8 @@ impl<T> Runtime<T> {
         }
     }
 
-    /// Borrows the active controller to handle one request or event; `None` on a standby.
+    /// Borrows the active controller to handle one request or event. Returns `None` on a standby,
+    /// and after a failed write until `poll` has rebuilt the image.
     pub fn active<'a>(&'a mut self, raft: &'a mut DurableRaft, now: Now) -> Option<Active<'a, T>> {
         let state = self
             .active
@@ -254,8 +256,8 @@ impl<T> Runtime<T> {
         })
     }
 
-    /// Holds a response until the high watermark reaches `at`. The token comes back exactly once, in
-    /// [`Output::Respond`] or [`Output::NotController`].
+    /// Holds a response until the high watermark reaches `at`. The token comes back exactly once,
+    /// in [`Output::Respond`] or [`Output::NotController`].
     pub fn respond_after(&mut self, at: Offset, token: T) {
         #[cfg(feature = "testing")]
         if matches!(self.config.fault, Some(testing::Fault::RespondBeforeCommit)) {
@@ -266,8 +268,8 @@ impl<T> Runtime<T> {
 
     /// Runs the timers of Raft and of the active controller.
     ///
-    /// If requests are waiting, `queued_since` must be no later than the arrival of the oldest. Broker
-    /// timeouts expire only up to that time, because the queue may hold a heartbeat.
+    /// If requests are waiting, `queued_since` must be no later than the arrival of the oldest.
+    /// Broker timeouts expire only up to that time, because the queue may hold a heartbeat.
     pub fn tick(&mut self, raft: &mut DurableRaft, now: Now, queued_since: Option<Duration>) {
         #[cfg(feature = "testing")]
         let queued_since = queued_since
@@ -327,8 +329,8 @@ impl<T> Runtime<T> {
         }
     }
 
-    /// The finalized features at the high watermark. ApiVersions must use these and respond at once,
-    /// because voters negotiate versions before they can commit anything.
+    /// The finalized features at the high watermark. ApiVersions must use these and respond without
+    /// waiting for a commit, because voters negotiate versions before they can commit anything.
     pub fn committed_features(&self) -> &Features {
         self.active
             .as_ref()

@@ -32,7 +32,8 @@ struct Session {
     expires_at: Now,
     /// The metadata offset in the broker's latest heartbeat; `None` before the first one.
     metadata_offset: Option<Offset>,
-    /// The offset at which controlled shutdown had moved the broker's leaderships.
+    /// The metadata offset by which controlled shutdown had moved the broker's leaderships. Every
+    /// active broker must reach it before this broker may stop.
     shutdown_offset: Option<Offset>,
 }
 
@@ -87,8 +88,9 @@ impl Sessions {
         }
     }
 
-    /// Records the offset at which controlled shutdown had moved the broker's leaderships. Only the
-    /// first call for a session has an effect.
+    /// Records the metadata offset by which controlled shutdown had moved the broker's leaderships.
+    /// Every active broker must reach it before this broker may stop. Only the first call for a
+    /// session has an effect.
     pub fn handed_over(&mut self, id: BrokerId, offset: Offset) {
         if let Some(session) = self.brokers.get_mut(&id) {
             session.shutdown_offset.get_or_insert(offset);
@@ -117,7 +119,8 @@ impl Sessions {
         self.end(broker).filter(|end| now <= *end)
     }
 
-    /// The time since the last contact with this broker incarnation.
+    /// The time since this broker incarnation's session was started or last renewed; `None` if it
+    /// has no session.
     pub fn unheard_for(&self, broker: &Broker, now: Now) -> Option<Duration> {
         let session = self.brokers.get(&broker.id)?;
         let is_its = session.epoch == broker.epoch;

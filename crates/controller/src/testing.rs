@@ -20,7 +20,7 @@ pub(crate) struct Fixture {
     pub(crate) config: ControllerConfig,
 }
 
-/// The id of a topic that a fixture makes.
+/// The id that a fixture assigns to the topic `name`.
 pub(crate) fn topic_id(name: &str) -> Uuid {
     let mut bytes = [0xab; 16];
     for (byte, letter) in bytes.iter_mut().zip(name.bytes()) {

@@ -65,6 +65,7 @@ impl UpdateFeatures<'_> {
     }
 
     /// The level to which the Raft layer must upgrade `kraft.version` if the request succeeds.
+    /// `None` if the request does not raise that level.
     pub fn kraft_upgrade(&self) -> Option<i16> {
         let mut updates = self.request.feature_updates.iter().rev();
         let last = updates.find(|update| *update.feature == *Feature::KRAFT_VERSION.name)?;
@@ -105,7 +106,8 @@ impl UpdateFeatures<'_> {
         Ok(records)
     }
 
-    /// Validates one update and builds its record. `metadata_version` is the level after the
+    /// Validates one feature update and builds its record; `kraft.version` gets none.
+    /// `metadata_version` is the `metadata.version` level that the cluster will have after the
     /// request.
     fn update(
         &self,
@@ -252,7 +254,8 @@ fn local_range(name: &str) -> Option<VersionRange> {
     Some(VersionRange { min, max })
 }
 
-/// The error message if a node does not support a level. An unknown feature supports only level 0.
+/// The error message if the node `who` does not support `level`. A node that reports no `range` for
+/// the feature supports only level 0.
 fn out_of_range(level: i16, who: &str, range: Option<VersionRange>) -> Option<String> {
     let VersionRange { min, max } = range.unwrap_or(VersionRange { min: 0, max: 0 });
     if (min..=max).contains(&level) {

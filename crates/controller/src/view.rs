@@ -53,7 +53,7 @@ impl ElectionConfig {
 }
 
 impl ControllerConfig {
-    /// Kafka's defaults.
+    /// Creates a configuration with Apache Kafka's defaults.
     pub fn new(node_id: BrokerId) -> Self {
         Self {
             node_id,
@@ -93,27 +93,29 @@ impl<'a> View<'a> {
         })
     }
 
-    /// Defers unclean elections for the partitions of brokers that were fenced before session
-    /// expiry.
+    /// Returns a view that defers unclean elections for the partitions of the brokers in `lost`,
+    /// which were fenced before their sessions expired.
     pub fn awaiting(self, lost: &'a Lost) -> Self {
         let lost = Some(lost);
         Self { lost, ..self }
     }
 
-    /// Stops deferring elections for `broker`, which is being unfenced.
+    /// Returns a view in which unclean elections no longer wait for `broker`, which is being
+    /// unfenced.
     pub(crate) fn with_unfencing(self, broker: BrokerId) -> Self {
         let coming = Some(broker);
         Self { coming, ..self }
     }
 
-    /// Defers unclean elections for the partitions of `broker`, which is leaving with its data
-    /// intact.
+    /// Returns a view that defers unclean elections for the partitions of `broker`, which is
+    /// shutting down or restarting and may return with its data.
     pub(crate) fn with_departing(self, broker: BrokerId) -> Self {
         let leaving = Some(broker);
         Self { leaving, ..self }
     }
 
-    /// Whether a broker that may return could hold the partition's only complete copy.
+    /// Whether unclean elections must be deferred, because an early-fenced or departing broker may
+    /// return with the partition's only complete copy.
     pub(crate) fn awaits(&self, partition: &Partition) -> bool {
         let cluster = self.image.cluster();
         let mut has_all = partition.isr().iter().chain(partition.elr().iter());
@@ -134,7 +136,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The node's configuration.
+    /// The controller's static configuration.
     pub(crate) fn config(&self) -> &'a ControllerConfig {
         self.config
     }
@@ -184,7 +186,7 @@ impl<'a> View<'a> {
         self.image.cluster().is_active(broker) && self.has_online_dir(partition, broker)
     }
 
-    /// Whether the broker has a replica in a directory that is online.
+    /// Whether the broker is registered and its replica of `partition` is in an online directory.
     pub(crate) fn has_online_dir(&self, partition: &Partition, broker: BrokerId) -> bool {
         let registered = self.image.cluster().broker(broker);
         let directory = partition.directory(broker);
@@ -193,8 +195,8 @@ impl<'a> View<'a> {
             .is_some_and(|(broker, id)| broker.has_online_dir(id))
     }
 
-    /// The directory of a new replica: the broker's only one, or a placeholder until the broker
-    /// chooses.
+    /// The log directory id to record for a new replica. Unless the broker has exactly one
+    /// directory, this is a placeholder until the broker reports its choice.
     pub fn default_dir(&self, broker: BrokerId) -> Uuid {
         match self
             .image
@@ -208,8 +210,8 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Resolves a node key from this node's dynamic config, the cluster default or the static
-    /// config.
+    /// Resolves a broker config from this node's dynamic config, the cluster default or the static
+    /// config, in that order.
     pub fn node_value(&self, key: &str) -> Option<&'a str> {
         let dynamic = self.image.configs().node_value(self.config.node_id, key);
         dynamic.or_else(|| self.config.properties.get(key).map(|value| &**value))

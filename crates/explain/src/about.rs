@@ -62,7 +62,7 @@ pub fn message(name: &str) -> Option<&'static str> {
 pub struct ErrorText {
     /// The meaning of the error.
     pub meaning: &'static str,
-    /// The recommended action, or an empty string.
+    /// The recommended action; empty if there is none.
     pub next_step: &'static str,
 }
 

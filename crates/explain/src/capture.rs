@@ -48,7 +48,7 @@ const MAX_CONNECTIONS: usize = 50_000;
 /// The limit for out-of-order data buffered across all connections.
 const MAX_HELD_BYTES: usize = 128 << 20;
 
-/// A timestamp in nanoseconds since the Unix epoch.
+/// A packet capture timestamp, in nanoseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Time(pub u64);
 
@@ -62,9 +62,9 @@ impl Time {
 /// An event emitted while reading a capture.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The timestamp of the first packet.
+    /// The first packet was read; this is its timestamp.
     Start(Time),
-    /// A complete message.
+    /// A request, response or SASL token was read to its end and matches the filter.
     Message(Message),
     /// An anomaly, such as missing or malformed data.
     Finding(Finding),
@@ -93,9 +93,9 @@ pub struct Capture {
 struct Connections {
     port: Option<u16>,
     connections: Vec<Connection>,
-    /// The latest connection for each sorted pair of addresses.
+    /// The index in `connections` of the latest connection for each sorted pair of addresses.
     latest: BTreeMap<(SocketAddr, SocketAddr), usize>,
-    /// Caches the connection of the previous segment.
+    /// The addresses and connection index of the previous TCP segment, cached to avoid a lookup.
     last: Option<((SocketAddr, SocketAddr), usize)>,
     shared: Shared,
     packets: Packets,
@@ -211,7 +211,8 @@ impl Connections {
         self.held_bytes = self.held_bytes - before + connection.held_bytes();
     }
 
-    /// Opens a connection and finishes the previous one between the same addresses.
+    /// Starts tracking a connection, and finishes any previous one between the same addresses.
+    /// Returns the new connection's index, or `None` if the connection limit is reached.
     fn open(
         &mut self,
         ends: (SocketAddr, SocketAddr),

@@ -6,7 +6,7 @@ use thiserror::Error;
 
 use crate::RecordType;
 
-/// Whether a message is a request or a response.
+/// The direction of a message: request or response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Direction {
     /// Sent by a client, or by a broker acting as one.
@@ -16,10 +16,10 @@ pub enum Direction {
 }
 
 impl Direction {
-    /// Request, then response.
+    /// Both directions, with the request first.
     pub const BOTH: [Self; 2] = [Self::Request, Self::Response];
 
-    /// `request` or `response`.
+    /// The lowercase name: `request` or `response`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Request => "request",
@@ -104,7 +104,7 @@ pub(crate) fn is_removed(api: ApiVersion) -> bool {
 pub struct UnknownApi {
     /// The name that was looked up.
     pub name: String,
-    /// Similar names, closest first.
+    /// Similar API and record type names to suggest, closest first.
     pub similar: Vec<&'static str>,
 }
 
@@ -156,7 +156,7 @@ pub fn find_api(text: &str) -> Result<ApiKey, UnknownApi> {
         })
 }
 
-/// How many names an error suggests.
+/// The maximum number of similar names suggested for an unknown API.
 const SUGGESTIONS: usize = 5;
 
 fn similar(text: &str) -> Vec<&'static str> {

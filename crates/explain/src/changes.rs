@@ -9,15 +9,15 @@ use crate::{Direction, NoSuchVersion, message_schema, smallest_frame};
 /// The differences between two versions of a request or response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Changes {
-    /// Whether the message is a request or a response.
+    /// The direction of the compared message: request or response.
     pub direction: Direction,
-    /// The message's name.
+    /// The message's schema name, such as `FetchRequest`.
     pub message: &'static str,
     /// The two versions being compared.
     pub versions: (i16, i16),
     /// The header versions that the two message versions use.
     pub header_versions: (i16, i16),
-    /// Whether lengths are compact and structs end with tagged fields.
+    /// Whether each of the two versions is flexible, with compact lengths and tagged fields.
     pub flexible: (bool, bool),
     /// The size in bytes of a minimal example message in each of the two versions.
     pub sizes: (usize, usize),

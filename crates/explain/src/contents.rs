@@ -74,7 +74,7 @@ impl Contents {
 pub struct RecordType {
     /// The topic format that this type belongs to.
     pub contents: Contents,
-    /// The type code within that topic.
+    /// The number that identifies this record type within its topic: the schema's `apiKey`.
     pub code: i16,
     /// The record type's name, such as `TopicRecord` or `OffsetCommit`.
     pub name: &'static str,

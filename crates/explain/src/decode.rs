@@ -93,7 +93,7 @@ pub fn records(bytes: Bytes, contents: Contents, options: &Options) -> Tree {
     })
 }
 
-/// Decodes the key or value of a record.
+/// Decodes a record's key or value in the format that `embedded` specifies.
 pub(crate) fn opened(bytes: Bytes, embedded: Embedded, options: &Options) -> Tree {
     let root = node("message", "message", Role::Group, Part::Body);
     whole(bytes, root, options, |walk, subject, out| {
@@ -183,7 +183,8 @@ pub fn with_size(message: &[u8]) -> Bytes {
     [&size.to_be_bytes()[..], message].concat().into()
 }
 
-/// Whether the bytes are exactly one valid header and body, and not a sequence of whole frames.
+/// Whether the input appears to lack its size prefix: it is exactly one valid header and body, and
+/// not a sequence of whole frames.
 fn lacks_size(bytes: &Bytes, response_to: Option<ApiVersion>, options: &Options) -> bool {
     let is_whole = |frame: StreamFrame| {
         frame.bytes.split_first_chunk().is_some_and(|(size, rest)| {
@@ -206,8 +207,8 @@ fn lacks_size(bytes: &Bytes, response_to: Option<ApiVersion>, options: &Options)
     is_valid && tree.is_sound()
 }
 
-/// An iterator that decodes consecutive frames and yields each tree with its offset. It recognises
-/// raw SASL tokens, and adds the size prefix to a single request that lacks one.
+/// An iterator that decodes consecutive frames and yields each tree with its byte position. It
+/// recognises raw SASL tokens, and adds the size prefix to a single request that lacks one.
 #[derive(Clone, Debug)]
 pub struct Stream {
     frames: Frames,
@@ -245,7 +246,7 @@ impl Stream {
         }
     }
 
-    /// Whether there is no more than one frame.
+    /// Whether the whole input contains at most one frame.
     pub fn is_single(&self) -> bool {
         self.is_single
     }
@@ -296,7 +297,7 @@ impl Iterator for Stream {
 /// An undecoded frame from a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamFrame {
-    /// The byte offset in the stream.
+    /// The frame's byte position in the stream.
     pub offset: usize,
     /// The frame, including its size prefix. The last frame may be truncated.
     pub bytes: Bytes,

@@ -24,7 +24,7 @@ pub enum InputError {
         /// The character position, starting at 1.
         at: usize,
     },
-    /// The text ends within a byte.
+    /// The text ends within a byte, as with an odd number of hexadecimal digits.
     #[error("the input ends in the middle of a byte")]
     Cut,
 }

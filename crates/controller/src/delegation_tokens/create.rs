@@ -17,14 +17,15 @@ use crate::{Decision, View};
 pub struct CreateDelegationToken<'a> {
     /// The request.
     pub request: &'a CreateDelegationTokenRequest,
-    /// The sender and time of a token request.
+    /// The principal that sent the request, and the time at which it is handled.
     pub requester: TokenRequester<'a>,
     /// Whether the client may create tokens for the given principal.
     pub may_create_for: &'a dyn Fn(&str) -> bool,
 }
 
 impl CreateDelegationToken<'_> {
-    /// Creates a token. `id` must be unpredictable.
+    /// Validates the request and creates a token. `id` becomes the token id, and must be
+    /// unpredictable.
     pub fn decide(
         &self,
         view: &View<'_>,

@@ -14,16 +14,17 @@ use crate::View;
 pub struct DescribeDelegationToken<'a> {
     /// The request.
     pub request: &'a DescribeDelegationTokenRequest,
-    /// The sender and time of a token request.
+    /// The principal that sent the request, and the time at which it is handled.
     pub requester: TokenRequester<'a>,
-    /// Whether the client may describe another user's token, given its id.
+    /// Whether the client may describe another user's token, given the token id.
     pub may_describe: &'a dyn Fn(&str) -> bool,
-    /// Whether the client may describe the tokens of the given principal.
+    /// Whether the client may describe all tokens that the given principal owns.
     pub may_describe_of: &'a dyn Fn(&str) -> bool,
 }
 
 impl DescribeDelegationToken<'_> {
-    /// Returns the requested tokens that the client may describe, which always include its own.
+    /// Returns the requested tokens that the client may describe. A token's owner, requester and
+    /// renewers may always describe it.
     pub fn answer(
         &self,
         view: &View<'_>,

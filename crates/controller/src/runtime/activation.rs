@@ -9,7 +9,8 @@ use klamm_protocol::data::metadata::{
 
 use super::{Config, Error, MetadataStorage};
 
-/// Aborts the previous controller's open transaction, and bootstraps an empty log.
+/// The records that a newly active controller must append: an abort of the previous controller's
+/// open transaction, if any, and the bootstrap records if the log has no `metadata.version`.
 pub(super) fn records<S: MetadataStorage>(
     log: &Loader,
     config: &Config,
@@ -33,7 +34,8 @@ pub(super) fn records<S: MetadataStorage>(
     Ok(records)
 }
 
-/// The bootstrap records and the settings they imply, in a transaction as in Apache Kafka.
+/// The first records of a new cluster: the bootstrap records, and the `min.insync.replicas` default
+/// that ELR requires. As in Apache Kafka, they form a transaction if the `metadata.version` allows.
 fn first_records(bootstrap: Vec<Record>, min_insync_replicas: usize) -> Vec<Record> {
     let mut image = Image::new();
     for record in &bootstrap {

@@ -34,7 +34,8 @@ pub enum WriteError {
     /// A batch cannot be built.
     #[error("failed to build a metadata batch: {0}")]
     Build(#[from] BuildError),
-    /// This many records exceed a batch, and the `metadata.version` has no transactions.
+    /// An atomic write of this many records does not fit in one batch, and the `metadata.version`
+    /// does not support metadata transactions.
     #[error("writing {0} records atomically requires metadata.version 3.6-IV1 or later")]
     NoTransactions(usize),
     /// The image rejected a record, which is a bug in the handler.
@@ -72,7 +73,7 @@ pub struct Pending<R> {
 }
 
 impl<R> Pending<R> {
-    /// Converts the response.
+    /// Converts the response, keeping the offset that it waits for.
     pub fn map<S>(self, convert: impl FnOnce(R) -> S) -> Pending<S> {
         Pending {
             response: convert(self.response),
@@ -88,7 +89,8 @@ pub(super) struct ActiveState {
     /// The metadata up to `end`, including uncommitted records.
     pub(super) image: Image,
     pub(super) end: Offset,
-    /// A failed write has left records in the image that are not in the log.
+    /// Whether a failed write may have left records in the image that are not in the log. If so,
+    /// the image must be rebuilt before the next request is handled.
     pub(super) is_poisoned: bool,
     /// The last high watermark seen as leader. A later one may cover another leader's records.
     pub(super) committed_end: Offset,
@@ -133,7 +135,7 @@ impl ActiveState {
     }
 }
 
-/// The active controller while it handles one input.
+/// A handle to the active controller, borrowed to handle one request, event or timer tick.
 ///
 /// In its methods, `principal` identifies the requester for [`LeaderChanges`], and `connection` is
 /// the request's connection, or `None` if that has already closed.
@@ -160,12 +162,12 @@ impl<T> Active<'_, T> {
         Ok(view.awaiting(&self.state.detector.early_fenced))
     }
 
-    /// The time at which the input is handled.
+    /// The time at which the current request or event is handled.
     pub fn now(&self) -> Now {
         Now(self.now.elapsed)
     }
 
-    /// The state of the quorum.
+    /// This node's Raft state in the metadata quorum.
     pub fn raft(&self) -> &Raft {
         self.raft
     }
@@ -330,13 +332,15 @@ impl<T> Active<'_, T> {
         Ok(pending.map(Ok))
     }
 
-    /// Reports that a broker has sent a Fetch request on a connection that is still open.
+    /// Reports that a broker has sent a Fetch request on a connection that is still open. The
+    /// failure detector then counts the connection as one of that broker's.
     pub fn broker_fetched(&mut self, connection: ConnectionId, broker: BrokerId) {
         let connections = &mut self.state.detector.connections;
         connections.identify(connection, broker, None);
     }
 
-    /// Reports that a connection has closed.
+    /// Reports that a connection has closed. If it was a broker's last connection, this starts the
+    /// grace period after which the broker may be fenced.
     pub fn connection_closed(&mut self, connection: ConnectionId) {
         let now = self.now();
         self.state.detector.connections.close(connection, now);

@@ -11,7 +11,7 @@ use super::WriteError;
 /// How many records a batch may have, as in Apache Kafka.
 const MAX_BATCH_RECORDS: usize = 10_000;
 
-/// The log position and encoding of a write.
+/// The start offset, encoding and batch size limits of one append to the metadata log.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Target {
     /// The first record's offset.

@@ -17,19 +17,22 @@ pub struct Config {
     pub registration: Controller,
     /// The settings that request handlers read.
     pub controller: ControllerConfig,
-    /// The broker that runs in the same process, if any.
+    /// The broker that runs in the same process, if any. It is never fenced for connection loss.
     pub local_broker: Option<BrokerId>,
-    /// `broker.session.timeout.ms`.
+    /// `broker.session.timeout.ms`: the time without a heartbeat after which a broker is fenced.
     pub session_timeout: Duration,
-    /// `klamm.broker.connection.loss.grace.ms`.
+    /// `klamm.broker.connection.loss.grace.ms`: how long a broker may have no connection to the
+    /// controller before it is fenced, even though its session has not expired.
     pub connection_loss_grace: Option<Duration>,
-    /// `leader.imbalance.check.interval.seconds`.
+    /// `leader.imbalance.check.interval.seconds`: how often preferred leader elections run.
     pub rebalance_interval: Option<Duration>,
-    /// `unclean.leader.election.interval.ms`.
+    /// `unclean.leader.election.interval.ms`: how often leaderless partitions get an unclean
+    /// election, if their topics allow one.
     pub unclean_election_interval: Option<Duration>,
-    /// `delegation.token.expiry.check.interval.ms`.
+    /// `delegation.token.expiry.check.interval.ms`: how often expired tokens are removed.
     pub token_expiry_interval: Option<Duration>,
-    /// `metadata.max.idle.interval.ms`.
+    /// `metadata.max.idle.interval.ms`: the time without a write after which a `NoOpRecord` is
+    /// appended.
     pub max_idle_interval: Option<Duration>,
     /// A write that exceeds this size and need not be atomic is split into batches.
     pub batch_bytes: usize,
@@ -41,7 +44,8 @@ pub struct Config {
 }
 
 impl Config {
-    /// Kafka's default session timeout and batch limit, without early fencing or periodic tasks.
+    /// Creates settings with Kafka's default session timeout and batch limit. Fencing on connection
+    /// loss and all periodic tasks are disabled.
     pub fn new(cluster_id: String, registration: Controller) -> Self {
         Self {
             cluster_id,

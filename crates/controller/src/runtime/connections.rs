@@ -25,7 +25,7 @@ pub(super) struct Connections {
 
 #[derive(Debug)]
 struct BrokerConnections {
-    /// Each open connection, with the broker epoch that it has presented.
+    /// Each open connection, with the broker epoch of its latest heartbeat or registration, if any.
     open: BTreeMap<ConnectionId, Option<BrokerEpoch>>,
     /// When the last connection closed, unless the broker has reconnected.
     disconnected_at: Option<Now>,
@@ -77,7 +77,7 @@ impl Connections {
         }
     }
 
-    /// Whether the incarnation that registered with `epoch` is still connected.
+    /// The connection state of the broker incarnation that registered with `epoch`.
     pub(super) fn incarnation(&self, broker: BrokerId, epoch: BrokerEpoch) -> EarlierRun {
         let Some(state) = self.brokers.get(&broker) else {
             return EarlierRun::Gone;

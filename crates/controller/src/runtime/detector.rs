@@ -1,7 +1,8 @@
 //! Decides when to fence a broker.
 //!
-//! A broker is fenced when its session expires, or earlier when all its connections have been closed
-//! for the grace period. Three rules keep the controller from blaming brokers for its own problems:
+//! A broker is fenced when its session expires, or earlier when all its connections have been
+//! closed for the grace period. Three rules keep the controller from blaming brokers for its own
+//! problems:
 //!
 //! - Time during which the controller was stalled counts against no broker.
 //! - A timeout expires only after every request that arrived before it has been handled.
@@ -95,8 +96,9 @@ impl FailureDetector {
         is_majority && !was_majority
     }
 
-    /// The next broker to fence, given that all requests that arrived before `handled_until` have
-    /// been handled. Brokers are fenced one at a time, so that each election sees the previous ones.
+    /// The next broker to fence, and the reason. The caller must have handled all requests that
+    /// arrived before `handled_until`. Brokers are fenced one at a time, so that each election sees
+    /// the results of the previous ones.
     pub(super) fn next_failed<'a>(
         &self,
         cluster: &'a Cluster,
@@ -109,7 +111,8 @@ impl FailureDetector {
         (at <= handled_until).then_some((broker, Why::ConnectionLost))
     }
 
-    /// Blocks unclean elections that would discard the broker's data, for one session timeout.
+    /// Records that a broker was fenced on connection loss. Unclean elections that would discard
+    /// its data are then deferred for one session timeout.
     pub(super) fn fenced_early(&mut self, broker: BrokerId, now: Now) {
         self.early_fenced
             .add(broker, now.after(self.session_timeout));

@@ -19,18 +19,20 @@ pub enum Output<T> {
     Raft(Effect),
     /// Send this response: every record that it depends on is committed.
     Respond(T),
-    /// Fail this request: the controller stepped down, and its records may or may not commit.
+    /// Fail this request with `NOT_CONTROLLER`, because the controller stepped down. The request's
+    /// records may or may not commit.
     NotController(T),
     /// Write this committed snapshot, then call
     /// [`Runtime::snapshot_finished`](super::Runtime::snapshot_finished).
     Snapshot(Box<Snapshot>),
-    /// The controller appended records up to this offset.
+    /// The controller appended records to the metadata log, which now has this end offset.
     Appended(Offset),
     /// Partition leader changes have committed.
     LeadersChanged(LeaderChanges),
     /// The failure detector appended the records that fence a broker.
     Fencing(BrokerId, Why),
-    /// More than half of the unfenced brokers are disconnected.
+    /// Fencing on connection loss was suspended. More than half of the unfenced brokers are
+    /// disconnected, which suggests a problem with the controller's own network.
     EarlyFencingSuspended,
     /// The controller did not run for this long. Broker timeouts were extended accordingly.
     Stalled(Duration),
@@ -40,7 +42,7 @@ pub enum Output<T> {
     ImageRebuilt,
 }
 
-/// The leader changes of one decision.
+/// The partition leader changes caused by one request or controller task.
 #[derive(Debug)]
 pub struct LeaderChanges {
     changes: Vec<LeaderChange>,
@@ -78,7 +80,7 @@ impl LeaderChanges {
     }
 }
 
-/// A result that was derived from records that may be uncommitted.
+/// A result that is held back until the records that it was derived from are committed.
 #[derive(Debug)]
 pub(super) enum Deferred<T> {
     Response(T),

@@ -8,17 +8,18 @@ use klamm_raft::{OffsetAndEpoch, Raft, Storage};
 
 /// Raft storage whose metadata records can be read back.
 pub trait MetadataStorage: Storage {
-    /// Loads a snapshot.
+    /// Reads the snapshot `id` into a new metadata loader.
     fn load_snapshot(&mut self, id: OffsetAndEpoch) -> Result<Loader, Self::Error>;
 
-    /// Applies the batches in `range`, flushed or not, and returns their size in bytes.
+    /// Applies the log batches in `range` to `loader`, including batches that are not flushed yet.
+    /// Returns their size in bytes.
     fn replay(&mut self, range: Range<Offset>, loader: &mut Loader) -> Result<u64, Self::Error>;
 
-    /// The records that the directory was formatted with.
+    /// The initial records of a new cluster, written when the metadata directory was formatted.
     fn bootstrap_records(&mut self) -> Result<Vec<Record>, Self::Error>;
 }
 
-/// The result of applying the log up to `end`.
+/// The metadata that results from applying all log records before the offset `end`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Replay {
     pub(super) loader: Loader,

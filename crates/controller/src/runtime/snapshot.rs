@@ -11,14 +11,14 @@ use klamm_raft::{ControlRecord, OffsetAndEpoch, Raft};
 pub struct Snapshot {
     /// The end offset, and the epoch of the last record.
     pub id: OffsetAndEpoch,
-    /// The metadata.
+    /// An immutable copy of the metadata image at the snapshot's end offset.
     pub image: Frozen,
-    /// The `kraft.version` and the voters of a dynamic quorum.
+    /// The control records for `kraft.version` and the voter set; empty with a static quorum.
     pub control: Vec<ControlRecord>,
 }
 
 impl Snapshot {
-    /// Captures an image to which the whole log has been applied.
+    /// Creates a snapshot at the log's end offset. `image` must reflect every record in the log.
     pub fn at_log_end(image: &Image, raft: &Raft) -> Self {
         let version = raft.kraft_version();
         let mut control = Vec::new();

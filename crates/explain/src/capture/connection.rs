@@ -7,7 +7,7 @@ use super::summary::ConnectionSummary;
 use super::tcp::{Flow, Missing, Receive, Side};
 use super::{Event, Finding, Time};
 
-/// The maximum number of findings in a connection's summary.
+/// The maximum number of anomalies listed in a connection's summary. Later ones are only counted.
 const MAX_FINDINGS: usize = 20;
 
 /// A TCP connection and its Kafka protocol state.
@@ -89,7 +89,8 @@ impl Connection {
         });
     }
 
-    /// Flushes the connection after its last packet.
+    /// Processes the connection's remaining buffered segments, then reports incomplete frames and
+    /// unanswered requests. Only the first call has an effect.
     pub(super) fn finish(&mut self, time: Time, shared: &mut Shared, sink: &mut dyn FnMut(Event)) {
         if std::mem::replace(&mut self.is_finished, true) {
             return;

@@ -41,7 +41,7 @@ pub enum Carries {
 /// The Kafka protocol state of one connection.
 #[derive(Debug, Default)]
 pub(super) struct Conversation {
-    /// The connection's number.
+    /// The connection's number in order of appearance in the capture, starting at 1.
     pub(super) id: usize,
     pub(super) carries: Carries,
     /// Which side sends the requests, once it is known.
@@ -61,7 +61,7 @@ pub(super) struct Conversation {
 /// Per-connection counts of missing, unmatched and malformed data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
-    /// Bytes that are not in the capture.
+    /// Bytes that were sent in packets that are missing from the capture.
     pub lost_bytes: u64,
     /// Bytes truncated by the snap length.
     pub cut_bytes: u64,
@@ -75,7 +75,7 @@ pub struct Totals {
     pub malformed: u64,
 }
 
-/// The framing state of one direction.
+/// The state for splitting one direction of a connection into Kafka frames.
 #[derive(Debug, Default)]
 struct Incoming {
     /// The first bytes of a frame whose kind is not known yet.
@@ -108,7 +108,7 @@ struct InFlight {
     sent: Time,
     number: u64,
     client_id: Option<SmallString>,
-    /// The request embedded in an Envelope.
+    /// For an Envelope request, the API and version of the embedded request.
     inner: Option<ApiVersion>,
 }
 
@@ -124,7 +124,8 @@ impl Frame {
 }
 
 impl Conversation {
-    /// Creates the state. `is_whole` is true if the capture includes the start of the connection.
+    /// Creates the protocol state of a new connection. `is_whole` is true if the capture includes
+    /// the TCP handshake; otherwise the first frame boundary must be searched for.
     pub(super) fn new(id: usize, client: Option<Side>, is_whole: bool) -> Self {
         let mut new = Self {
             id,

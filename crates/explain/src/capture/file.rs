@@ -22,7 +22,7 @@ pub enum FileError {
     /// The file is corrupt.
     #[error("byte {offset}: {what}")]
     Broken {
-        /// The byte offset in the file.
+        /// The byte position in the file of the corrupt header, packet or block.
         offset: u64,
         /// A description of the corruption.
         what: String,
@@ -30,7 +30,7 @@ pub enum FileError {
     /// The file is truncated.
     #[error("the packet or block at byte {offset} is truncated: {there} of {needed} bytes")]
     Cut {
-        /// The byte offset of the incomplete packet or block.
+        /// The byte position in the file of the incomplete packet or block.
         offset: u64,
         /// The number of bytes present.
         there: usize,
@@ -55,7 +55,7 @@ pub(super) struct Packet<'a> {
 pub(super) struct File {
     format: Option<Format>,
     kept: Vec<u8>,
-    /// The file offset of the next unparsed byte.
+    /// The position in the file of the next unparsed byte.
     offset: u64,
     /// The number of dropped packets reported by the capture tool.
     pub(super) dropped: u64,
@@ -75,7 +75,8 @@ enum Block<'a> {
 }
 
 impl File {
-    /// Consumes the next chunk. No packets are emitted after an error.
+    /// Consumes the next chunk of the file, and calls `packet` for each complete packet. Stops at
+    /// the first error.
     pub(super) fn push(
         &mut self,
         mut input: &[u8],
@@ -111,7 +112,7 @@ impl File {
         }
     }
 
-    /// Checks that the file ends on a block boundary.
+    /// Checks that the file does not end within a header, packet or pcapng block.
     pub(super) fn finish(&self) -> Result<(), FileError> {
         let there = self.kept.len();
         if self.format.is_some() && there == 0 {

@@ -11,7 +11,7 @@ use crate::Direction;
 pub struct Filter {
     /// The APIs to match.
     pub apis: Vec<ApiKey>,
-    /// Only requests, or only responses.
+    /// If set, matches only requests or only responses.
     pub direction: Option<Direction>,
     /// The connection number to match.
     pub connection: Option<usize>,

@@ -6,16 +6,16 @@ use crate::catalog::is_removed;
 
 /// The length of the size prefix.
 pub(super) const SIZE: usize = 4;
-/// The combined length of size prefix, API key, version and correlation ID.
+/// The number of bytes that identify a request: size prefix, API key, version and correlation ID.
 pub(crate) const REQUEST: usize = 12;
-/// The combined length of size prefix and correlation ID.
+/// The number of bytes that identify a response: size prefix and correlation ID.
 pub(super) const RESPONSE: usize = 8;
 
 /// The largest plausible frame size.
 const MAX_FRAME_BYTES: u32 = 1 << 30;
-/// A stricter limit for protocol detection. Brokers accept 100 MiB by default.
+/// The largest request size accepted during protocol detection. Brokers accept 100 MiB by default.
 const MAX_LIKELY_BYTES: u32 = 128 << 20;
-/// A request's header has at least a key, a version, a correlation id and a null client id.
+/// The smallest request size: API key, version, correlation ID and a null client ID.
 const MIN_REQUEST_BYTES: u32 = 10;
 const MIN_RESPONSE_BYTES: u32 = 4;
 
@@ -85,7 +85,7 @@ impl ResponseHead {
     }
 }
 
-/// Finds the offset of the first request in data that may start mid-frame.
+/// Finds the byte position of the first request in data that may start mid-frame.
 pub(super) fn find_request(bytes: &[u8]) -> Option<usize> {
     (0..bytes.len()).find(|at| begins_request(&bytes[*at..]))
 }

@@ -23,7 +23,7 @@ pub struct Message {
     pub size: u64,
     /// The API and version. A response inherits them from its request.
     pub api: Option<ApiVersion>,
-    /// The correlation id.
+    /// The correlation ID; `None` for a raw SASL token.
     pub correlation_id: Option<i32>,
     /// The client ID. A response inherits it from its request.
     pub client_id: Option<SmallString>,
@@ -34,14 +34,14 @@ pub struct Message {
     /// For a response, the nanoseconds between the request's last byte and the response's first
     /// byte.
     pub latency: Option<u64>,
-    /// Non-zero error codes and their counts.
+    /// Each non-zero error code in a response, with its number of occurrences.
     pub errors: Vec<(i16, u32)>,
-    /// The number of bytes missing from the capture.
+    /// The number of this message's bytes that are missing from the capture.
     pub missing: u64,
     /// The schema violation, if any.
     pub fault: Option<Fault>,
-    /// The message's raw bytes, up to the first one missing from the capture; `None` unless
-    /// `keeps_bytes` is set.
+    /// The message's raw bytes, up to the first one missing from the capture or the memory limit;
+    /// `None` unless the capture option `keeps_bytes` is set.
     pub bytes: Option<Bytes>,
 }
 
@@ -121,12 +121,13 @@ impl Message {
     }
 }
 
-/// An anomaly on a connection.
+/// An anomaly on a captured connection, such as missing bytes or an unanswered request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     /// The connection number, starting at 1.
     pub connection: usize,
-    /// Whether the client's stream is affected; `None` if the client side is unknown.
+    /// Whether the anomaly is in the data sent by the client rather than the server; `None` if it
+    /// is unknown which side is the client.
     pub is_from_client: Option<bool>,
     /// The capture time of the anomaly.
     pub time: Time,

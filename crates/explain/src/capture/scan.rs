@@ -38,11 +38,11 @@ pub(super) struct Extracted {
     pub(super) client_id: Option<SmallString>,
     pub(super) software_name: Option<SmallString>,
     pub(super) software_version: Option<SmallString>,
-    /// The request embedded in an Envelope.
+    /// For an Envelope request, the API and version of the embedded request.
     pub(super) inner: Option<ApiVersion>,
 }
 
-/// The state of a scan.
+/// How far the scanner has read a message, or why it stopped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Progress {
     #[default]
@@ -55,13 +55,14 @@ pub(super) enum Progress {
     Broken,
 }
 
-/// A scan of one message.
+/// An incremental scanner that extracts the summary fields of one message and skips the rest.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Scan {
     at: usize,
-    /// The stack of open arrays: the element's first operation, and the remaining element count.
+    /// The arrays being scanned, innermost last. Each entry holds the index of the first operation
+    /// for an element, and the number of elements after the current one.
     loops: Vec<(usize, u64)>,
-    /// Tagged fields that are left in the section.
+    /// The number of tagged fields left to skip in the current struct.
     tags: u64,
     /// The number of bytes left to skip.
     skip: u64,

@@ -84,7 +84,7 @@ impl Shared {
     }
 }
 
-/// The retained prefix of a message.
+/// The raw bytes of a message that have been buffered so far for later decoding.
 #[derive(Debug, Default)]
 pub(super) struct MessageBuffer {
     bytes: Vec<u8>,
@@ -105,7 +105,8 @@ impl Plans {
         &self.plans[index]
     }
 
-    /// The index of the plan for a header and body; `None` for an unknown API or version.
+    /// Returns the cache index of the scanner operations for a request or response, compiling them
+    /// if necessary. Returns `None` for an unknown API or version, or if the cache is full.
     pub(super) fn find(&mut self, api: ApiVersion, direction: Direction) -> Option<usize> {
         let key = (direction == Direction::Request, api.key.0, api.version);
         if let Some(known) = self.indices.get(&key) {

@@ -36,7 +36,7 @@ impl ApiCounts {
     }
 }
 
-/// Counts by API.
+/// A connection's request and response statistics for each API.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts(BTreeMap<i16, ApiCounts>);
 

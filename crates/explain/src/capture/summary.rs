@@ -29,13 +29,13 @@ pub struct Packets {
     pub fragments: u64,
     /// Packets truncated within their headers.
     pub cut: u64,
-    /// Packets of other protocols.
+    /// Packets that are not TCP, or that have an unsupported link type.
     pub other: u64,
-    /// An unsupported link type, if one was seen.
+    /// The pcap `LINKTYPE_` value of the first packet with an unsupported link type, if any.
     pub unknown_link: Option<u32>,
     /// Packets excluded by the port filter.
     pub filtered: u64,
-    /// Packets ignored because of the connection limit.
+    /// Packets ignored because the maximum number of tracked connections was reached.
     pub too_many: u64,
     /// Packets that the capture tool reported as dropped.
     pub dropped: u64,
@@ -56,9 +56,9 @@ pub struct ConnectionSummary {
     pub server: SocketAddr,
     /// The detected protocol.
     pub carries: Carries,
-    /// Bytes that the client sent.
+    /// The captured TCP payload bytes from the client, excluding retransmissions.
     pub client_bytes: u64,
-    /// Bytes that the server sent.
+    /// The captured TCP payload bytes from the server, excluding retransmissions.
     pub server_bytes: u64,
     /// The timestamp of the first packet.
     pub first: Time,
@@ -68,13 +68,13 @@ pub struct ConnectionSummary {
     pub client_ids: Vec<SmallString>,
     /// The name and version of the client's software, from ApiVersions.
     pub software: Option<(SmallString, SmallString)>,
-    /// Messages by API.
+    /// Request and response statistics for each API.
     pub counts: Counts,
     /// Counts of missing, unmatched and malformed data.
     pub totals: Totals,
-    /// The number of duplicate segments.
+    /// The number of duplicate TCP segments, such as retransmissions.
     pub repeated_segments: u64,
-    /// The number of segments with out-of-range sequence numbers.
+    /// The number of TCP segments ignored because their sequence numbers were out of range.
     pub stray_segments: u64,
     /// The connection's first 20 anomalies, such as missing or malformed data.
     pub findings: Vec<Finding>,

@@ -1,8 +1,8 @@
 //! TCP stream reassembly.
 //!
 //! A segment is delivered when it is next in its stream and the data that it acknowledges has been
-//! delivered. A response therefore never precedes its request, whatever the packet order. A gap is
-//! reported as lost when the buffer limit or the end of the capture is reached.
+//! delivered. A response therefore never precedes its request, whatever the packet order. Missing
+//! bytes are reported as lost when the buffer limit or the end of the capture is reached.
 
 mod stream;
 
@@ -19,7 +19,7 @@ const SEGMENTS_TO_BEGIN: usize = 8;
 /// The maximum TCP window. Segments further from the current position are ignored.
 const MAX_DISTANCE: i64 = 1 << 30;
 
-/// One of the two ends of a connection.
+/// One of the two ends of a connection. `A` has the lower socket address; either may be the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Side {
     A,
@@ -85,7 +85,8 @@ impl Flow {
         }
     }
 
-    /// Processes a segment. `room` is the remaining buffer budget across all connections.
+    /// Delivers a TCP segment to `receiver`, or buffers it if it is out of order. `room` is the
+    /// number of bytes that the other connections leave free in the shared buffer budget.
     pub(super) fn segment(
         &mut self,
         from: Side,
@@ -217,7 +218,8 @@ impl Flow {
         self.held_segments -= 1;
     }
 
-    /// Starts each stream that has no SYN at its earliest buffered segment.
+    /// Starts each stream that has no SYN at its earliest buffered segment. Returns whether any
+    /// stream was started.
     fn begin(&mut self) -> bool {
         let mut has_begun = false;
         for stream in &mut self.streams {
@@ -276,7 +278,8 @@ impl Flow {
         true
     }
 
-    /// Delivers a segment, without any prefix that was already delivered.
+    /// Passes a segment's payload to `receiver`, except for the first `known` bytes, which were
+    /// already delivered.
     fn deliver(
         &mut self,
         side: Side,

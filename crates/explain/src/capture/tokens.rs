@@ -10,7 +10,7 @@ pub(crate) struct Tokens {
 }
 
 impl Tokens {
-    /// The exchange after which raw tokens follow.
+    /// SaslHandshake v0, after which both sides send SASL tokens without Kafka headers.
     pub(crate) const HANDSHAKE: ApiVersion = ApiVersion {
         key: ApiKey::SASL_HANDSHAKE,
         version: 0,
@@ -25,7 +25,7 @@ impl Tokens {
         self.are_expected && !head.is_some_and(RequestHead::is_likely)
     }
 
-    /// Updates the state after a request.
+    /// Records a request: raw SASL tokens are expected next only if it is SaslHandshake v0.
     pub(crate) fn requested(&mut self, api: ApiVersion) {
         self.are_expected = api == Self::HANDSHAKE;
     }

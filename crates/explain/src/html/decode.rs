@@ -7,7 +7,8 @@ pub(super) const PATH: &str = "decode.html";
 /// The upload size limit of the Decode page.
 pub const MOST_INPUT_BYTES: usize = 64 << 20;
 
-/// Renders the Decode page with its form and `result`.
+/// Renders the Decode page: the input form, followed by the HTML fragment `result`, which is
+/// inserted without escaping.
 pub(super) fn page(shell: Shell, result: &str) -> String {
     let mut content = Html::new();
     let html = &mut content;

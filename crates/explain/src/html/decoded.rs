@@ -31,11 +31,13 @@ pub struct Ask {
     /// The record format of a log. If `None`, snapshots are read as metadata, and segments are
     /// detected from their first records.
     pub contents: Option<Contents>,
-    /// The input's file name.
+    /// The input's file name, used to detect the format and an index file's base offset.
     pub name: Option<String>,
-    /// The API and version of a response, or of a body.
+    /// The API and version of input that has no request header: responses, or a bare body. If
+    /// `None`, frames are decoded as requests.
     pub api: Option<ApiVersion>,
-    /// Set if the input is a bare request or response body.
+    /// The direction of the message, if the input is a body without size prefix or header. Ignored
+    /// unless `api` is set.
     pub body: Option<Direction>,
     /// Decoder options.
     pub options: Options,

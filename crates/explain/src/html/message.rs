@@ -14,7 +14,8 @@ pub(super) struct HexOptions {
     pub(super) text: bool,
 }
 
-/// Renders a built-in example without size limits.
+/// Renders the hex table and field tree of a built-in example, without size limits. `text` adds an
+/// ASCII column.
 pub(super) fn whole(tree: &Tree, label: &str, text: bool, html: &mut Html) {
     let room = HexOptions {
         bytes: usize::MAX,
@@ -62,7 +63,7 @@ impl HexOptions {
     }
 }
 
-/// Renders the colour legend for the parts present.
+/// Renders the colour legend for the message parts, such as header and body, that occur in `root`.
 fn legend(root: &Node, html: &mut Html) {
     let runs = runs(std::slice::from_ref(root));
     html.element("ul", &[("class", "legend")], |html| {

@@ -15,7 +15,7 @@ pub(super) enum Shell {
     Alone,
 }
 
-/// The active navigation item.
+/// A section of the site, with one link in the navigation bar.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Section {
     Apis,

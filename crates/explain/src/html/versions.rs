@@ -9,7 +9,7 @@ use crate::fields::fields;
 /// The versions that a page can switch between.
 pub(super) struct Versions {
     pub(super) all: Vec<i16>,
-    /// The index of the initially shown version.
+    /// The index in `all` of the version shown when the page loads.
     pub(super) shown: usize,
     /// The first unstable version; later ones are unstable too.
     pub(super) unstable: Option<i16>,

@@ -5,11 +5,13 @@
 
 use super::{ParseError, hex};
 
-/// The size up to which `*` lines may expand a dump.
+/// The maximum number of bytes that `*` lines, which stand for repeated rows, may add to a hex
+/// dump.
 const MAX_EXPANDED_BYTES: usize = 64 << 20;
-/// Longer lines are not rows. The widest rows of xxd have about 1,000 characters.
+/// The maximum length of a hex dump row. The widest rows of `xxd` have about 1,000 characters.
 const MAX_ROW_LEN: usize = 2048;
-/// The offset width of `od` (octal or decimal) and of plain `hexdump` (hexadecimal).
+/// The number of digits in the offset column of `od` (octal or decimal) and of plain `hexdump`
+/// (hexadecimal).
 const OD_OFFSET_WIDTH: usize = 7;
 
 /// Consecutive rows of a hex dump. A new block starts wherever the offset returns to 0.
@@ -47,7 +49,7 @@ impl<'a> Row<'a> {
         usize::from_str_radix(self.offset, radix).ok()
     }
 
-    /// The words after the offset that could be data.
+    /// The groups of hexadecimal digits that follow the row's offset column.
     fn groups(&self) -> impl Iterator<Item = &'a str> + use<'a> {
         let words = self.rest.split_whitespace();
         words.take_while(|word| word.len().is_multiple_of(2) && is_hex(word))
@@ -67,7 +69,8 @@ impl<'a> Row<'a> {
         self.is_from_od() && self.group_width() > 2
     }
 
-    /// Returns the data, and whether a text column follows it.
+    /// Returns the row's bytes, and whether a text column follows them. `expects_text` is true if
+    /// the previous row had a text column.
     fn data(&self, expects_text: bool) -> Result<(Vec<u8>, bool), &'static str> {
         const INVALID: &str =
             "expected hexadecimal bytes, optionally followed by the same bytes as text";
@@ -149,7 +152,7 @@ pub(super) fn is_dump(text: &str) -> bool {
     first.is_delimited || width == OD_OFFSET_WIDTH || counts_bytes || is_set_apart
 }
 
-/// Parses a dump, inferring the radix of its offsets from the row lengths.
+/// Parses a hex dump, inferring the radix of its offset column from the row lengths.
 pub(super) fn parse(text: &str) -> Result<Vec<Block<'_>>, ParseError> {
     let mut result = parse_with_radix(text, 16);
     let first = text.lines().find_map(Row::split);
@@ -159,7 +162,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<Block<'_>>, ParseError> {
     for radix in [8, 10] {
         result = match (result, parse_with_radix(text, radix)) {
             (Ok(a), Ok(b)) if a.iter().map(|a| &a.bytes).ne(b.iter().map(|b| &b.bytes)) => {
-                let reason = "the radix of the offsets is ambiguous; create the dump with -v";
+                let reason = "the radix of the offsets is ambiguous; rerun od or hexdump with -v";
                 return Err(dump_error((1, reason)));
             }
             (Ok(blocks), _) | (_, Ok(blocks)) => Ok(blocks),

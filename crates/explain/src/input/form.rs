@@ -44,7 +44,7 @@ impl Form {
         Self::Text,
     ];
 
-    /// The name on the command line.
+    /// The name that selects this format on the command line.
     pub fn name(self) -> &'static str {
         match self {
             Self::Frames => "frames",

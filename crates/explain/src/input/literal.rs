@@ -76,8 +76,8 @@ fn words(list: &str) -> impl Iterator<Item = &str> {
         .filter(|word| !word.is_empty())
 }
 
-/// Parses the elements of an array. They are decimal unless they start with `0x`, or all have two
-/// digits and some cannot be decimal, as in `00, 2b`.
+/// Parses the elements of a byte array. Elements without `0x` are decimal, except in a list such as
+/// `00, 2b`: if all have two digits and one is not valid decimal, all are hexadecimal.
 pub(super) fn elements(list: &str) -> Result<Vec<u8>, ParseError> {
     let is_pair = |word: &str| word.len() == 2 && !word.starts_with('-');
     if words(list).all(is_pair) && words(list).any(|word| element(word).is_none()) {
@@ -108,8 +108,8 @@ fn element(word: &str) -> Option<u8> {
     }
 }
 
-/// Parses one or more concatenated string literals. A string without escapes or a `b` prefix
-/// contains hex digits.
+/// Parses one or more concatenated string literals. A string with neither escapes nor a `b` prefix
+/// is read as hex digits.
 pub(super) fn string(text: &str) -> Result<Vec<u8>, ParseError> {
     let (before, mut rest) = text.split_at(text.find(QUOTES).unwrap_or(0));
     let is_byte_string = before.ends_with('b');

@@ -10,8 +10,8 @@ use super::{InputError, base64, dump, hex, literal, packets};
 pub struct Parsed {
     /// The bytes to decode.
     pub bytes: Vec<u8>,
-    /// Whether the text was a dump of several network packets. If so, `bytes` is a pcap file that
-    /// contains them.
+    /// Whether the text was a hex dump of several network packets. If so, `bytes` is a pcap file
+    /// that contains them.
     pub is_packets: bool,
 }
 
@@ -45,7 +45,7 @@ pub enum ParseError {
 
 /// Parses plain hex, a hex dump with offsets, or a byte array or string literal from source code.
 ///
-/// A dump of one network packet yields its TCP payload; a dump of several yields a pcap file.
+/// A hex dump of one network packet yields its TCP payload; that of several yields a pcap file.
 pub fn parse(text: &str) -> Result<Parsed, ParseError> {
     if text.contains('\r') && !text.contains('\n') {
         return parse(&text.replace('\r', "\n"));

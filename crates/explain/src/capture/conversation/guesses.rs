@@ -1,4 +1,5 @@
-//! Resynchronises the response stream after a gap.
+//! Finds the next response boundary when bytes are missing from the capture, or the capture starts
+//! in the middle of a connection.
 //!
 //! A response starts with a size and the correlation ID of an in-flight request, but such small
 //! numbers are common inside messages too. Every TCP segment that starts plausibly therefore
@@ -27,8 +28,8 @@ pub(super) struct Guess {
 }
 
 impl Conversation {
-    /// Searches unsynchronised data for a response. Returns the number of bytes consumed, stopping
-    /// at the end of a confirmed response.
+    /// Searches the server's data for a response while the frame boundary is unknown. Returns the
+    /// number of bytes consumed, stopping at the end of a confirmed response.
     pub(super) fn guess(
         &mut self,
         from: Side,

@@ -24,7 +24,8 @@ impl InFlight {
 }
 
 impl Conversation {
-    /// Starts a request or SASL token from its first bytes.
+    /// Starts a request or SASL token from the first `len` bytes of its frame, and tracks it as in
+    /// flight.
     pub(super) fn request(
         &mut self,
         from: Side,
@@ -77,7 +78,8 @@ impl Conversation {
         self.begin(from, message, plan, &bytes[..len], shared, sink);
     }
 
-    /// Starts a response from its first bytes.
+    /// Starts a response or SASL token from the first `len` bytes of its frame, and matches it to
+    /// its request. Older in-flight requests are reported as unanswered.
     pub(super) fn response(
         &mut self,
         from: Side,
@@ -126,7 +128,8 @@ impl Conversation {
         self.waiting.iter().position(has_id)
     }
 
-    /// Records the details of a completed request.
+    /// Copies the fields extracted from a fully read request into `message` and into the request's
+    /// in-flight entry. `time`, the arrival of the last byte, starts the latency measurement.
     pub(super) fn requested(&mut self, message: &mut Message, mut found: Extracted, time: Time) {
         message.client_id = found.client_id.take().filter(|id| !id.is_empty());
         message.inner = found.inner;

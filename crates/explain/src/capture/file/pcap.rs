@@ -14,7 +14,7 @@ pub(super) struct Pcap {
     /// Nanoseconds per unit of a timestamp's fractional part.
     unit: u32,
     link_type: u32,
-    /// Whether the header was read.
+    /// Whether the file header has been read.
     begun: bool,
 }
 

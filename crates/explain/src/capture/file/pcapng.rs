@@ -6,7 +6,7 @@ use crate::words;
 
 /// The minimum block length.
 const BLOCK_BYTES: usize = 12;
-/// The interface limit, far above any real capture.
+/// The maximum number of network interfaces in a section, far above that of any real capture.
 const MAX_INTERFACES: usize = 10_000;
 
 const SECTION: u32 = 0x0a0d_0d0a;
@@ -31,7 +31,7 @@ struct Interface {
     resolution: Resolution,
     /// Seconds to add to each timestamp.
     offset: i64,
-    /// Packets dropped so far; later statistics replace earlier ones.
+    /// The highest cumulative count of dropped packets in this interface's statistics blocks.
     dropped: u64,
 }
 

@@ -2,7 +2,7 @@ use klamm_schema::{Field, Kind, Schema, Struct, Type};
 
 use super::Target;
 
-/// The encoding of a length.
+/// The wire encoding of a length prefix or array count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
     /// The length plus one, as an unsigned varint.
@@ -28,11 +28,13 @@ pub(super) enum Op {
     Array(Form, usize),
     /// The end of an array element.
     End,
-    /// Read a struct's null marker; if it is negative, continue after this index.
+    /// Read a struct's null marker. If the struct is null, continue after the operation at this
+    /// index.
     Nullable(usize),
     /// Skip a section of tagged fields.
     Tags,
-    /// Read an ApiVersions error code, and stop on UNSUPPORTED_VERSION, which implies version 0.
+    /// Read the error code of an ApiVersions response. Stop on UNSUPPORTED_VERSION, because the
+    /// rest of the response is then encoded as version 0.
     UnlessUnsupported,
     /// Stop, because the rest of the layout is unknown.
     Unknown,
@@ -160,7 +162,7 @@ impl Planner<'_> {
         ops.push(Op::End);
     }
 
-    /// Identifies a field that the scanner must extract.
+    /// The value that the scanner extracts from this field; `None` if the field is skipped.
     fn kept(&self, field: &Field) -> Option<Target> {
         match (self.schema.kind, field.name.as_str()) {
             (Kind::Response, name) if field.ty == Type::Int16 && name.ends_with("ErrorCode") => {

@@ -11,7 +11,7 @@ const ENTRY_BYTES: usize = 128;
 pub(super) struct Stream {
     /// A recent sequence number and its position, used to handle wraparound.
     pub(super) anchor: Option<(u32, i64)>,
-    /// The next expected position, once the stream has started.
+    /// The position of the next byte to deliver; `None` until the stream's start is known.
     pub(super) next: Option<i64>,
     /// The position at which the stream started.
     pub(super) start: i64,
@@ -59,7 +59,8 @@ impl Stream {
         Some(position + i64::from(distance))
     }
 
-    /// Like [`Stream::place`], but assigns position 0 to the first sequence number seen.
+    /// Converts a TCP sequence number to a stream position. The first sequence number seen is
+    /// assigned position 0.
     pub(super) fn position_or_anchor(&mut self, sequence: u32) -> i64 {
         self.position(sequence).unwrap_or_else(|| {
             self.anchor = Some((sequence, 0));

@@ -101,7 +101,7 @@ impl Renderer {
         self.html.leaf("p", &[("class", "more")], &total);
     }
 
-    /// Renders a text file.
+    /// Renders a text file, such as `meta.properties`, up to the page's byte limit.
     pub(super) fn text(&mut self, bytes: &[u8]) {
         let shown = &bytes[..bytes.len().min(MAX_BYTES)];
         let text = String::from_utf8_lossy(shown);
