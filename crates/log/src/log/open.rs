@@ -345,7 +345,7 @@ impl Opening {
             return Err(self.corrupt(segment, position, damage, after));
         }
         let cut = file.set_size(position).and_then(|()| file.sync());
-        cut.map_err(LogError::io("cut", path.clone()))?;
+        cut.map_err(LogError::io("truncate", path.clone()))?;
         self.recovery.cut = Some(Cut {
             file: path,
             position,

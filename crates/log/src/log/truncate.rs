@@ -56,9 +56,9 @@ impl Log {
                 file.set_size(found.position)?;
                 file.sync()
             });
-            cut.map_err(LogError::io("cut", segment.path(&self.files)))?;
+            cut.map_err(LogError::io("truncate", segment.path(&self.files)))?;
             let cut = self.active.truncate(&self.files, found.position);
-            cut.map_err(LogError::io("cut", self.files.dir.path().to_owned()))?;
+            cut.map_err(LogError::io("truncate", self.files.dir.path().to_owned()))?;
         }
         let end = self.active.next_offset();
         if end < self.start {
