@@ -44,7 +44,8 @@ impl Cluster {
                 let is_same =
                     (known.end(), known.epochs()) == (hosted.log.end(), hosted.log.epochs());
                 if !is_same {
-                    let what = format!("{id} has an incorrect view of the log of {place}: {known:?}");
+                    let what =
+                        format!("{id} has an incorrect view of the log of {place}: {known:?}");
                     self.fail_with(Err(what));
                 }
                 return Some(());
