@@ -176,7 +176,8 @@ impl Replica {
         if leader.is_joining(id, &self.log, brokers) {
             let isr = leader.isr.committed().clone();
             let epochs = (self.leader_epoch, self.partition_epoch);
-            let proposal = leader.propose(&isr, Some(id), epochs.0, epochs.1);
+            self.last_proposal.0 += 1;
+            let proposal = leader.propose(self.last_proposal, &isr, Some(id), epochs.0, epochs.1);
             self.outputs.push_back(Output::AlterPartition(proposal));
         }
         self.advance(now, brokers);

@@ -21,7 +21,6 @@ pub(crate) struct Leader {
     pub(crate) followers: BTreeMap<BrokerId, Progress>,
     pub(crate) isr: Isr,
     pub(crate) waiting: Waiting,
-    last_proposal: u64,
 }
 
 impl Leader {
@@ -31,7 +30,6 @@ impl Leader {
             followers: BTreeMap::new(),
             isr: Isr::new(Replicas::NONE),
             waiting: Waiting::default(),
-            last_proposal: 0,
         }
     }
 
@@ -142,18 +140,18 @@ impl Leader {
 
     pub(crate) fn propose(
         &mut self,
+        id: ProposalId,
         isr: &[BrokerId],
         joins: Option<BrokerId>,
         leader_epoch: LeaderEpoch,
         partition_epoch: PartitionEpoch,
     ) -> ProposedIsr {
-        self.last_proposal += 1;
         let member = |broker: &BrokerId| IsrMember {
             broker: *broker,
             epoch: self.broker_epoch(*broker),
         };
         let proposal = ProposedIsr {
-            id: ProposalId(self.last_proposal),
+            id,
             attempt: 0,
             leader_epoch,
             partition_epoch,

@@ -43,6 +43,9 @@ pub struct Replica {
     pub(crate) leader_epoch: LeaderEpoch,
     pub(crate) partition_epoch: PartitionEpoch,
     pub(crate) outputs: VecDeque<Output>,
+    /// The id of the latest ISR proposal. It survives role changes, so that a late response cannot
+    /// match a proposal of a later leader epoch.
+    pub(crate) last_proposal: ProposalId,
 }
 
 #[derive(Debug)]
@@ -76,6 +79,7 @@ impl Replica {
             leader: None,
             leader_epoch: LeaderEpoch(-1),
             partition_epoch: PartitionEpoch(-1),
+            last_proposal: ProposalId(0),
             outputs: VecDeque::new(),
         }
     }
@@ -285,7 +289,14 @@ impl Replica {
         if !lagging.is_empty() {
             let isr = leader.isr.committed();
             let isr: Replicas = isr.filtered(|id| !lagging.contains(&id));
-            let proposal = leader.propose(&isr, None, self.leader_epoch, self.partition_epoch);
+            self.last_proposal.0 += 1;
+            let proposal = leader.propose(
+                self.last_proposal,
+                &isr,
+                None,
+                self.leader_epoch,
+                self.partition_epoch,
+            );
             self.outputs.push_back(Output::AlterPartition(proposal));
         }
         self.advance(now, brokers);

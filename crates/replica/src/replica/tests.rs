@@ -83,9 +83,11 @@ fn fetch_as(
 ) -> Result<(), ReplicaError> {
     let id = BrokerId(id);
     let reader = Reader::Replica { id, epoch };
-    replica
-        .fetch(&position(offset), reader, NOW, &AllUp)
-        .map(drop)
+    let position = FetchPosition {
+        current_leader_epoch: Some(replica.leader_epoch()),
+        ..position(offset)
+    };
+    replica.fetch(&position, reader, NOW, &AllUp).map(drop)
 }
 
 fn proposed(outputs: &[Output]) -> Vec<(ProposalId, Vec<i32>)> {
@@ -145,7 +147,25 @@ fn one_that_joins_counts_before_it_is_committed() {
 }
 
 #[test]
-fn who_is_shutting_down_does_not_join() {
+fn late_rejection_does_not_withdraw_a_proposal_of_a_later_epoch() {
+    let mut replica = leader(&[0, 1]);
+    append(&mut replica);
+    fetch(&mut replica, 2, 1).unwrap();
+    let (stale, _) = proposed(&outputs(&mut replica))[0];
+    assert!(replica.update(&partition(1, 6, 9, &[0, 1]), NOW, &AllUp));
+    assert!(replica.update(&partition(0, 7, 10, &[0, 1]), NOW, &AllUp));
+    fetch(&mut replica, 2, 1).unwrap();
+    assert_eq!(proposed(&outputs(&mut replica)).len(), 1);
+
+    replica.isr_answered(stale, Err(ErrorCode::INELIGIBLE_REPLICA), NOW, &AllUp);
+    append(&mut replica);
+    fetch(&mut replica, 1, 2).unwrap();
+    // Broker 2 may still join the ISR, and lacks the second record.
+    assert_eq!(replica.log().high_watermark(), Offset(1));
+}
+
+#[test]
+fn broker_in_controlled_shutdown_does_not_join() {
     let mut replica = leader(&[0, 1]);
     fetch(&mut replica, 3, 0).unwrap();
     assert_eq!(outputs(&mut replica), []);
