@@ -128,8 +128,8 @@ impl Client {
         matches!(self.config().bootstrap, Bootstrap::Brokers(_)) && !self.known().brokers_refuse
     }
 
-    /// Returns a connection for a route. Avoids the servers in `failed`, which have already failed
-    /// this call, and adds any that fails now.
+    /// Returns a connection to a server that can take the request. Avoids the servers in `failed`,
+    /// on which earlier attempts failed, and adds to `failed` any that fails now.
     pub(crate) async fn peer(
         &self,
         route: Route,

@@ -115,6 +115,9 @@ impl Consumer {
     pub fn assign(&mut self, partitions: impl IntoIterator<Item = TopicPartition>) {
         let mut before = std::mem::take(&mut self.positions);
         for partition in partitions {
+            if self.positions.contains_key(&partition) {
+                continue;
+            }
             let seek = self.next_seek();
             let position = before.remove(&partition);
             if position.is_none() {

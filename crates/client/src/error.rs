@@ -165,14 +165,19 @@ impl ClientError {
     /// Whether to try a set of servers again. Rejected credentials are final even if another server
     /// was only unreachable, because repeated attempts can lock an account.
     pub(crate) fn are_retriable<'a>(mut failures: impl Iterator<Item = &'a Self> + Clone) -> bool {
-        let is_rejection = |error: &Self| match error {
+        !failures.clone().any(Self::is_security_rejection) && failures.any(Self::is_retriable)
+    }
+
+    /// Whether TLS or SASL failed in a way that a retry cannot fix.
+    pub(crate) fn is_security_rejection(&self) -> bool {
+        match self {
             Self::Net(NetError {
                 cause: Cause::Security(cause),
                 ..
             }) => !cause.is_retriable(),
+            Self::NoServer { failures } => failures.iter().any(Self::is_security_rejection),
             _ => false,
-        };
-        !failures.clone().any(is_rejection) && failures.any(Self::is_retriable)
+        }
     }
 
     /// The error code, if a server returned one.

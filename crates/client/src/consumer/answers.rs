@@ -131,7 +131,8 @@ impl Consumer {
         if matches!(
             error,
             ClientError::Unsupported { .. } | ClientError::NotAuthorized { .. }
-        ) {
+        ) || error.is_security_rejection()
+        {
             self.ready.push_back(Err(error.clone().into()));
         }
     }

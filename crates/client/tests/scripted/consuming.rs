@@ -321,3 +321,13 @@ async fn a_leader_that_hangs_is_left() {
     let mut consumer = consumer(&cluster, |_| {}).await;
     assert_eq!(values(&mut consumer).await.unwrap(), ["0"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn partition_that_is_assigned_twice_keeps_its_position() {
+    let (cluster, log) = two_brokers();
+    log.append(&["0", "1"], 0, None);
+    let mut consumer = consumer(&cluster, |_| {}).await;
+    assert_eq!(values(&mut consumer).await.unwrap(), ["0", "1"]);
+    consumer.assign([partition("a", 0), partition("a", 0)]);
+    assert_eq!(consumer.position(&partition("a", 0)), Some(Offset(2)));
+}

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use klamm_client::properties::Properties;
-use klamm_client::{Admin, ApiKey, ClientBuilder, ClientError, ErrorCode, TopicSelection};
+use klamm_client::{
+    Admin, ApiKey, ClientBuilder, ClientConfig, ClientError, Connector, Consumer, ErrorCode,
+    TopicSelection,
+};
 use klamm_net::SecureConnector;
 use klamm_net::testing::Reply;
 use klamm_protocol::messages::metadata::MetadataRequest;
@@ -13,7 +16,7 @@ use klamm_protocol::messages::sasl_authenticate::{
 use klamm_protocol::messages::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::support::{Cluster, SECOND};
+use crate::support::{Cluster, SECOND, partition};
 
 /// One broker whose sessions last 100 s, and which accepts the first `logins` authentications.
 fn cluster(mut logins: i32) -> Cluster {
@@ -51,14 +54,19 @@ fn cluster(mut logins: i32) -> Cluster {
     cluster
 }
 
-async fn connect(cluster: &Cluster) -> Result<Admin, ClientError> {
+fn secured(cluster: &Cluster) -> (ClientConfig, Arc<dyn Connector>) {
     let text = "bootstrap.servers=broker-1:9092,down:9092\nsecurity.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n\
         sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required \
         username=alice password=secret;";
     let builder =
         ClientBuilder::from_properties(&Properties::parse("f", text).unwrap(), None).unwrap();
     let connector = SecureConnector::new(cluster.network.clone(), builder.security);
-    Admin::connect_with(builder.config, Arc::new(connector)).await
+    (builder.config, Arc::new(connector))
+}
+
+async fn connect(cluster: &Cluster) -> Result<Admin, ClientError> {
+    let (config, connector) = secured(cluster);
+    Admin::connect_with(config, connector).await
 }
 
 async fn describe(admin: &Admin) -> Result<(), ClientError> {
@@ -122,4 +130,17 @@ async fn listener_that_requires_sasl_is_recognized_quickly() {
         "{error}"
     );
     assert!(start.elapsed() < SECOND);
+}
+
+#[tokio::test(start_paused = true)]
+async fn consumer_reports_credentials_that_are_rejected_later() {
+    let cluster = cluster(1);
+    cluster.add_topic("a", [1]);
+    let (config, connector) = secured(&cluster);
+    let consumer = Consumer::connect_with(config, Default::default(), connector);
+    let mut consumer = consumer.await.unwrap();
+    sleep(100 * SECOND).await;
+    consumer.assign([partition("a", 0)]);
+    let error = consumer.poll(60 * SECOND).await.unwrap_err().to_string();
+    assert!(error.contains("rejected the PLAIN credentials"), "{error}");
 }
