@@ -110,10 +110,7 @@ fn content(scene: &Scene<'_>, html: &mut Html) {
             "Every acknowledged record was read back once and in order.",
         ),
         (false, _) if report.audit.is_sound() => ("bad", "Not all records could be read back."),
-        (false, _) => (
-            "Records were lost, duplicated or reordered.",
-            "Records are lost, doubled or out of order.",
-        ),
+        (false, _) => ("bad", "Records were lost, duplicated or reordered."),
     };
     html.leaf("p", &[("class", class)], verdict);
     let lines = report.lines().into_iter();

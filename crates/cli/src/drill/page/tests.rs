@@ -183,3 +183,11 @@ fn renders_empty_and_large_drills() {
     assert!(page.contains("48 of 10000 partitions, those with the highest latency."));
     assert!(page.len() < 1 << 20, "{} bytes", page.len());
 }
+
+#[test]
+fn data_loss_is_highlighted() {
+    let mut report = report();
+    report.audit.lost = 1;
+    let page = render(&report, &history(), &sent());
+    assert!(page.contains(r#"<p class="bad">Records were lost"#));
+}
