@@ -179,7 +179,7 @@ impl Rack {
     }
 }
 
-/// A rotation over brokers, in which a round is the placement of one partition. Each round yields a
+/// A rotation over brokers, in which a round is the placement of one partition. A round yields each
 /// broker at most once, and starts one broker later than the previous round.
 #[derive(Clone, Debug, Default)]
 struct RoundRobin {

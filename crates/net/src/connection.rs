@@ -132,7 +132,7 @@ impl Connection {
         self.call_decoding(version, request, deadline, decode).await
     }
 
-    /// Like [`Connection::call`], for responses whose version can differ from the request's.
+    /// Like [`Connection::call`], for ApiVersions, whose error response may be in version 0.
     /// `decode` takes the whole frame, including the header, and returns the response and its
     /// throttle time.
     pub async fn call_decoding<R: Request, T: Send + 'static>(

@@ -41,8 +41,8 @@ impl Raft {
         Ok(())
     }
 
-    /// Completes [`Output::InstallSnapshot`]. `control` holds the snapshot's control records, each
-    /// at the snapshot's end offset minus one.
+    /// Completes [`Output::InstallSnapshot`]. `control` holds the snapshot's control records. They
+    /// have no log offsets, so the caller gives each the last offset that the snapshot covers.
     pub fn snapshot_installed(
         &mut self,
         id: OffsetAndEpoch,

@@ -33,7 +33,7 @@ impl ResponseSink for OwnedWriteHalf {
 
 impl<T: AsyncWrite> ResponseSink for WriteHalf<T> {}
 
-/// A part of a response that stays in its file until it is sent.
+/// A range of a log file that is sent as part of a response, without being buffered first.
 pub(crate) trait FileRegion: fmt::Debug + Send + Sync {
     fn len(&self) -> usize;
 
