@@ -24,8 +24,9 @@ pub(crate) fn compare(options: &Options) -> Result<bool> {
         .cycle()
         .take(options.leaders)
         .collect();
-    cluster.create_topic(TOPIC, &replicas, &[]);
+    // The marker comes first: a broker sees no new topic while it creates the large topic's logs.
     cluster.create_topic("marker", &[&[1, 2, 3]], &[]);
+    cluster.create_topic(TOPIC, &replicas, &[]);
 
     let run = |mut command: Command, arguments: &str| -> Result<Duration> {
         command
