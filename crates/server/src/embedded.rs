@@ -193,11 +193,9 @@ impl EmbeddedCluster {
     pub async fn stop_controller(&mut self) -> Result<(), EmbeddedError> {
         let node = self.controller.take();
         let node = node.ok_or(EmbeddedError::RunsNot(CONTROLLER))?;
-        // `stop` blocks on the controller's thread.
-        match tokio::task::spawn_blocking(|| node.stop()).await {
-            Ok(stopped) => stopped.map_err(EmbeddedError::Controller),
-            Err(error) => std::panic::resume_unwind(error.into_panic()),
-        }
+        node.stop_and_unbind()
+            .await
+            .map_err(EmbeddedError::Controller)
     }
 
     /// Waits until a node exits on its own and returns the cause.

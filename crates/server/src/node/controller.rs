@@ -37,6 +37,8 @@ pub struct ControllerNode {
     http_address: Option<SocketAddr>,
     stop: Option<oneshot::Sender<()>>,
     closing: watch::Sender<bool>,
+    /// The tasks that own the listening sockets.
+    listeners: Vec<tokio::task::JoinHandle<()>>,
     thread: Option<JoinHandle<Result<(), Fatal>>>,
     exited: oneshot::Receiver<()>,
     shared: Option<LocalLog>,
@@ -123,7 +125,7 @@ impl ControllerNode {
         let listener_registry = listener_registry.unwrap_or_default();
         let connections = &node.settings.connections;
         let memory = max_request_memory(&node.settings.controller.properties);
-        listen(
+        let mut listeners = listen(
             bound,
             &service,
             connections,
@@ -137,13 +139,14 @@ impl ControllerNode {
                 listener_registry,
                 broker.map(|broker| broker.signals),
             );
-            tokio::spawn(endpoint.serve(http, is_closing));
+            listeners.push(tokio::spawn(endpoint.serve(http, is_closing)));
         }
         Ok(Self {
             addresses,
             http_address,
             stop: Some(stop),
             closing,
+            listeners,
             thread: Some(thread),
             exited: has_exited,
             shared,
@@ -181,9 +184,22 @@ impl ControllerNode {
         self.exited.is_terminated()
     }
 
-    /// Closes all connections, flushes the metadata log and stops the controller.
+    /// Closes all connections, flushes the metadata log and stops the controller. The ports are
+    /// released when the tokio runtime next runs the listeners, which may be after this returns.
     pub fn stop(mut self) -> Result<(), Fatal> {
         self.shut_down()
+    }
+
+    /// Like [`ControllerNode::stop`], but does not block the runtime, and returns only when the
+    /// ports can be bound again.
+    pub async fn stop_and_unbind(mut self) -> Result<(), Fatal> {
+        let listeners = std::mem::take(&mut self.listeners);
+        let stopped = tokio::task::spawn_blocking(|| self.stop()).await;
+        for listener in listeners {
+            listener.abort();
+            let _ = listener.await;
+        }
+        stopped.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
     }
 
     fn shut_down(&mut self) -> Result<(), Fatal> {

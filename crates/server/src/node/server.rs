@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use thiserror::Error;
-use tokio::task::spawn_blocking;
 
 use super::broker::BrokerContext;
 use super::controller::LocalBroker;
@@ -173,11 +172,7 @@ impl ServerNode {
         let Some(controller) = self.controller.take() else {
             return Ok(());
         };
-        // `stop` blocks on the controller's thread.
-        match spawn_blocking(|| controller.stop()).await {
-            Ok(stopped) => stopped,
-            Err(error) => std::panic::resume_unwind(error.into_panic()),
-        }
+        controller.stop_and_unbind().await
     }
 }
 

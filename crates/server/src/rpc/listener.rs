@@ -178,7 +178,7 @@ impl BoundListener {
 }
 
 /// Starts serving the listeners, which share one request memory limit, and registers them for
-/// metrics.
+/// metrics. Returns the tasks that own the listening sockets.
 pub(crate) fn listen<S: Service>(
     bound: Vec<BoundListener>,
     service: &S,
@@ -186,9 +186,10 @@ pub(crate) fn listen<S: Service>(
     max_request_memory: usize,
     listener_registry: &ListenerRegistry,
     closing: &watch::Receiver<bool>,
-) {
+) -> Vec<tokio::task::JoinHandle<()>> {
     let settings = Arc::new(settings.clone());
     let memory = RequestMemory::new(max_request_memory);
+    let mut tasks = Vec::new();
     for bound in bound {
         let limits = Limits::new(&settings, memory.clone());
         listener_registry.add(bound.name(), &limits);
@@ -198,8 +199,9 @@ pub(crate) fn listen<S: Service>(
             Arc::clone(&settings),
             closing.clone(),
         );
-        tokio::spawn(serve);
+        tasks.push(tokio::spawn(serve));
     }
+    tasks
 }
 
 fn socket(address: SocketAddr, backlog: u32) -> io::Result<TcpListener> {

@@ -180,8 +180,7 @@ impl Cluster {
 
     pub(crate) async fn stop_controller(&mut self) {
         let node = self.controller.take().expect("it runs");
-        let stopped = tokio::task::spawn_blocking(|| node.stop());
-        stopped.await.expect("no panic").expect("it stops well");
+        node.stop_and_unbind().await.expect("it stops well");
     }
 
     /// Simulates a broker crash.

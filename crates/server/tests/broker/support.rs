@@ -109,8 +109,7 @@ impl Cluster {
                 self.stop_broker(id).await;
             }
         }
-        let stopped = tokio::task::spawn_blocking(|| self.controller.stop());
-        stopped.await.unwrap().unwrap();
+        self.controller.stop_and_unbind().await.unwrap();
     }
 
     /// A client configuration for the running brokers.

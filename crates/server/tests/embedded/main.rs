@@ -293,3 +293,22 @@ async fn invalid_configuration_is_rejected() {
     let error = refused(builder().dir("a,b")).await;
     assert!(matches!(error, EmbeddedError::DirName(_)), "{error}");
 }
+
+#[test]
+fn stopped_controller_has_released_its_port() {
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    let runtime = runtime.worker_threads(1).enable_all().build().unwrap();
+    runtime.block_on(async {
+        let mut cluster = EmbeddedCluster::builder().brokers(1).start().await.unwrap();
+        // Occupy the only worker, as a busy machine would, so that the listener's task runs late.
+        let (busy, is_busy) = tokio::sync::oneshot::channel();
+        tokio::spawn(async {
+            busy.send(()).unwrap();
+            std::thread::sleep(Duration::from_millis(500));
+        });
+        is_busy.await.unwrap();
+        cluster.stop_controller().await.unwrap();
+        cluster.start_controller().await.unwrap();
+        cluster.stop().await.unwrap();
+    });
+}

@@ -175,11 +175,7 @@ impl Controller {
 
     /// Shuts the controller down gracefully.
     pub(crate) async fn stop(self) {
-        let stopped = tokio::task::spawn_blocking(|| self.node.stop());
-        stopped
-            .await
-            .expect("it does not panic")
-            .expect("it stops well");
+        self.node.stop_and_unbind().await.expect("it stops well");
     }
 }
 
