@@ -67,6 +67,7 @@ const PURE: &[&str] = &[
     "metadata",
     "controller",
     "raft",
+    "coordinator",
     "replica",
     "explain",
     "plan",

@@ -12,6 +12,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("klamm-config", &[]),
     ("klamm-metadata", &["klamm-protocol"]),
     ("klamm-controller", &["klamm-metadata", "klamm-raft"]),
+    ("klamm-coordinator", &["klamm-metadata"]),
     ("klamm-raft", &["klamm-protocol"]),
     ("klamm-replica", &["klamm-metadata"]),
     ("klamm-log", &["klamm-protocol", "klamm-config"]),

@@ -1,0 +1,138 @@
+//! The interface between a coordinator and its runtime.
+
+use std::time::Duration;
+
+use klamm_metadata::Image;
+use klamm_protocol::{Offset, PartitionIndex};
+
+use crate::{Producer, Record, ReplayError};
+
+/// The state machine for one partition of `__consumer_offsets` or `__transaction_state`.
+pub trait Coordinator: Sized {
+    /// An authorized request.
+    type Request;
+    /// The response to a request.
+    type Response;
+    /// An action for the driver, such as sending transaction markers.
+    type Effect;
+
+    /// Applies the record at `offset`. `transaction` is the producer id if the record belongs to a
+    /// transaction, in which case it must not take effect before its marker.
+    fn replay(
+        &mut self,
+        offset: Offset,
+        record: &Record,
+        transaction: Option<i64>,
+    ) -> Result<(), ReplayError>;
+
+    /// Commits or aborts a producer's transactional records, while loading or afterwards.
+    fn replay_marker(&mut self, _producer_id: i64, _is_commit: bool) {}
+
+    /// Starts timers and resumes unfinished work. Called once, after the log has been replayed.
+    fn activate(&mut self, context: &Context<'_>, out: &mut Outbox<Self>);
+
+    /// Handles a request. The coordinator must respond to `id` once, now or during a later event.
+    fn handle(
+        &mut self,
+        id: RequestId,
+        request: Self::Request,
+        context: &Context<'_>,
+        out: &mut Outbox<Self>,
+    );
+
+    /// The value of [`Context::now`] at which [`Self::tick`] is next due. Read after every event.
+    fn deadline(&self) -> Option<Duration>;
+
+    /// Runs the timers that are due.
+    fn tick(&mut self, context: &Context<'_>, out: &mut Outbox<Self>);
+
+    /// Reacts to one or more metadata changes between `previous` and [`Context::image`].
+    fn metadata_changed(&mut self, _previous: &Image, _: &Context<'_>, _: &mut Outbox<Self>) {}
+}
+
+/// The time and metadata of an event.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Context<'a> {
+    /// Monotonic time since an arbitrary origin.
+    pub now: Duration,
+    /// Milliseconds since the Unix epoch.
+    pub now_ms: i64,
+    /// The broker's current metadata.
+    pub image: &'a Image,
+}
+
+impl<'a> Context<'a> {
+    /// Creates the context of an event.
+    pub fn new(now: Duration, now_ms: i64, image: &'a Image) -> Self {
+        Self { now, now_ms, image }
+    }
+}
+
+/// Matches a response to its request. The driver chooses ids that are unique within a runtime.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct RequestId(pub u64);
+
+/// The writes, responses and effects of one event. The responses and effects are released once all
+/// of the writes are committed.
+#[non_exhaustive]
+pub struct Outbox<C: Coordinator> {
+    /// The batches to append, each with its producer if it is transactional.
+    pub batches: Vec<(Vec<Record>, Option<Producer>)>,
+    /// Responses to the current request or to earlier, deferred ones.
+    pub responses: Vec<(RequestId, C::Response)>,
+    /// Actions for the driver.
+    pub effects: Vec<C::Effect>,
+    next_offset: Offset,
+}
+
+impl<C: Coordinator> Outbox<C> {
+    /// Creates an empty outbox for a log that ends at `log_end`.
+    pub fn new(log_end: Offset) -> Self {
+        Self {
+            batches: Vec::new(),
+            responses: Vec::new(),
+            effects: Vec::new(),
+            next_offset: log_end,
+        }
+    }
+
+    /// The offset that the next record written will have.
+    pub fn next_offset(&self) -> Offset {
+        self.next_offset
+    }
+
+    /// Writes one atomic batch of records that the coordinator has already applied to its state. If
+    /// the append fails, for example by exceeding `max.message.bytes`, the coordinator is reloaded.
+    pub fn write(&mut self, records: Vec<Record>) {
+        self.push(records, None);
+    }
+
+    /// Writes a batch in `producer`'s transaction, as the last write of the event.
+    ///
+    /// The coordinator must not apply these records itself. The partition may reject the producer,
+    /// which fails only the current request; otherwise the runtime calls [`Coordinator::replay`].
+    pub fn write_transactional(&mut self, producer: Producer, records: Vec<Record>) {
+        self.push(records, Some(producer));
+    }
+
+    /// Responds to a request.
+    pub fn respond(&mut self, id: RequestId, response: C::Response) {
+        self.responses.push((id, response));
+    }
+
+    fn push(&mut self, records: Vec<Record>, producer: Option<Producer>) {
+        if !records.is_empty() {
+            self.next_offset.0 += records.len() as i64;
+            self.batches.push((records, producer));
+        }
+    }
+}
+
+/// Returns the partition that stores a group id or transactional id, in an internal topic with
+/// `partitions` partitions. Every broker must agree, so this uses Java's string hash.
+pub fn partition_for(key: &str, partitions: usize) -> PartitionIndex {
+    let step = |hash: i32, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit));
+    let hash = key.encode_utf16().fold(0, step).checked_abs().unwrap_or(0);
+    PartitionIndex((hash as usize % partitions.max(1)) as i32)
+}

@@ -1,0 +1,250 @@
+//! Runs a loaded coordinator: appends its records, and releases its outputs once they commit.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use klamm_metadata::Image;
+use klamm_protocol::records::RecordBatch;
+use klamm_protocol::{ErrorCode, Offset};
+
+use crate::record::build_batch;
+use crate::{Context, Coordinator, Marker, Outbox, Producer, Record, RequestId};
+
+/// Appends to the leader's log, without waiting for replication. Appends must fail once the leader
+/// epoch differs from the one in which the coordinator was loaded.
+pub trait PartitionWriter {
+    /// Appends a batch and returns the new log end offset.
+    fn append(&mut self, batch: RecordBatch) -> Result<Offset, ErrorCode>;
+
+    /// Appends a transaction marker and returns the new log end offset.
+    fn append_marker(&mut self, marker: Marker) -> Result<Offset, ErrorCode>;
+}
+
+/// An action for the driver.
+pub enum Output<C: Coordinator> {
+    /// Send the response to a request.
+    Response(RequestId, C::Response),
+    /// The marker passed to [`Runtime::write_marker`] is committed.
+    MarkerCommitted(RequestId),
+    /// Fail a request with the writer's error, or with REQUEST_TIMED_OUT. After a timeout the
+    /// request's records may still commit.
+    Failed(RequestId, ErrorCode),
+    /// Perform an effect of the coordinator.
+    Effect(C::Effect),
+    /// A write failed, so the coordinator is ahead of its log. Drop the runtime before its next
+    /// event, fail its remaining requests with NOT_COORDINATOR, and replay the log again.
+    Reload(ErrorCode),
+}
+
+/// A response that waits for the high watermark.
+struct HeldResponse<R> {
+    id: RequestId,
+    /// `None` acknowledges a marker.
+    response: Option<R>,
+    log_end: Offset,
+    deadline: Duration,
+}
+
+/// A coordinator during one leader epoch. Call [`Runtime::poll_output`] until it returns `None`
+/// after every other call.
+pub struct Runtime<C: Coordinator> {
+    coordinator: C,
+    log_end: Offset,
+    high_watermark: Offset,
+    commit_timeout: Duration,
+    /// Ordered by both offset and deadline.
+    responses: VecDeque<HeldResponse<C::Response>>,
+    /// Effects with the high watermark that releases them. They never time out.
+    effects: VecDeque<(Offset, C::Effect)>,
+    failures: VecDeque<Output<C>>,
+}
+
+impl<C: Coordinator> Runtime<C> {
+    /// Activates a coordinator that has replayed its log up to `log_end`. A response that waits for
+    /// the high watermark longer than `commit_timeout` fails.
+    pub fn activate(
+        coordinator: C,
+        log_end: Offset,
+        commit_timeout: Duration,
+        context: &Context<'_>,
+        log: &mut dyn PartitionWriter,
+    ) -> Self {
+        let mut runtime = Self {
+            coordinator,
+            log_end,
+            high_watermark: Offset(0),
+            commit_timeout,
+            responses: VecDeque::new(),
+            effects: VecDeque::new(),
+            failures: VecDeque::new(),
+        };
+        let mut out = Outbox::new(log_end);
+        runtime.coordinator.activate(context, &mut out);
+        runtime.flush(out, None, context, log);
+        runtime
+    }
+
+    /// The coordinator, whose state includes uncommitted records.
+    pub fn coordinator(&self) -> &C {
+        &self.coordinator
+    }
+
+    /// Passes a request to the coordinator.
+    pub fn handle(
+        &mut self,
+        id: RequestId,
+        request: C::Request,
+        context: &Context<'_>,
+        log: &mut dyn PartitionWriter,
+    ) {
+        let mut out = Outbox::new(self.log_end);
+        self.coordinator.handle(id, request, context, &mut out);
+        self.flush(out, Some(id), context, log);
+    }
+
+    /// Appends a transaction marker to the coordinator's own partition and applies it.
+    pub fn write_marker(
+        &mut self,
+        id: RequestId,
+        marker: Marker,
+        context: &Context<'_>,
+        log: &mut dyn PartitionWriter,
+    ) {
+        match log.append_marker(marker) {
+            Ok(log_end) => {
+                self.log_end = log_end;
+                self.coordinator
+                    .replay_marker(marker.producer.id, marker.is_commit);
+                self.hold(id, None, context);
+            }
+            Err(error) => self.failures.push_back(Output::Failed(id, error)),
+        }
+    }
+
+    /// Notifies the coordinator that [`Context::image`] has replaced `previous`.
+    pub fn metadata_changed(
+        &mut self,
+        previous: &Image,
+        context: &Context<'_>,
+        log: &mut dyn PartitionWriter,
+    ) {
+        let mut out = Outbox::new(self.log_end);
+        self.coordinator
+            .metadata_changed(previous, context, &mut out);
+        self.flush(out, None, context, log);
+    }
+
+    /// The value of [`Context::now`] at which [`Runtime::tick`] is next due.
+    pub fn deadline(&self) -> Option<Duration> {
+        let timeout = self.responses.front().map(|held| held.deadline);
+        timeout.into_iter().chain(self.coordinator.deadline()).min()
+    }
+
+    /// Fails the responses that have timed out, and runs the coordinator's timers that are due.
+    pub fn tick(&mut self, context: &Context<'_>, log: &mut dyn PartitionWriter) {
+        let is_due = |deadline| deadline <= context.now;
+        let expired = self.responses.partition_point(|held| is_due(held.deadline));
+        for held in self.responses.drain(..expired) {
+            let timeout = Output::Failed(held.id, ErrorCode::REQUEST_TIMED_OUT);
+            self.failures.push_back(timeout);
+        }
+        if self.coordinator.deadline().is_some_and(is_due) {
+            let mut out = Outbox::new(self.log_end);
+            self.coordinator.tick(context, &mut out);
+            self.flush(out, None, context, log);
+        }
+    }
+
+    /// Reports the partition's high watermark, which must be read in the runtime's leader epoch.
+    pub fn set_high_watermark(&mut self, offset: Offset) {
+        self.high_watermark = offset;
+    }
+
+    /// Returns the next action for the driver.
+    pub fn poll_output(&mut self) -> Option<Output<C>> {
+        if let Some(failure) = self.failures.pop_front() {
+            return Some(failure);
+        }
+        if let Some((log_end, _)) = self.effects.front()
+            && *log_end <= self.high_watermark
+        {
+            return Some(Output::Effect(self.effects.pop_front()?.1));
+        }
+        if self.responses.front()?.log_end > self.high_watermark {
+            return None;
+        }
+        let held = self.responses.pop_front()?;
+        Some(match held.response {
+            Some(response) => Output::Response(held.id, response),
+            None => Output::MarkerCommitted(held.id),
+        })
+    }
+
+    /// Appends the batches of an event, and holds its outputs until they commit.
+    fn flush(
+        &mut self,
+        mut out: Outbox<C>,
+        request: Option<RequestId>,
+        context: &Context<'_>,
+        log: &mut dyn PartitionWriter,
+    ) {
+        for (records, producer) in out.batches {
+            let Err(failure) = self.append(&records, producer, context, log) else {
+                continue;
+            };
+            let (WriteFailure::Rejected(error) | WriteFailure::Diverged(error)) = failure;
+            self.failures
+                .extend(request.map(|id| Output::Failed(id, error)));
+            if let WriteFailure::Diverged(_) = failure {
+                return self.failures.push_back(Output::Reload(error));
+            }
+            out.responses.retain(|(id, _)| Some(*id) != request);
+        }
+        for (id, response) in out.responses {
+            self.hold(id, Some(response), context);
+        }
+        for effect in out.effects {
+            self.effects.push_back((self.log_end, effect));
+        }
+    }
+
+    fn append(
+        &mut self,
+        records: &[Record],
+        producer: Option<Producer>,
+        context: &Context<'_>,
+        log: &mut dyn PartitionWriter,
+    ) -> Result<(), WriteFailure> {
+        let appended = build_batch(records, producer, context.now_ms)
+            .map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)
+            .and_then(|batch| log.append(batch));
+        let Some(producer) = producer else {
+            self.log_end = appended.map_err(WriteFailure::Diverged)?;
+            return Ok(());
+        };
+        let base = self.log_end;
+        self.log_end = appended.map_err(WriteFailure::Rejected)?;
+        for (offset, record) in (base.0..).map(Offset).zip(records) {
+            self.coordinator
+                .replay(offset, record, Some(producer.id))
+                .map_err(|_| WriteFailure::Diverged(ErrorCode::UNKNOWN_SERVER_ERROR))?;
+        }
+        Ok(())
+    }
+
+    fn hold(&mut self, id: RequestId, response: Option<C::Response>, context: &Context<'_>) {
+        self.responses.push_back(HeldResponse {
+            id,
+            response,
+            log_end: self.log_end,
+            deadline: context.now + self.commit_timeout,
+        });
+    }
+}
+
+enum WriteFailure {
+    /// Neither the log nor the coordinator changed.
+    Rejected(ErrorCode),
+    /// The coordinator no longer matches the log.
+    Diverged(ErrorCode),
+}
