@@ -1,9 +1,11 @@
 //! `klamm up`: runs an embedded cluster until a signal stops it.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
+use klamm_client::BrokerId;
 use klamm_server::{EmbeddedCluster, EmbeddedError};
 use serde_json::json;
 
@@ -33,6 +35,10 @@ pub(crate) struct UpArgs {
     #[arg(long, value_name = "N", default_value_t = 3,
         value_parser = clap::value_parser!(u16).range(1..=99))]
     brokers: u16,
+
+    /// Number of controllers; 1 by default, or as many as the cluster in --dir has.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=9))]
+    controllers: Option<u16>,
 
     /// Port of the first broker; the others use consecutive ports.
     ///
@@ -78,6 +84,9 @@ async fn serve(args: &UpArgs, out: &Output) -> Result<Exit, Problem> {
         .first_port(args.port);
     for (key, value) in &args.properties {
         builder = builder.property(key, value);
+    }
+    if let Some(count) = args.controllers {
+        builder = builder.controllers(count);
     }
     if let Some(dir) = &args.dir {
         builder = builder.dir(dir);
@@ -131,15 +140,16 @@ fn ready(cluster: &EmbeddedCluster, took: Duration, form: Form) -> String {
             format!("ready: {brokers} in {seconds:.2} s, bootstrap servers {servers}\n")
         }
         Form::Json => {
-            let brokers = cluster.brokers().map(|(id, address)| {
+            let node = |(id, address): (BrokerId, Option<SocketAddr>)| {
                 let address = address.map(|address| address.to_string());
                 json!({ "id": id.0, "address": address })
-            });
+            };
             let controller = cluster.controller_address();
             let ready = json!({
                 "bootstrap_servers": servers,
-                "brokers": brokers.collect::<Vec<_>>(),
+                "brokers": cluster.brokers().map(node).collect::<Vec<_>>(),
                 "controller": controller.map(|address| address.to_string()),
+                "controllers": cluster.controllers().map(node).collect::<Vec<_>>(),
                 "dir": cluster.dir().display().to_string(),
                 "is_temporary": cluster.is_temporary(),
                 "ready_ms": took.as_millis() as u64,
@@ -164,9 +174,7 @@ fn start_problem(error: &EmbeddedError, args: &UpArgs) -> Problem {
     };
     let problem = problem.because(error.to_string());
     match error {
-        EmbeddedError::Listen { id, .. }
-            if *id != EmbeddedCluster::CONTROLLER && args.port != 0 =>
-        {
+        EmbeddedError::Listen { id, .. } if *id < EmbeddedCluster::CONTROLLER && args.port != 0 => {
             let (first, last) = (args.port, args.port + (args.brokers - 1));
             let ports = match args.brokers {
                 1 => format!("a port other than {first}"),

@@ -1,6 +1,7 @@
 //! A cluster in one process, for development and tests.
 
 mod builder;
+mod controllers;
 mod error;
 mod links;
 
@@ -16,18 +17,19 @@ use klamm_protocol::BrokerId;
 use tempfile::TempDir;
 use tokio::sync::watch;
 
-use crate::node::{BrokerNode, ControllerNode, Network, Workers};
+use crate::node::{BrokerNode, Network, Workers};
+use crate::settings::BrokerSettings;
 use crate::settings::effects::is_for_other_role;
-use crate::settings::{BrokerSettings, ControllerSettings};
+use controllers::Controller;
 use links::Links;
 
 pub use builder::EmbeddedClusterBuilder;
 pub use error::EmbeddedError;
 
-/// The node ID of the controller. Broker IDs start at 1.
+/// The node ID of the first controller; the others follow it. Broker IDs start at 1.
 const CONTROLLER: BrokerId = BrokerId(100);
 
-/// A controller and brokers that listen on 127.0.0.1, in this process.
+/// Controllers and brokers that listen on 127.0.0.1, in this process.
 ///
 /// ```
 /// use klamm_client::{Admin, Bootstrap, ClientConfig, NewTopic, ServerAddress};
@@ -91,8 +93,7 @@ const CONTROLLER: BrokerId = BrokerId(100);
 pub struct EmbeddedCluster {
     /// Properties appended to every node's configuration.
     properties: String,
-    controller_port: u16,
-    controller: Option<ControllerNode>,
+    controllers: BTreeMap<BrokerId, Controller>,
     brokers: BTreeMap<BrokerId, Broker>,
     links: Links,
     /// Declared last, so that a temporary directory is deleted after the nodes have stopped.
@@ -115,7 +116,7 @@ struct Broker {
 }
 
 impl EmbeddedCluster {
-    /// The node ID of the controller. Broker IDs start at 1.
+    /// The node ID of the first controller; the others follow it. Broker IDs start at 1.
     pub const CONTROLLER: BrokerId = CONTROLLER;
 
     /// Returns a builder. The default is three brokers on free ports, in a temporary directory.
@@ -130,18 +131,13 @@ impl EmbeddedCluster {
         running.join(",")
     }
 
-    /// The address of the controller, if it runs.
-    pub fn controller_address(&self) -> Option<SocketAddr> {
-        self.controller.as_ref()?.addresses().first().copied()
-    }
-
     /// Every broker of the cluster, with its address if it runs.
     pub fn brokers(&self) -> impl Iterator<Item = (BrokerId, Option<SocketAddr>)> {
         let brokers = self.brokers.iter();
         brokers.map(|(id, broker)| (*id, broker.address()))
     }
 
-    /// The parent of the nodes' directories: `controller`, `broker-1` and so on.
+    /// The parent of the nodes' directories: `controller`, `controller-101`, `broker-1` and so on.
     pub fn dir(&self) -> &Path {
         match &self.data_dir {
             DataDir::Temporary(dir) => dir.path(),
@@ -174,40 +170,18 @@ impl EmbeddedCluster {
         Ok(())
     }
 
-    /// Restarts the controller on its previous port. The brokers reconnect.
-    pub async fn start_controller(&mut self) -> Result<(), EmbeddedError> {
-        if self.controller.is_some() {
-            return Err(EmbeddedError::Runs(CONTROLLER));
-        }
-        let properties = self.controller_properties(self.controller_port)?;
-        let settings = log_warnings(CONTROLLER, ControllerSettings::read(&properties))?;
-        let started = ControllerNode::start(settings).await;
-        let node = started.map_err(|error| EmbeddedError::start(CONTROLLER, error))?;
-        self.controller_port = node.addresses()[0].port();
-        self.links.register(CONTROLLER, self.controller_port);
-        self.controller = Some(node);
-        Ok(())
-    }
-
-    /// Stops the controller. Brokers keep serving, but no elections or metadata changes occur.
-    pub async fn stop_controller(&mut self) -> Result<(), EmbeddedError> {
-        let node = self.controller.take();
-        let node = node.ok_or(EmbeddedError::RunsNot(CONTROLLER))?;
-        node.stop_and_unbind()
-            .await
-            .map_err(EmbeddedError::Controller)
-    }
-
     /// Waits until a node exits on its own and returns the cause.
     pub async fn failed(&mut self) -> EmbeddedError {
         let mut nodes: Vec<Pin<Box<dyn Future<Output = EmbeddedError> + '_>>> = Vec::new();
-        if let Some(node) = &mut self.controller {
-            nodes.push(Box::pin(async {
-                match node.failed().await {
-                    Ok(()) => EmbeddedError::Ended(CONTROLLER),
-                    Err(fatal) => EmbeddedError::Controller(fatal),
-                }
-            }));
+        for (&id, controller) in &mut self.controllers {
+            if let Some(node) = &mut controller.node {
+                nodes.push(Box::pin(async move {
+                    match node.failed().await {
+                        Ok(()) => EmbeddedError::Ended(id),
+                        Err(fatal) => EmbeddedError::Controller(fatal),
+                    }
+                }));
+            }
         }
         for (&id, broker) in &mut self.brokers {
             if let Some(node) = &mut broker.node {
@@ -241,13 +215,12 @@ impl EmbeddedCluster {
         for id in running.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.set_paused(id, false)?;
         }
-        let controller = self.controller.as_ref();
-        let has_controller = controller.is_some_and(|controller| !controller.has_exited());
+        let has_quorum = self.has_quorum();
         let mut brokers = tokio::task::JoinSet::new();
         for (id, broker) in &mut self.brokers {
             if let Some(mut node) = broker.node.take() {
                 let id = *id;
-                if !has_controller {
+                if !has_quorum {
                     node.skip_controlled_shutdown();
                 }
                 brokers.spawn(async move { (id, node.stop().await) });
@@ -261,8 +234,9 @@ impl EmbeddedCluster {
                 Err(error) => std::panic::resume_unwind(error.into_panic()),
             }
         }
-        if self.controller.is_some() {
-            self.stop_controller().await?;
+        let running = self.controllers().filter(|(_, address)| address.is_some());
+        for id in running.map(|(id, _)| id).collect::<Vec<_>>() {
+            self.stop_controller_node(id).await?;
         }
         outcome
     }
@@ -278,9 +252,8 @@ impl EmbeddedCluster {
         self.set_paused(id, false)
     }
 
-    /// Partitions the network between two nodes, one of which may be
-    /// [`EmbeddedCluster::CONTROLLER`]. Clients still reach both. The partition lasts until it is
-    /// healed, even across restarts.
+    /// Partitions the network between two nodes, brokers or controllers. Clients still reach both.
+    /// The partition lasts until it is healed, even across restarts.
     pub fn part(&mut self, a: BrokerId, b: BrokerId) -> Result<(), EmbeddedError> {
         self.check_pair(a, b)?;
         self.links.part(a, b);
@@ -310,7 +283,8 @@ impl EmbeddedCluster {
     }
 
     fn check_pair(&self, a: BrokerId, b: BrokerId) -> Result<(), EmbeddedError> {
-        let is_known = |id: &BrokerId| *id == CONTROLLER || self.brokers.contains_key(id);
+        let is_known =
+            |id: &BrokerId| self.controllers.contains_key(id) || self.brokers.contains_key(id);
         match [a, b].into_iter().find(|id| !is_known(id)) {
             Some(id) => Err(EmbeddedError::Unknown(id)),
             None if a == b => Err(EmbeddedError::Itself(a)),
@@ -370,36 +344,17 @@ impl EmbeddedCluster {
         node.ok_or(EmbeddedError::RunsNot(id))
     }
 
-    fn controller_properties(&self, port: u16) -> Result<Properties, EmbeddedError> {
-        let own = format!(
-            "process.roles=controller\n\
-             listeners=CONTROLLER://127.0.0.1:{port}\n"
-        );
-        self.properties(CONTROLLER, &own, port)
-    }
-
     fn broker_properties(&self, id: BrokerId) -> Result<Properties, EmbeddedError> {
         let port = self.brokers.get(&id).map_or(0, |broker| broker.port);
         let own = format!(
             "process.roles=broker\n\
              listeners=PLAINTEXT://127.0.0.1:{port}\n"
         );
-        self.properties(id, &own, self.controller_port)
+        self.properties(id, &own)
     }
 
-    fn properties(
-        &self,
-        id: BrokerId,
-        own: &str,
-        controller_port: u16,
-    ) -> Result<Properties, EmbeddedError> {
-        let name = match id {
-            CONTROLLER => "controller".to_owned(),
-            id => format!("broker-{id}"),
-        };
-        // A bootstrap address must not have port 0. The controller never connects to this
-        // placeholder.
-        let port = controller_port.max(1);
+    fn properties(&self, id: BrokerId, own: &str) -> Result<Properties, EmbeddedError> {
+        let (name, quorum) = (dir_name(id), self.quorum_property());
         let dir = self.dir().join(&name);
         // A comma would be parsed as a directory separator in `log.dirs`.
         let text = dir.to_str().filter(|dir| !dir.contains(','));
@@ -409,7 +364,7 @@ impl EmbeddedCluster {
             "node.id={id}\n\
              log.dirs={dir}\n\
              controller.listener.names=CONTROLLER\n\
-             controller.quorum.bootstrap.servers=127.0.0.1:{port}\n\
+             {quorum}\n\
              {own}{}",
             self.properties
         );
@@ -428,6 +383,15 @@ impl Broker {
 
     fn address(&self) -> Option<SocketAddr> {
         self.node.as_ref()?.addresses().first().copied()
+    }
+}
+
+/// The name of a node's directory.
+fn dir_name(id: BrokerId) -> String {
+    match id {
+        CONTROLLER => "controller".to_owned(),
+        id if id > CONTROLLER => format!("controller-{id}"),
+        id => format!("broker-{id}"),
     }
 }
 

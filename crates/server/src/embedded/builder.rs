@@ -3,18 +3,19 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use klamm_config::Properties;
+use klamm_config::{ConfigError, Problem, Properties};
 use klamm_log::{MetaProperties, OsDir};
 use klamm_protocol::BrokerId;
 
 use super::links::Links;
-use super::{Broker, CONTROLLER, DataDir, EmbeddedCluster, EmbeddedError};
+use super::{Broker, CONTROLLER, Controller, DataDir, EmbeddedCluster, EmbeddedError, dir_name};
 use crate::format::{FormatError, InitialQuorum, Plan, Request};
 use crate::os::{Clock, random_uuid};
 use crate::settings::NodeSettings;
 
 /// The maximum number of brokers, which keeps broker IDs below the controller's ID.
 const MAX_BROKERS: u16 = 99;
+const MAX_CONTROLLERS: u16 = 9;
 /// Configuration keys that the embedded cluster sets itself and callers must not set.
 pub(super) const RESERVED_KEYS: [&str; 9] = [
     "advertised.listeners",
@@ -39,6 +40,7 @@ const DISABLED_FEATURES: [&str; 4] = [
 #[derive(Clone, Debug)]
 pub struct EmbeddedClusterBuilder {
     brokers: u16,
+    controllers: Option<u16>,
     first_port: u16,
     dir: Option<PathBuf>,
     properties: Vec<(String, String)>,
@@ -48,6 +50,7 @@ impl Default for EmbeddedClusterBuilder {
     fn default() -> Self {
         Self {
             brokers: 3,
+            controllers: None,
             first_port: 0,
             dir: None,
             properties: Vec::new(),
@@ -60,6 +63,14 @@ impl EmbeddedClusterBuilder {
     #[must_use]
     pub fn brokers(mut self, count: u16) -> Self {
         self.brokers = count;
+        self
+    }
+
+    /// Sets the number of controllers, 1 to 9. Their IDs start at [`EmbeddedCluster::CONTROLLER`].
+    /// A new cluster has one by default, and an existing cluster must keep its number.
+    #[must_use]
+    pub fn controllers(mut self, count: u16) -> Self {
+        self.controllers = Some(count);
         self
     }
 
@@ -103,11 +114,11 @@ impl EmbeddedClusterBuilder {
             .zip(self.ports())
             .map(|(id, port)| (id, Broker::new(port)))
             .collect();
+        let controllers = self.controller_ids()?;
         let mut cluster = EmbeddedCluster {
             data_dir: self.data_dir()?,
             properties: lines(&self.properties)?,
-            controller_port: 0,
-            controller: None,
+            controllers: BTreeMap::new(),
             brokers,
             links: Links::default(),
         };
@@ -120,15 +131,19 @@ impl EmbeddedClusterBuilder {
             Some(id) => id,
             None => random_uuid().map_err(FormatError::Chance)?.to_string(),
         };
-        // Formatting rejects port 0. The controller publishes its real port when it starts.
-        let controller = cluster.controller_properties(1)?;
-        format(
-            CONTROLLER,
-            &controller,
-            &cluster_id,
-            InitialQuorum::Standalone,
-        )?;
-        cluster.start_controller().await?;
+        for &id in &controllers {
+            cluster.controllers.insert(id, Controller::new(id)?);
+        }
+        for &id in &controllers {
+            let quorum = match controllers.len() {
+                1 => InitialQuorum::Standalone,
+                _ => InitialQuorum::Unsaid,
+            };
+            format(id, &cluster.controller_properties(id)?, &cluster_id, quorum)?;
+        }
+        for id in controllers {
+            cluster.start_controller_node(id).await?;
+        }
         for id in ids() {
             let broker = cluster.broker_properties(id)?;
             format(id, &broker, &cluster_id, InitialQuorum::Unsaid)?;
@@ -142,6 +157,36 @@ impl EmbeddedClusterBuilder {
             cluster.wait_for_brokers(id, &all).await?;
         }
         Ok(cluster)
+    }
+
+    /// The IDs of the controllers. Changing the size of an existing quorum is an error, because a
+    /// new majority could lack committed metadata.
+    fn controller_ids(&self) -> Result<Vec<BrokerId>, EmbeddedError> {
+        let id = |nth: u16| BrokerId(CONTROLLER.0 + i32::from(nth) - 1);
+        let existing = self.dir.as_ref().and_then(|dir| {
+            (1..=MAX_CONTROLLERS).rfind(|nth| dir.join(dir_name(id(*nth))).exists())
+        });
+        let count = self.controllers.or(existing).unwrap_or(1);
+        let what = match existing {
+            _ if !(1..=MAX_CONTROLLERS).contains(&count) => {
+                format!("must be 1 to {MAX_CONTROLLERS}")
+            }
+            Some(found) if found != count => format!(
+                "the existing cluster has {found}; use the same number or another directory"
+            ),
+            _ => return Ok((1..=count).map(id).collect()),
+        };
+        let problem = Problem {
+            file: "embedded cluster".to_owned(),
+            line: None,
+            key: "controllers".to_owned(),
+            value: Some(count.to_string()),
+            what,
+        };
+        Err(EmbeddedError::Config {
+            id: CONTROLLER,
+            source: ConfigError::Problems(vec![problem]),
+        })
     }
 
     fn ports(&self) -> impl Iterator<Item = u16> {
@@ -207,9 +252,9 @@ fn format(
     let request = Request {
         cluster_id: cluster_id.to_owned(),
         release: None,
-        features: match quorum {
-            InitialQuorum::Standalone => features.collect(),
-            _ => Vec::new(),
+        features: match node.is_controller() {
+            true => features.collect(),
+            false => Vec::new(),
         },
         quorum,
         scram: Vec::new(),

@@ -121,8 +121,8 @@ pub enum EmbeddedError {
     /// A node exited without an error.
     #[error("node {0} has stopped")]
     Ended(BrokerId),
-    /// The cluster has no such broker.
-    #[error("the cluster has no broker {0}")]
+    /// The cluster has no such node, or the node has the other role.
+    #[error("the cluster has no node {0} in the required role")]
     Unknown(BrokerId),
     /// Both sides of a network partition are the same node.
     #[error("node {0} cannot be partitioned from itself")]
@@ -185,6 +185,7 @@ impl EmbeddedError {
 fn node(id: BrokerId) -> String {
     match id {
         CONTROLLER => "the controller".to_owned(),
+        id if id > CONTROLLER => format!("controller {id}"),
         id => format!("broker {id}"),
     }
 }

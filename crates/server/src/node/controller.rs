@@ -6,6 +6,7 @@ use std::thread::JoinHandle;
 
 use klamm_log::LogOptions;
 use klamm_metadata::Controller as ControllerRegistration;
+use klamm_protocol::LeaderEpoch;
 use klamm_raft::Endpoint;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -14,7 +15,9 @@ use super::dirs::LockedDir;
 use super::endpoint::Endpoint as HttpEndpoint;
 use super::setup::{PLAINTEXT, bind, endpoints, open_store, raft_settings, static_voters};
 use crate::broker::Signals;
-use crate::controller::{Controller, ControllerService, Fatal, NodeInfo, channels};
+use crate::controller::{
+    Controller, ControllerService, Fatal, Handle, NodeInfo, Readiness, channels,
+};
 use crate::os::{Clock, random_id};
 use crate::quorum::shared::{LocalLog, share};
 use crate::quorum::{Durability, Quorum};
@@ -42,6 +45,7 @@ pub struct ControllerNode {
     thread: Option<JoinHandle<Result<(), Fatal>>>,
     exited: oneshot::Receiver<()>,
     shared: Option<LocalLog>,
+    handle: Handle,
     _metadata_dir: Arc<LockedDir>,
 }
 
@@ -135,7 +139,7 @@ impl ControllerNode {
         );
         if let Some(http) = http {
             let endpoint = HttpEndpoint::new(
-                handle,
+                handle.clone(),
                 listener_registry,
                 broker.map(|broker| broker.signals),
             );
@@ -150,6 +154,7 @@ impl ControllerNode {
             thread: Some(thread),
             exited: has_exited,
             shared,
+            handle,
             _metadata_dir: locked,
         })
     }
@@ -162,6 +167,18 @@ impl ControllerNode {
     /// The address of the health and metrics endpoint, if one is configured.
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.http_address
+    }
+
+    /// The quorum's leader epoch, if this node is the active controller.
+    pub(crate) async fn active_epoch(&self) -> Option<LeaderEpoch> {
+        let (respond, response) = oneshot::channel();
+        let submitted = self.handle.run(move |controller| {
+            if controller.readiness() == Readiness::Active {
+                let _ = respond.send(controller.quorum().raft().epoch());
+            }
+        });
+        submitted.await.ok()?;
+        response.await.ok()
     }
 
     /// The metadata log for the broker of a combined node.

@@ -1,0 +1,150 @@
+//! The controllers of an embedded cluster.
+//!
+//! A single controller is a standalone dynamic quorum. Several controllers form a static quorum,
+//! whose addresses are not stored in the metadata log, so a reused directory can use new ports.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+
+use klamm_config::Properties;
+use klamm_net::ServerAddress;
+use klamm_protocol::BrokerId;
+use tokio::net::TcpSocket;
+
+use super::{CONTROLLER, EmbeddedCluster, EmbeddedError, log_warnings};
+use crate::node::ControllerNode;
+use crate::settings::ControllerSettings;
+
+#[derive(Debug)]
+pub(super) struct Controller {
+    port: u16,
+    /// Holds the port while the node is not running. It refuses connections.
+    reservation: Option<TcpSocket>,
+    pub(super) node: Option<ControllerNode>,
+}
+
+impl Controller {
+    /// Selects a free port, which the other voters must know before this one starts.
+    pub(super) fn new(id: BrokerId) -> Result<Self, EmbeddedError> {
+        let failed = |source| EmbeddedError::Listen {
+            id,
+            address: ServerAddress::new("127.0.0.1", 0),
+            source,
+        };
+        let socket = reserve_port(0).map_err(failed)?;
+        Ok(Self {
+            port: socket.local_addr().map_err(failed)?.port(),
+            reservation: Some(socket),
+            node: None,
+        })
+    }
+
+    fn address(&self) -> Option<SocketAddr> {
+        self.node.as_ref()?.addresses().first().copied()
+    }
+}
+
+fn reserve_port(port: u16) -> io::Result<TcpSocket> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind((Ipv4Addr::LOCALHOST, port).into())?;
+    Ok(socket)
+}
+
+impl EmbeddedCluster {
+    /// Every controller of the cluster, with its address if it is running.
+    pub fn controllers(&self) -> impl Iterator<Item = (BrokerId, Option<SocketAddr>)> {
+        let controllers = self.controllers.iter();
+        controllers.map(|(id, controller)| (*id, controller.address()))
+    }
+
+    /// The address of the first running controller, which need not be the active one.
+    pub fn controller_address(&self) -> Option<SocketAddr> {
+        self.controllers.values().find_map(Controller::address)
+    }
+
+    /// The ID of the active controller; `None` during an election. If a partitioned controller has
+    /// not noticed its replacement yet, this is the replacement.
+    pub async fn active_controller(&self) -> Option<BrokerId> {
+        let mut latest = None;
+        for (id, controller) in &self.controllers {
+            if let Some(node) = &controller.node {
+                latest = latest.max(node.active_epoch().await.map(|epoch| (epoch, *id)));
+            }
+        }
+        latest.map(|(_, id)| id)
+    }
+
+    /// Restarts the first controller, [`EmbeddedCluster::CONTROLLER`].
+    pub async fn start_controller(&mut self) -> Result<(), EmbeddedError> {
+        self.start_controller_node(CONTROLLER).await
+    }
+
+    /// Stops the first controller, [`EmbeddedCluster::CONTROLLER`].
+    pub async fn stop_controller(&mut self) -> Result<(), EmbeddedError> {
+        self.stop_controller_node(CONTROLLER).await
+    }
+
+    /// Restarts a stopped controller on its previous port. Returns once it accepts connections,
+    /// which may be before it has caught up.
+    pub async fn start_controller_node(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
+        let properties = self.controller_properties(id)?;
+        let controller = self.controller(id)?;
+        if controller.node.is_some() {
+            return Err(EmbeddedError::Runs(id));
+        }
+        let settings = log_warnings(id, ControllerSettings::read(&properties))?;
+        // Only Linux lets the listener bind a port that is still reserved.
+        let reservation = controller.reservation.take();
+        let _reservation = reservation.filter(|_| cfg!(target_os = "linux"));
+        let started = ControllerNode::start(settings).await;
+        controller.node = Some(started.map_err(|error| EmbeddedError::start(id, error))?);
+        let port = controller.port;
+        self.links.register(id, port);
+        Ok(())
+    }
+
+    /// Stops a controller gracefully. Without a majority of the controllers, brokers keep serving,
+    /// but no elections or metadata changes occur.
+    pub async fn stop_controller_node(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
+        let controller = self.controller(id)?;
+        let node = controller.node.take().ok_or(EmbeddedError::RunsNot(id))?;
+        let stopped = node.stop_and_unbind().await;
+        // If another process has taken the port, the next start reports it.
+        controller.reservation = reserve_port(controller.port).ok();
+        stopped.map_err(EmbeddedError::Controller)
+    }
+
+    /// Whether a majority of the controllers is running.
+    pub(super) fn has_quorum(&self) -> bool {
+        let nodes = self.controllers.values().flat_map(|it| &it.node);
+        2 * nodes.filter(|node| !node.has_exited()).count() > self.controllers.len()
+    }
+
+    fn controller(&mut self, id: BrokerId) -> Result<&mut Controller, EmbeddedError> {
+        let controller = self.controllers.get_mut(&id);
+        controller.ok_or(EmbeddedError::Unknown(id))
+    }
+
+    pub(super) fn controller_properties(&self, id: BrokerId) -> Result<Properties, EmbeddedError> {
+        let controller = self.controllers.get(&id);
+        let port = controller.ok_or(EmbeddedError::Unknown(id))?.port;
+        let own = format!(
+            "process.roles=controller\n\
+             listeners=CONTROLLER://127.0.0.1:{port}\n"
+        );
+        self.properties(id, &own)
+    }
+
+    /// The property with which every node finds the controllers.
+    pub(super) fn quorum_property(&self) -> String {
+        if self.controllers.len() == 1 {
+            let port = self.controllers[&CONTROLLER].port;
+            return format!("controller.quorum.bootstrap.servers=127.0.0.1:{port}");
+        }
+        let voters = self.controllers.iter();
+        let voters = voters.map(|(id, controller)| format!("{id}@127.0.0.1:{}", controller.port));
+        let voters: Vec<_> = voters.collect();
+        format!("controller.quorum.voters={}", voters.join(","))
+    }
+}
