@@ -206,6 +206,42 @@ impl Acls {
         allowed || !has_resource_acl && config.allow_everyone_if_no_acl_found
     }
 
+    /// Whether a client may write to some topic, existing or not, which entitles it to a producer
+    /// id (KIP-679).
+    pub fn allow_write_to_any_topic(
+        &self,
+        principal: &str,
+        host: IpAddr,
+        config: &AuthorizerConfig,
+    ) -> bool {
+        // No topic has the empty name, so it stands for the topics without ACLs of their own.
+        let action = Action {
+            principal,
+            host,
+            operation: Operation::Write,
+            resource_type: ResourceType::Topic,
+            resource_name: "",
+        };
+        let applies = |acl: &Acl, permission| {
+            acl.resource_type == ResourceType::Topic
+                && acl.permission == permission
+                && acl.matches(&action)
+        };
+        // Denying a single name does not cancel an allowed prefix.
+        let is_cancelled = |allow: &Acl| {
+            let mut overlapping = self.about(ResourceType::Topic, &allow.resource_name);
+            overlapping.any(|deny| {
+                applies(deny, Permission::Deny)
+                    && (allow.pattern == PatternType::Literal
+                        || deny.pattern == PatternType::Prefixed
+                        || &*deny.resource_name == WILDCARD)
+            })
+        };
+        let mut acls = self.by_id.values();
+        self.allow(&action, config)
+            || acls.any(|acl| applies(acl, Permission::Allow) && !is_cancelled(acl))
+    }
+
     /// The ACLs whose pattern matches a resource.
     fn about(&self, kind: ResourceType, name: &str) -> impl Iterator<Item = &Acl> {
         let literal = |name: &str| (kind, PatternType::Literal, Box::from(name));

@@ -220,3 +220,30 @@ fn matching_agrees_with_looking_at_every_acl() {
         }
     }
 }
+
+#[test]
+fn write_to_any_topic_agrees_with_trying_every_name() {
+    let mut rng = Rng::with_seed(679);
+    let patterns = [
+        ("*", Literal),
+        ("a", Literal),
+        ("ab", Literal),
+        ("a", Prefixed),
+        ("ab", Prefixed),
+    ];
+    for _ in 0..2_000 {
+        let acls = acls((0..rng.usize(..5)).map(|_| {
+            let (name, pattern) = rng.choice(patterns).unwrap();
+            let operation = rng.choice([Read, Write, All]).unwrap();
+            acl(name, pattern, operation, rng.choice([Allow, Deny]).unwrap())
+        }));
+        for config in [open(), closed()] {
+            let actions = ["a", "ab", "abz", "az", "z"].map(|name| alice(Write, name));
+            assert_eq!(
+                acls.allow_write_to_any_topic("User:alice", actions[0].host, &config),
+                actions.iter().any(|action| acls.allow(action, &config)),
+                "{acls:?} {config:?}"
+            );
+        }
+    }
+}
