@@ -45,6 +45,7 @@ pub(crate) async fn in_sync(
             name: Some(name.into()),
             ..MetadataRequestTopic::default()
         }]),
+        allow_auto_topic_creation: false,
         ..MetadataRequest::default()
     };
     let start = Instant::now();

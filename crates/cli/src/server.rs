@@ -18,9 +18,7 @@ use crate::output::Output;
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
 Examples:
-  klamm format --config server.properties --standalone --random-cluster-id \\
-      --feature group.version=0 --feature transaction.version=0 \\
-      --feature share.version=0 --feature streams.version=0
+  klamm format --config server.properties --standalone --random-cluster-id
   klamm server --config server.properties
 
 Exit status: 0 stopped by a signal, 1 fatal error, 2 invalid usage.")]

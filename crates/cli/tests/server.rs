@@ -40,9 +40,7 @@ impl Home {
         let formatted = write("format.properties", 1);
         let config = write("server.properties", 0);
         let line = format!(
-            "format --config {} --cluster-id AAAAAAAAAAAAAAAAAAAAAQ --standalone \
-             --feature group.version=0 --feature transaction.version=0 \
-             --feature share.version=0 --feature streams.version=0",
+            "format --config {} --cluster-id AAAAAAAAAAAAAAAAAAAAAQ --standalone",
             formatted.display()
         );
         let finished = klamm(&line).await;
@@ -55,17 +53,20 @@ impl Home {
         let stderr = child.stderr.take().expect("a pipe");
         let mut lines = BufReader::new(stderr).lines();
         let mut address = None;
+        let mut feature_warnings = 0;
         loop {
             let line = lines.next_line().await.expect("text");
             let line = line.expect("it says that it serves");
             if let Some((_, told)) = line.split_once("bound broker listener node=1 address=") {
                 address = Some(told.to_owned());
             }
+            feature_warnings += usize::from(line.contains("does not serve share groups"));
             if line.contains("serving node=1") {
                 break;
             }
         }
-        // Somebody has to read what it says.
+        assert_eq!(feature_warnings, 1);
+        // Keep draining the log.
         tokio::spawn(async move { while let Ok(Some(_)) = lines.next_line().await {} });
         let address = address.expect("it says where it serves");
         Server { child, address }
@@ -92,27 +93,4 @@ async fn a_signal_stops_it_and_it_starts_again_even_after_kill_9() {
         assert_eq!(finished.code, code, "{name:?}\n{finished}");
     }
     home.start().await.is_asked().await;
-}
-
-/// A cluster that was formatted with what klamm's brokers do not have says so, and the node ends.
-#[tokio::test]
-async fn what_its_broker_lacks_ends_it() {
-    let home = Home::new().await;
-    let other = tempfile::tempdir().expect("a temporary directory");
-    let file = |name: &str| {
-        let text = std::fs::read_to_string(home.config.with_file_name(name)).expect("a file");
-        let text = format!("{text}log.dirs={}\n", other.path().display());
-        let file = other.path().join(name);
-        std::fs::write(&file, text).expect("a file");
-        file.display().to_string()
-    };
-    let line = format!(
-        "format --config {} --cluster-id AAAAAAAAAAAAAAAAAAAAAQ --standalone",
-        file("format.properties")
-    );
-    assert_eq!(klamm(&line).await.code, Some(0));
-    let finished = klamm(&format!("server --config {}", file("server.properties"))).await;
-    assert_eq!(finished.code, Some(1), "{finished}");
-    let said = "group.version is at level 1, and at most 0 is supported";
-    assert!(finished.stderr.contains(said), "{finished}");
 }

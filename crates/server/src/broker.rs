@@ -13,6 +13,7 @@ mod apis;
 mod channel;
 pub(crate) mod combined;
 pub(crate) mod controller_requests;
+pub(crate) mod features;
 pub(crate) mod feed;
 mod follower;
 pub(crate) mod lifecycle;
@@ -21,7 +22,7 @@ mod published;
 pub(crate) mod publisher;
 pub(crate) mod replicas;
 
-pub(crate) use apis::{ApiContext, BrokerService};
+pub(crate) use apis::{ApiContext, AutoCreation, BrokerService};
 pub(crate) use channel::{ControllerChannel, Controllers};
 pub(crate) use lifecycle::Signals;
 pub use lifecycle::{LifecycleError, UnsupportedFeature};

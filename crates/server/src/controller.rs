@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_controller::runtime::Runtime;
-use klamm_metadata::{CLUSTER_NAME, Features, Image, Operation, ResourceType};
+use klamm_metadata::{Features, Image};
 use klamm_protocol::{BrokerId, ErrorCode, Offset, Uuid};
 use tokio::sync::oneshot;
 use tokio::time::sleep_until;
@@ -26,7 +26,7 @@ use crate::metrics::{LogLimiter, MetricsRecorder};
 use crate::os::Clock;
 use crate::quorum::shared::LocalLogPublisher;
 use crate::quorum::{DiskEvent, Quorum, RaftResponse, snapshot_policy};
-use crate::rpc::{Client, Peer, allows};
+use crate::rpc::{Access, Client, Peer};
 use handle::{Inputs, Work};
 
 pub(crate) use active::{Active, CommitError};
@@ -219,17 +219,9 @@ impl Controller {
         }
     }
 
-    /// Whether the client is authorized for an operation on the cluster resource.
-    pub(crate) fn allows_on_cluster(&self, client: &Client, operation: Operation) -> bool {
-        let authorizer = self.node.settings.authorizer.as_ref();
-        allows(
-            self.image(),
-            authorizer,
-            client,
-            operation,
-            ResourceType::Cluster,
-            CLUSTER_NAME,
-        )
+    /// The client's permissions under the current ACLs.
+    pub(crate) fn access<'a>(&'a self, client: &'a Client) -> Access<'a, &'a Image> {
+        Access::new(self.node.authorizer.as_ref(), client, || self.image())
     }
 
     /// Calls `respond` with true when the high watermark reaches `at`, or with false on a

@@ -4,6 +4,7 @@
 //! reads a frame and passes it to the node's [`Service`], which looks the API up in its route table
 //! and runs the handler. Responses are written in request order.
 
+mod authorizer;
 mod client;
 mod connection;
 mod dispatch;
@@ -17,7 +18,8 @@ mod peer;
 mod response;
 mod write_timeout;
 
-pub(crate) use client::{Client, allows, cluster_operations};
+pub(crate) use authorizer::{Access, Authorizer};
+pub(crate) use client::Client;
 pub(crate) use dispatch::{
     Authorization, RequestError, RequestResult, ResponseFuture, Route, decode, dispatch, encode,
     encode_around, is_forwardable, respond,

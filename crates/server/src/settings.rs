@@ -5,6 +5,7 @@
 //! for formatting. Each parser reports all of a file's errors at once.
 
 mod authorization;
+mod auto_creation;
 mod broker;
 mod broker_keys;
 mod connections;
@@ -30,10 +31,11 @@ use klamm_metadata::AuthorizerConfig;
 use klamm_net::ServerAddress;
 
 pub use authorization::TokenSettings;
+pub(crate) use auto_creation::AutoCreationSettings;
 pub use broker::BrokerSettings;
 pub use connections::ConnectionSettings;
 pub(crate) use connections::max_request_memory;
-pub(crate) use features::{KRAFT_VERSIONS, broker_features, supported_features};
+pub(crate) use features::{KRAFT_VERSIONS, supported_features};
 pub use listeners::Listener;
 pub use metadata_log::MetadataLogSettings;
 pub use node::{NodeSettings, Role};

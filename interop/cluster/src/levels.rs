@@ -1,9 +1,5 @@
-/// What `format` takes for a cluster with klamm's brokers, which lack these features.
+/// Arguments of `format` that disable the features that klamm's brokers do not implement.
 pub const KLAMM_LEVELS: &[&str] = &[
-    "--feature",
-    "group.version=0",
-    "--feature",
-    "transaction.version=0",
     "--feature",
     "share.version=0",
     "--feature",

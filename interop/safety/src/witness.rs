@@ -234,6 +234,7 @@ async fn ask_metadata(
             name: Some(TOPIC.into()),
             ..MetadataRequestTopic::default()
         }]),
+        allow_auto_topic_creation: false,
         ..MetadataRequest::default()
     };
     call(connection, versions, METADATA, &request).await

@@ -1,10 +1,10 @@
 //! The broker's APIs: the route table, and the handlers grouped by subject.
 //!
-//! Each route declares the authorization that its API requires. Brokers have no authorizer yet, so
-//! the APIs that they serve themselves allow every client; the controller authorizes the forwarded
-//! ones.
+//! Each route declares the authorization that its API requires. The listeners accept connections
+//! only after the broker has caught up with the metadata log, and thus with the ACLs.
 
 mod alter_configs;
+mod auto_creation;
 mod call;
 mod cluster_view;
 mod describe_cluster;
@@ -13,6 +13,7 @@ mod describe_topic_partitions;
 mod forward;
 mod list_config_resources;
 mod metadata;
+mod record_access;
 mod records;
 mod tokens;
 mod versions;
@@ -27,9 +28,12 @@ use tokio::sync::watch;
 use super::replicas::Replicas;
 use super::{ControllerChannel, Published};
 use crate::rpc::Authorization::{InHandler, Open};
-use crate::rpc::{Origin, Pipelining, RequestResult, Route, Service, dispatch, reject_sasl};
+use crate::rpc::{
+    Authorizer, Origin, Pipelining, RequestResult, Route, Service, dispatch, reject_sasl,
+};
 use crate::settings::BrokerSettings;
 use alter_configs::validated;
+pub(crate) use auto_creation::AutoCreation;
 use call::{Call, local, on_cluster};
 use forward::{forwarded, forwarded_and_awaited};
 
@@ -85,6 +89,8 @@ pub(crate) struct ApiContext {
     pub(crate) id: BrokerId,
     pub(crate) cluster_id: String,
     pub(crate) settings: BrokerSettings,
+    pub(crate) authorizer: Option<Authorizer>,
+    pub(crate) auto_creation: AutoCreation,
     /// The latest metadata.
     pub(crate) published: watch::Receiver<Published>,
     pub(crate) replicas: Replicas,

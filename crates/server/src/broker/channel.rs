@@ -12,6 +12,7 @@ use klamm_protocol::messages::alter_partition::AlterPartitionRequest;
 use klamm_protocol::messages::assign_replicas_to_dirs::AssignReplicasToDirsRequest;
 use klamm_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
 use klamm_protocol::messages::broker_registration::BrokerRegistrationRequest;
+use klamm_protocol::messages::create_topics::CreateTopicsRequest;
 use klamm_protocol::messages::envelope::EnvelopeRequest;
 use klamm_protocol::{ApiKey, ErrorCode, Request, VersionRange};
 use thiserror::Error;
@@ -49,6 +50,14 @@ to_controller! {
     BrokerHeartbeatRequest,
     BrokerRegistrationRequest,
     EnvelopeRequest,
+}
+
+impl ToController for CreateTopicsRequest {
+    /// The response has no top-level error, so a standby returns NOT_CONTROLLER for every topic.
+    fn code(response: &Self::Response) -> ErrorCode {
+        let first = response.topics.first();
+        first.map_or(ErrorCode::NONE, |topic| ErrorCode(topic.error_code))
+    }
 }
 
 /// A request to the active controller failed.

@@ -2,14 +2,14 @@
 
 use klamm_controller::runtime::{self, Pending, WriteError};
 use klamm_controller::{Decision, View};
-use klamm_metadata::{CLUSTER_NAME, Operation, ResourceType};
+use klamm_metadata::Image;
 use klamm_protocol::{BrokerId, ErrorCode, Uuid};
 use thiserror::Error;
 
 use super::{NodeInfo, Responder};
 use crate::metrics::LogLimiter;
 use crate::os::Now;
-use crate::rpc::{Client, allows};
+use crate::rpc::{Access, Client};
 
 /// A request handler's access to the active controller's state, settings and authorizer.
 #[derive(Debug)]
@@ -49,22 +49,11 @@ impl<'a> Active<'a> {
         self.by.map(|client| &*client.principal)
     }
 
-    /// Whether the client is authorized for an operation on a resource.
-    pub(crate) fn allows(
-        &self,
-        client: &Client,
-        operation: Operation,
-        kind: ResourceType,
-        name: &str,
-    ) -> bool {
-        let (image, settings) = (self.runtime.image(), &self.node.settings);
-        let authorizer = settings.authorizer.as_ref();
-        allows(image, authorizer, client, operation, kind, name)
-    }
-
-    /// Whether the client is authorized for an operation on the cluster resource.
-    pub(crate) fn allows_on_cluster(&self, client: &Client, operation: Operation) -> bool {
-        self.allows(client, operation, ResourceType::Cluster, CLUSTER_NAME)
+    /// The client's permissions under the current ACLs.
+    pub(crate) fn access<'b>(&'b self, client: &'b Client) -> Access<'b, &'b Image> {
+        Access::new(self.node.authorizer.as_ref(), client, || {
+            self.runtime.image()
+        })
     }
 
     /// Appends the metadata records that a request produced, and applies them to the image. The

@@ -2,10 +2,12 @@
 
 use klamm_controller::runtime::Config;
 
+use crate::rpc::Authorizer;
 use crate::settings::{ControllerSettings, Role};
 
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct NodeInfo {
+    pub(crate) authorizer: Option<Authorizer>,
     pub(crate) cluster_id: String,
     pub(crate) registration: klamm_metadata::Controller,
     pub(crate) settings: ControllerSettings,

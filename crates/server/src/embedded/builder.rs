@@ -29,12 +29,7 @@ pub(super) const RESERVED_KEYS: [&str; 9] = [
     "process.roles",
 ];
 /// Features that klamm's brokers do not support.
-const DISABLED_FEATURES: [&str; 4] = [
-    "group.version=0",
-    "share.version=0",
-    "streams.version=0",
-    "transaction.version=0",
-];
+const DISABLED_FEATURES: [&str; 2] = ["share.version=0", "streams.version=0"];
 
 /// Configures an [`EmbeddedCluster`].
 #[derive(Clone, Debug)]
@@ -117,7 +112,7 @@ impl EmbeddedClusterBuilder {
         let controllers = self.controller_ids()?;
         let mut cluster = EmbeddedCluster {
             data_dir: self.data_dir()?,
-            properties: lines(&self.properties)?,
+            properties: lines(&self.properties_with_defaults())?,
             controllers: BTreeMap::new(),
             brokers,
             links: Links::default(),
@@ -187,6 +182,23 @@ impl EmbeddedClusterBuilder {
             id: CONTROLLER,
             source: ConfigError::Problems(vec![problem]),
         })
+    }
+
+    /// Adds defaults that make the internal topics quick to create and fit the broker count.
+    fn properties_with_defaults(&self) -> Vec<(String, String)> {
+        let replicas = self.brokers.min(3);
+        let defaults = [
+            ("offsets.topic.num.partitions", 3),
+            ("offsets.topic.replication.factor", replicas),
+            ("transaction.state.log.num.partitions", 3),
+            ("transaction.state.log.replication.factor", replicas),
+            ("transaction.state.log.min.isr", replicas.div_ceil(2)),
+        ];
+        let unset = defaults
+            .into_iter()
+            .filter(|(key, _)| self.properties.iter().all(|(given, _)| given != key))
+            .map(|(key, value)| (key.to_owned(), value.to_string()));
+        self.properties.iter().cloned().chain(unset).collect()
     }
 
     fn ports(&self) -> impl Iterator<Item = u16> {

@@ -21,7 +21,7 @@ use crate::controller::{
 use crate::os::{Clock, random_id};
 use crate::quorum::shared::{LocalLog, share};
 use crate::quorum::{Durability, Quorum};
-use crate::rpc::{BoundListener, ListenerRegistry, listen};
+use crate::rpc::{Authorizer, BoundListener, ListenerRegistry, listen};
 use crate::settings::{ControllerSettings, max_request_memory, supported_features};
 
 /// The state that a combined node's broker shares with the controller, for health checks and
@@ -99,6 +99,7 @@ impl ControllerNode {
         }
 
         let node = Arc::new(NodeInfo {
+            authorizer: settings.authorizer.clone().map(Authorizer::new),
             cluster_id: locked.meta.cluster_id.clone(),
             registration: registration(&settings, &endpoints),
             settings,

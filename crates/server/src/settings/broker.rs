@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use klamm_config::{ConfigError, Properties, Reading, Values, Warning};
 use klamm_controller::ControllerConfig;
+use klamm_metadata::AuthorizerConfig;
 
+use super::authorization::authorizer;
+use super::auto_creation::AutoCreationSettings;
 use super::broker_keys::BROKER_KEYS;
 use super::{
     ConnectionSettings, Listener, MetadataLogSettings, NodeSettings, ReplicaSettings, Role,
@@ -51,7 +54,7 @@ impl BrokerSettings {
         check_node(&node, &mut reading);
         let inter_broker_listener = inter_broker_listener(&node, &mut reading);
         let connections = ConnectionSettings::parse(&mut reading);
-        refuse_authorizer(&mut reading);
+        authorizer(&mut reading);
         refuse_plugins(&mut reading);
         check_heartbeats(&mut reading);
         effects::check_file(&node, &BROKER_KEYS, &mut reading);
@@ -71,11 +74,7 @@ impl BrokerSettings {
             inter_broker_listener,
             connections,
         } = checked;
-        let mut configs = controller_config(&node, values, properties);
-        // DescribeConfigs must report the effective value, whatever the file says.
-        for (key, value) in NEVER {
-            configs.properties.insert(key.to_owned(), value.to_owned());
-        }
+        let configs = controller_config(&node, values, properties);
         let shutdown = millis(values, "klamm.controlled.shutdown.timeout.ms");
         Self {
             inter_broker_listener,
@@ -96,6 +95,25 @@ impl BrokerSettings {
             node,
         }
     }
+
+    /// The authorizer's settings, if `authorizer.class.name` is set.
+    pub(crate) fn authorizer(&self) -> Option<AuthorizerConfig> {
+        self.reparse(authorizer)
+    }
+
+    pub(crate) fn auto_creation(&self) -> AutoCreationSettings {
+        self.reparse(|reading| AutoCreationSettings::new(reading.values()))
+    }
+
+    /// Parses a setting from the validated copy of the file. This struct has only public fields, so
+    /// it cannot gain one without breaking its users.
+    pub(super) fn reparse<T>(&self, parse: impl FnOnce(&mut Reading<'_>) -> T) -> T {
+        let mut properties = Properties::empty();
+        for (key, value) in &self.configs.properties {
+            properties.set(key, value);
+        }
+        parse(&mut BROKER_KEYS.begin(&properties))
+    }
 }
 
 /// The broker settings that need more validation than per-key type and range checks.
@@ -104,10 +122,6 @@ pub(super) struct Checked {
     pub(super) inter_broker_listener: String,
     pub(super) connections: ConnectionSettings,
 }
-
-/// Config keys for features that klamm's brokers lack, each with the value that DescribeConfigs
-/// reports regardless of `server.properties`.
-const NEVER: [(&str, &str); 1] = [("auto.create.topics.enable", "false")];
 
 /// Rejects node settings that are invalid for a broker-only node.
 fn check_node(node: &NodeSettings, reading: &mut Reading<'_>) {
@@ -123,19 +137,6 @@ fn check_node(node: &NodeSettings, reading: &mut Reading<'_>) {
             );
             reading.wrong("controller.listener.names", what);
         }
-    }
-}
-
-/// Rejects an authorizer, because brokers would not enforce its ACLs.
-pub(super) fn refuse_authorizer(reading: &mut Reading<'_>) {
-    const KEY: &str = "authorizer.class.name";
-    if reading
-        .values()
-        .string(KEY)
-        .is_some_and(|name| !name.is_empty())
-    {
-        let what = "klamm's brokers do not enforce ACLs; remove the key to allow all clients";
-        reading.wrong(KEY, what);
     }
 }
 

@@ -37,6 +37,11 @@ const fn joined<T: Copy, const N: usize>(first: &[T], second: &[T]) -> [T; N] {
     all
 }
 
+const REPLICATION_FACTOR: Kind = Kind::Int {
+    min: 1,
+    max: i16::MAX as i32,
+};
+
 const OF_BROKERS: &[Key] = &[
     without_default("broker.rack", Kind::String, "The broker's rack."),
     without_default(
@@ -79,6 +84,55 @@ const OF_BROKERS: &[Key] = &[
         millis(1),
         "30000",
         "How long a forwarded request may take.",
+    ),
+    // Topic auto-creation.
+    key(
+        "auto.create.topics.enable",
+        Kind::Bool,
+        "true",
+        "Whether Metadata requests create missing topics.",
+    ),
+    key(
+        "offsets.topic.num.partitions",
+        int(1),
+        "50",
+        "Partition count of __consumer_offsets.",
+    ),
+    key(
+        "offsets.topic.replication.factor",
+        REPLICATION_FACTOR,
+        "3",
+        "Replication factor of __consumer_offsets.",
+    ),
+    key(
+        "offsets.topic.segment.bytes",
+        int(1),
+        "104857600",
+        "Segment size of __consumer_offsets.",
+    ),
+    key(
+        "transaction.state.log.num.partitions",
+        int(1),
+        "50",
+        "Partition count of __transaction_state.",
+    ),
+    key(
+        "transaction.state.log.replication.factor",
+        REPLICATION_FACTOR,
+        "3",
+        "Replication factor of __transaction_state.",
+    ),
+    key(
+        "transaction.state.log.min.isr",
+        int(1),
+        "2",
+        "Minimum ISR size of __transaction_state.",
+    ),
+    key(
+        "transaction.state.log.segment.bytes",
+        int(1),
+        "104857600",
+        "Segment size of __transaction_state.",
     ),
     // Replicas.
     key(

@@ -40,7 +40,6 @@ pub(super) const TOPIC_DEFAULTS: &[&str] = &[
 /// Keys that every node parses and only controllers apply.
 const CONTROLLER_KEYS: &[&str] = &[
     "auto.leader.rebalance.enable",
-    "default.replication.factor",
     "delegation.token.expiry.check.interval.ms",
     "delegation.token.expiry.time.ms",
     "delegation.token.max.lifetime.ms",
@@ -51,7 +50,6 @@ const CONTROLLER_KEYS: &[&str] = &[
     "klamm.http.listener",
     "leader.imbalance.check.interval.seconds",
     "metadata.max.idle.interval.ms",
-    "num.partitions",
     UNCLEAN_ELECTION,
     "unclean.leader.election.interval.ms",
 ];

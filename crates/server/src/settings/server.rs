@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use klamm_config::{ConfigError, Properties, Warning};
 
-use super::broker::{self, inter_broker_listener, refuse_authorizer};
+use super::authorization::authorizer;
+use super::broker::{self, inter_broker_listener};
 use super::broker_keys::BROKER_KEYS;
 use super::{
     BrokerSettings, Checked, ConnectionSettings, ControllerSettings, NodeSettings, Role,
@@ -57,8 +58,7 @@ impl ServerSettings {
         node.check_listeners(&mut reading);
         let inter_broker_listener = inter_broker_listener(&node, &mut reading);
         let connections = ConnectionSettings::parse(&mut reading);
-        // The controller would enforce ACLs that the broker ignores.
-        refuse_authorizer(&mut reading);
+        let authorizer = authorizer(&mut reading);
         refuse_plugins(&mut reading);
         check_heartbeats(&mut reading);
         let http_listener = http_listener(&mut reading);
@@ -73,7 +73,7 @@ impl ServerSettings {
         let checked = Checked {
             node,
             connections,
-            authorizer: None,
+            authorizer,
             http_listener,
         };
         // Both roles must describe the node's configs identically.

@@ -30,12 +30,7 @@ pub(crate) const COMBINED: i32 = 1;
 const CLUSTER: &str = "AAAAAAAAAAAAAAAAAAAAAQ";
 
 /// Features that klamm's brokers do not support.
-pub(crate) const WITHOUT: [&str; 4] = [
-    "transaction.version=0",
-    "group.version=0",
-    "share.version=0",
-    "streams.version=0",
-];
+pub(crate) const WITHOUT: [&str; 2] = ["share.version=0", "streams.version=0"];
 
 /// A cluster in temporary directories.
 pub(crate) struct Cluster {

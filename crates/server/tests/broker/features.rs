@@ -1,48 +1,24 @@
-use klamm_client::{CreateTopicsOptions, NewTopic};
-use klamm_server::{BrokerFatal, LifecycleError};
+use klamm_protocol::ApiKey;
+use klamm_protocol::messages::api_versions::ApiVersionsRequest;
 
 use crate::cluster::{Cluster, WITHOUT};
+use crate::versions::{ask, connect};
 
-/// A broker refuses to join a cluster with unsupported features, and lists them.
 #[tokio::test(flavor = "multi_thread")]
-async fn features_that_are_not_supported_are_named() {
-    let cluster = Cluster::with_features(&[]).await;
-    cluster.prepare(1);
-    let mut node = cluster.begin(1).await;
-    let failed = node.ready().await.expect_err("it is refused");
-    let BrokerFatal::Lifecycle(LifecycleError::Features(features)) = &failed else {
-        panic!("{failed}");
-    };
-    let mut named: Vec<&str> = features.iter().map(|feature| &*feature.name).collect();
-    named.sort_unstable();
-    let expected = [
-        "group.version",
-        "share.version",
-        "streams.version",
-        "transaction.version",
-    ];
-    assert_eq!(named, expected);
-    assert!(
-        failed.to_string().contains("--feature group.version=0"),
-        "{failed}"
-    );
-    node.kill().await;
-}
-
-/// The controller recognizes klamm's brokers by their registration.
-#[tokio::test(flavor = "multi_thread")]
-async fn coordinators_topics_are_not_placed_on_brokers_without_coordinators() {
-    let mut cluster = Cluster::with_features(&WITHOUT).await;
+async fn broker_accepts_default_features_without_announcing_share_or_streams_apis() {
+    let mut cluster = Cluster::with_features(&[]).await;
     cluster.add(1).await;
-    let topics = [NewTopic::new("__consumer_offsets", 1, 1)];
-    let admin = cluster.admin(1).await;
-    let created = admin.create_topics(&topics, CreateTopicsOptions::default());
-    let created = created.await.expect("an answer");
-    let (_, refused) = created.into_iter().next().expect("the topic");
-    let text = refused.expect_err("nobody coordinates").to_string();
-    assert!(text.contains("klamm's brokers (1)"), "{text}");
-    // Explicit assignments are not restricted.
-    cluster.create(1, "__consumer_offsets", &[1]).await;
+    let connection = connect(&cluster, 1).await;
+    let response = ask(&connection, 4, &ApiVersionsRequest::default()).await;
+    let mut finalized = response.finalized_features.iter();
+    assert!(finalized.any(|feature| &*feature.name == "share.version"));
+    for api in &response.api_keys {
+        let name = ApiKey(api.api_key).name().unwrap();
+        assert!(
+            !name.contains("Share") && !name.contains("Streams"),
+            "{name}"
+        );
+    }
 }
 
 /// A second node with the same ID does not displace the first.

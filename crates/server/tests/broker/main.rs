@@ -3,6 +3,8 @@
 
 #![allow(clippy::unwrap_used, reason = "it is a test")]
 
+mod authorization;
+mod auto_creation;
 mod cluster;
 mod combined;
 mod crashes;

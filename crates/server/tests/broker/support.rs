@@ -21,14 +21,6 @@ const PATIENCE: Duration = Duration::from_secs(90);
 const CLUSTER: &str = "AAAAAAAAAAAAAAAAAAAAAQ";
 const CONTROLLER: i32 = 100;
 
-/// Features that the cluster does not have.
-const NONE: [&str; 4] = [
-    "group.version",
-    "share.version",
-    "streams.version",
-    "transaction.version",
-];
-
 /// A controller and brokers 1, 2 and so on.
 pub(crate) struct Cluster {
     controller: ControllerNode,
@@ -211,14 +203,7 @@ fn format(node: &NodeSettings, quorum: InitialQuorum) {
     let request = Request {
         cluster_id: CLUSTER.to_owned(),
         release: None,
-        // klamm's brokers have no transactions and no groups.
-        features: match node.is_controller() {
-            true => NONE
-                .iter()
-                .map(|name| format!("{name}=0").parse().unwrap())
-                .collect(),
-            false => Vec::new(),
-        },
+        features: Vec::new(),
         quorum,
         scram: Vec::new(),
         ignore_formatted: false,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use klamm_client::ProducerRecord;
-use klamm_net::{Connection, ConnectionOptions, TcpConnector};
+use klamm_net::{Connection, ConnectionOptions, ServerAddress, TcpConnector};
 use klamm_protocol::messages::api_versions::ApiVersionsRequest;
 use klamm_protocol::messages::describe_topic_partitions::{
     DescribeTopicPartitionsRequest, RequestCursor, TopicRequest,
@@ -25,9 +25,12 @@ const NONE_IS_NONE: i16 = 1;
 const WITH_TOPIC_IDS: i16 = 13;
 
 pub(crate) async fn connect(cluster: &Cluster, broker: i32) -> Connection {
-    let server = cluster.address(broker);
+    connect_to(&cluster.address(broker)).await
+}
+
+pub(crate) async fn connect_to(server: &ServerAddress) -> Connection {
     let (connector, options) = (TcpConnector::default(), ConnectionOptions::default());
-    let opened = Connection::open(&connector, &server, options, Instant::now() + PATIENCE).await;
+    let opened = Connection::open(&connector, server, options, Instant::now() + PATIENCE).await;
     opened.expect("the broker serves")
 }
 
@@ -43,7 +46,7 @@ pub(crate) async fn ask<R: Request>(
         .unwrap_or_else(|error| panic!("version {version}: {error}"))
 }
 
-fn named(name: &str) -> MetadataRequest {
+pub(crate) fn named(name: &str) -> MetadataRequest {
     MetadataRequest {
         topics: Some(vec![MetadataRequestTopic {
             name: Some(name.into()),
@@ -53,7 +56,7 @@ fn named(name: &str) -> MetadataRequest {
     }
 }
 
-fn names(response: &MetadataResponse) -> Vec<&str> {
+pub(crate) fn names(response: &MetadataResponse) -> Vec<&str> {
     let names = response.topics.iter().map(|topic| topic.name.as_deref());
     names.map(Option::unwrap).collect()
 }
@@ -67,7 +70,10 @@ fn codes(topic: &MetadataResponseTopic) -> Vec<ErrorCode> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_version_of_metadata() {
-    let mut cluster = Cluster::of(2).await;
+    let mut cluster = Cluster::of(0).await;
+    cluster.set("auto.create.topics.enable", "false");
+    cluster.add(1).await;
+    cluster.add(2).await;
     cluster.create(1, "both", &[1, 2]).await;
     cluster.create(1, "second", &[2]).await;
     let is_synced = |partition: &klamm_client::PartitionDescription| partition.isr.len() == 2;

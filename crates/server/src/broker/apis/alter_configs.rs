@@ -3,19 +3,20 @@
 use std::collections::HashMap;
 
 use klamm_controller::{View, validate_alter_configs, validate_incremental_alter_configs};
-use klamm_protocol::ErrorCode;
+use klamm_metadata::{ConfigResourceKind, Operation};
 use klamm_protocol::frame::{decode_response, encode_request};
 use klamm_protocol::messages::{alter_configs, incremental_alter_configs};
+use klamm_protocol::{ApiKey, ErrorCode, Request};
 
 use super::call::Call;
 use super::forward::{Forwarded, send};
-use crate::rpc::{Authorization, ErrorResponse, RequestError, Route, decode, respond};
+use crate::rpc::{Access, Authorization, ErrorResponse, RequestError, Route, decode, respond};
 
 /// A request that changes the configs of several resources, each with its own result.
 pub(super) trait ConfigRequest: ErrorResponse {
     /// Validates each resource. Returns a request with the valid resources, if there are any, and a
     /// response with the errors of the invalid ones.
-    fn split(&self, view: &View<'_>) -> (Option<Self>, Self::Response);
+    fn split(&self, view: &View<'_>, access: &Access<'_>) -> (Option<Self>, Self::Response);
 
     /// Combines the broker's errors with the controller's response, in request order.
     fn merge(&self, errors: Self::Response, response: Self::Response) -> Self::Response;
@@ -30,7 +31,7 @@ pub(super) const fn validated<R: ConfigRequest>() -> Route<Call> {
             let (valid, errors) = {
                 let image = call.broker.published().image;
                 let view = View::new(&image, &call.broker.settings.configs);
-                request.split(&view.ok_or(RequestError::Close)?)
+                request.split(&view.ok_or(RequestError::Close)?, &call.access())
             };
             let Some(valid) = valid else {
                 return respond::<R>(&header, &errors);
@@ -66,14 +67,19 @@ pub(super) const fn validated<R: ConfigRequest>() -> Route<Call> {
 macro_rules! config_request {
     ($api:ident :: $request:ident, $validate:ident) => {
         impl ConfigRequest for $api::$request {
-            fn split(&self, view: &View<'_>) -> (Option<Self>, Self::Response) {
+            fn split(
+                &self,
+                view: &View<'_>,
+                access: &Access<'_>,
+            ) -> (Option<Self>, Self::Response) {
                 let mut valid = Self {
                     validate_only: self.validate_only,
                     ..Self::default()
                 };
                 let mut errors = Self::Response::default();
                 for (resource, result) in self.resources.iter().zip($validate(view, self)) {
-                    let Err((code, message)) = result else {
+                    let authorized = authorize_logger(Self::KEY, resource.resource_type, access);
+                    let Err((code, message)) = authorized.and(result) else {
                         valid.resources.push(resource.clone());
                         continue;
                     };
@@ -113,6 +119,18 @@ config_request!(
     incremental_alter_configs::IncrementalAlterConfigsRequest,
     validate_incremental_alter_configs
 );
+
+/// Authorizes a change of logger levels, the only config change that is never forwarded.
+fn authorize_logger(api: ApiKey, kind: i8, access: &Access<'_>) -> Result<(), (ErrorCode, String)> {
+    if api == ApiKey::INCREMENTAL_ALTER_CONFIGS
+        && kind == ConfigResourceKind::BROKER_LOGGER.0
+        && !access.allows_on_cluster(Operation::ClusterAction)
+    {
+        let text = "changing logger levels requires CLUSTER_ACTION on the cluster";
+        return Err((ErrorCode::CLUSTER_AUTHORIZATION_FAILED, text.into()));
+    }
+    Ok(())
+}
 
 /// Shortens an error message to fit a protocol string, since it may quote a long client value.
 fn truncated(message: &str) -> &str {

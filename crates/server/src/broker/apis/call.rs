@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use klamm_controller::View;
-use klamm_metadata::{CLUSTER_NAME, Operation, ResourceType};
+use klamm_metadata::Operation;
 use klamm_protocol::Request;
 
 use super::ApiContext;
 use crate::rpc::{
-    Authorization, ErrorResponse, Origin, RequestError, Route, allows, decode, respond,
+    Access, Authorization, ErrorResponse, Origin, RequestError, Route, decode, respond,
 };
 
 /// The context of a request.
@@ -40,18 +40,10 @@ impl Call {
         Ok(read(&view.ok_or(RequestError::Close)?))
     }
 
-    fn allows_on_cluster(&self, operation: Operation) -> bool {
-        // A broker refuses to start with `authorizer.class.name`.
-        let authorizer = None;
-        let (image, client) = (&self.broker.published().image, &self.origin.client);
-        allows(
-            image,
-            authorizer,
-            client,
-            operation,
-            ResourceType::Cluster,
-            CLUSTER_NAME,
-        )
+    /// The client's permissions under the current ACLs.
+    pub(super) fn access(&self) -> Access<'_> {
+        let (authorizer, client) = (self.broker.authorizer.as_ref(), &self.origin.client);
+        Access::new(authorizer, client, || self.broker.published().image)
     }
 }
 
@@ -75,7 +67,7 @@ pub(super) const fn on_cluster<R: Handler + ErrorResponse>(operation: Operation)
     Route::new::<R>(Authorization::Cluster(operation), |call: Call, frame| {
         Box::pin(async move {
             let (header, request) = decode::<R>(&frame)?;
-            let is_allowed = |operation| call.allows_on_cluster(operation);
+            let is_allowed = |operation| call.access().allows_on_cluster(operation);
             match call
                 .authorization
                 .denial(&request, call.version, is_allowed)

@@ -1,19 +1,7 @@
 //! Brokers and leaders as seen through one listener.
 
-use klamm_metadata::{Broker, Endpoint, Image, Operation, Partition};
+use klamm_metadata::{Broker, Endpoint, Image, Partition};
 use klamm_protocol::{BrokerId, ErrorCode, SmallVec};
-
-/// The operations that apply to a topic. Brokers have no authorizer, so all are allowed.
-const TOPIC_OPERATIONS: [Operation; 8] = [
-    Operation::Read,
-    Operation::Write,
-    Operation::Create,
-    Operation::Delete,
-    Operation::Alter,
-    Operation::Describe,
-    Operation::DescribeConfigs,
-    Operation::AlterConfigs,
-];
 
 /// The metadata for the clients of one listener. Brokers without that listener are hidden.
 #[derive(Clone, Copy, Debug)]
@@ -75,10 +63,4 @@ impl<'a> ClusterView<'a> {
         };
         partition.replicas().filtered(is_offline).to_wire()
     }
-}
-
-/// The bit field of authorized topic operations.
-pub(super) fn topic_operations() -> i32 {
-    let bits = TOPIC_OPERATIONS.iter();
-    bits.fold(0, |bits, operation| bits | 1 << operation.to_wire())
 }

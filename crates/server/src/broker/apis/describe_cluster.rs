@@ -7,7 +7,7 @@ use klamm_protocol::messages::describe_cluster::{
 
 use super::call::{Call, Handler, Outcome};
 use super::cluster_view::ClusterView;
-use crate::rpc::{ErrorResponse, cluster_operations};
+use crate::rpc::ErrorResponse;
 
 /// Endpoint types (KIP-919).
 const BROKERS: i8 = 1;
@@ -45,7 +45,7 @@ impl Handler for DescribeClusterRequest {
             cluster_id: call.broker.cluster_id.as_str().into(),
             controller_id: view.controller(call.broker.id).0,
             brokers: brokers.collect(),
-            cluster_authorized_operations: cluster_operations(wanted, |_| true),
+            cluster_authorized_operations: call.access().cluster_operations(wanted),
             ..DescribeClusterResponse::default()
         })
     }

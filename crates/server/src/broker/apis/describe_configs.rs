@@ -3,6 +3,7 @@
 use klamm_controller::{
     DescribeAcls, DescribeConfigs, describe_client_quotas, describe_user_scram_credentials,
 };
+use klamm_metadata::Operation;
 use klamm_protocol::messages::describe_acls::DescribeAclsRequest;
 use klamm_protocol::messages::describe_client_quotas::DescribeClientQuotasRequest;
 use klamm_protocol::messages::describe_configs::DescribeConfigsRequest;
@@ -12,20 +13,20 @@ use super::call::{Call, Handler, Outcome};
 
 impl Handler for DescribeConfigsRequest {
     async fn handle(self, call: Call) -> Outcome<Self> {
+        let access = call.access();
         let describe = DescribeConfigs {
             request: &self,
-            may_describe: &|_, _| true,
+            may_describe: &|kind, name| access.allows(Operation::DescribeConfigs, kind, name),
         };
         call.with_view(|view| describe.answer(view))
     }
 }
 
 impl Handler for DescribeAclsRequest {
-    /// Responds like an Apache Kafka broker without an authorizer.
     async fn handle(self, call: Call) -> Outcome<Self> {
         let describe = DescribeAcls {
             request: &self,
-            is_enabled: false,
+            is_enabled: call.access().is_enforced(),
         };
         call.with_view(|view| describe.answer(view))
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use klamm_controller::is_topic_name;
-use klamm_metadata::{Partition, Topic, is_internal_topic};
+use klamm_metadata::{Operation, Partition, ResourceType, Topic, is_internal_topic};
 use klamm_protocol::messages::describe_topic_partitions::{
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
     DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic, ResponseCursor,
@@ -11,7 +11,8 @@ use klamm_protocol::messages::describe_topic_partitions::{
 use klamm_protocol::{BrokerId, ErrorCode, PartitionIndex, SmallString};
 
 use super::call::{Call, Handler, Outcome};
-use super::cluster_view::{ClusterView, topic_operations};
+use super::cluster_view::ClusterView;
+use crate::rpc::Access;
 
 /// The most partitions in a response: Kafka's default `max.request.partition.size.limit`.
 const MAX_PARTITIONS: usize = 2_000;
@@ -36,7 +37,10 @@ impl Handler for DescribeTopicPartitionsRequest {
             None => (SmallString::default(), 0),
         };
         let limit = usize::try_from(self.response_partition_limit).unwrap_or(0);
+        let access = call.access();
+        let mut denied = Vec::new();
         let mut page = Page {
+            access: &access,
             view,
             left: limit.clamp(1, MAX_PARTITIONS),
             response: DescribeTopicPartitionsResponse::default(),
@@ -46,11 +50,23 @@ impl Handler for DescribeTopicPartitionsRequest {
             if *name < *first.0 {
                 continue;
             }
+            if self.topics.is_empty() {
+                if !access.allows_quietly(Operation::Describe, ResourceType::Topic, &name) {
+                    continue;
+                }
+            } else if !access.allows(Operation::Describe, ResourceType::Topic, &name) {
+                denied.push(DescribeTopicPartitionsResponseTopic {
+                    is_internal: false,
+                    ..unknown(&name, ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+                });
+                continue;
+            }
             let from = if *name == *first.0 { first.1 } else { 0 };
             if !page.add(&name, topic, from) {
                 break;
             }
         }
+        page.response.topics.extend(denied);
         Ok(page.response)
     }
 }
@@ -74,6 +90,7 @@ fn wanted<'a>(
 
 /// A response with room for `left` more partitions.
 struct Page<'a> {
+    access: &'a Access<'a>,
     view: ClusterView<'a>,
     left: usize,
     response: DescribeTopicPartitionsResponse,
@@ -87,6 +104,7 @@ impl Page<'_> {
             self.response.next_cursor = Some(cursor(name, from));
             return false;
         }
+        let operations = self.access.operations(ResourceType::Topic, name);
         let Some(topic) = topic else {
             let error = match is_topic_name(name) {
                 true => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
@@ -96,7 +114,7 @@ impl Page<'_> {
                 .topics
                 .push(DescribeTopicPartitionsResponseTopic {
                     // Authorization does not depend on whether the topic exists.
-                    topic_authorized_operations: topic_operations(),
+                    topic_authorized_operations: operations,
                     ..unknown(name, error)
                 });
             return true;
@@ -115,7 +133,7 @@ impl Page<'_> {
                 topic_id: topic.id(),
                 is_internal: is_internal_topic(topic.name()),
                 partitions,
-                topic_authorized_operations: topic_operations(),
+                topic_authorized_operations: operations,
                 ..DescribeTopicPartitionsResponseTopic::default()
             });
         let is_complete = usize::try_from(next).is_ok_and(|next| next >= topic.partition_count());

@@ -171,7 +171,7 @@ impl Change for CreatePartitionsRequest {
 }
 
 /// Wraps an encoded request in an envelope.
-fn envelope(client: &Client, frame: Bytes) -> EnvelopeRequest {
+pub(super) fn envelope(client: &Client, frame: Bytes) -> EnvelopeRequest {
     EnvelopeRequest {
         request_data: frame,
         request_principal: Some(principal(client)),

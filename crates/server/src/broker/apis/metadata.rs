@@ -1,14 +1,16 @@
+//! Metadata, which also triggers topic auto-creation.
+
 use klamm_controller::is_topic_name;
-use klamm_metadata::{Partition, Topic, is_internal_topic};
+use klamm_metadata::{Operation, Partition, ResourceType, Topic, is_internal_topic};
 use klamm_protocol::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
     MetadataResponsePartition, MetadataResponseTopic,
 };
-use klamm_protocol::{BrokerId, ErrorCode, PartitionIndex};
+use klamm_protocol::{BrokerId, ErrorCode, PartitionIndex, Uuid};
 
 use super::call::{Call, Handler, Outcome};
-use super::cluster_view::{ClusterView, topic_operations};
-use crate::rpc::cluster_operations;
+use super::cluster_view::ClusterView;
+use crate::rpc::Access;
 
 /// From this version on, a null topic list requests all topics; before, an empty list does.
 const NULLABLE_TOPICS: i16 = 1;
@@ -21,48 +23,72 @@ const NULLABLE_NAMES: i16 = 12;
 
 impl Handler for MetadataRequest {
     async fn handle(self, call: Call) -> Outcome<Self> {
-        let published = call.broker.published();
-        let view = ClusterView {
-            image: &published.image,
-            listener: &call.origin.listener,
-        };
-        let describer = Describer {
-            view,
-            version: call.version,
-            with_operations: self.include_topic_authorized_operations,
-        };
-        let topics = match self.topics.as_deref() {
-            Some([]) if call.version < NULLABLE_TOPICS => describer.all(),
-            None => describer.all(),
-            Some(topics) => topics
-                .iter()
-                .map(|topic| describer.look_up(topic))
-                .collect(),
-        };
-        let brokers = view
-            .alive()
-            .map(|(broker, endpoint)| MetadataResponseBroker {
-                node_id: broker.id.0,
-                host: (&*endpoint.host).into(),
-                port: i32::from(endpoint.port),
-                rack: broker.rack.as_deref().map(Into::into),
-                ..MetadataResponseBroker::default()
-            });
-        let wanted = self.include_cluster_authorized_operations;
-        Ok(MetadataResponse {
-            brokers: brokers.collect(),
-            cluster_id: Some(call.broker.cluster_id.as_str().into()),
-            controller_id: view.controller(call.broker.id).0,
-            topics,
-            cluster_authorized_operations: cluster_operations(wanted, |_| true),
-            ..MetadataResponse::default()
-        })
+        let auto_creates =
+            self.allow_auto_topic_creation && call.broker.auto_creation.settings.is_enabled;
+        let response = describe(&self, &call, auto_creates);
+        let missing: Vec<&str> = response
+            .topics
+            .iter()
+            .filter(|topic| topic.error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0)
+            .filter_map(|topic| topic.name.as_deref())
+            .collect();
+        if !auto_creates || missing.is_empty() {
+            return Ok(response);
+        }
+        let client = Some(&call.origin.client);
+        call.broker.auto_create(&missing, client).await;
+        Ok(describe(&self, &call, auto_creates))
+    }
+}
+
+fn describe(request: &MetadataRequest, call: &Call, auto_creates: bool) -> MetadataResponse {
+    let published = call.broker.published();
+    let view = ClusterView {
+        image: &published.image,
+        listener: &call.origin.listener,
+    };
+    let access = call.access();
+    let describer = Describer {
+        access: &access,
+        auto_creates,
+        view,
+        version: call.version,
+        with_operations: request.include_topic_authorized_operations,
+    };
+    let topics = match request.topics.as_deref() {
+        Some([]) if call.version < NULLABLE_TOPICS => describer.all(),
+        None => describer.all(),
+        Some(topics) => topics
+            .iter()
+            .map(|topic| describer.look_up(topic))
+            .collect(),
+    };
+    let brokers = view
+        .alive()
+        .map(|(broker, endpoint)| MetadataResponseBroker {
+            node_id: broker.id.0,
+            host: (&*endpoint.host).into(),
+            port: i32::from(endpoint.port),
+            rack: broker.rack.as_deref().map(Into::into),
+            ..MetadataResponseBroker::default()
+        });
+    let wanted = request.include_cluster_authorized_operations;
+    MetadataResponse {
+        brokers: brokers.collect(),
+        cluster_id: Some(call.broker.cluster_id.as_str().into()),
+        controller_id: view.controller(call.broker.id).0,
+        topics,
+        cluster_authorized_operations: access.cluster_operations(wanted),
+        ..MetadataResponse::default()
     }
 }
 
 /// Describes topics for one request.
 #[derive(Clone, Copy, Debug)]
 struct Describer<'a> {
+    access: &'a Access<'a>,
+    /// Whether missing topics will be created, which needs authorization too.
+    auto_creates: bool,
     view: ClusterView<'a>,
     version: i16,
     with_operations: bool,
@@ -71,38 +97,79 @@ struct Describer<'a> {
 impl Describer<'_> {
     fn all(self) -> Vec<MetadataResponseTopic> {
         let topics = self.view.image.topics().iter_by_name();
-        topics.map(|topic| self.topic(topic)).collect()
+        let is_visible = |name| {
+            self.access
+                .allows_quietly(Operation::Describe, ResourceType::Topic, name)
+        };
+        let visible = topics.filter(|topic| is_visible(topic.name()));
+        visible.map(|topic| self.topic(topic)).collect()
     }
 
     fn look_up(self, requested: &MetadataRequestTopic) -> MetadataResponseTopic {
-        let topics = self.view.image.topics();
-        // A topic id takes precedence: the Java client sends an empty name with it.
-        let name = requested
-            .name
-            .as_deref()
-            .filter(|_| requested.topic_id.is_zero());
-        let (found, error) = match name {
-            None => (
-                topics.by_id(requested.topic_id),
-                ErrorCode::UNKNOWN_TOPIC_ID,
-            ),
-            Some(name) if is_topic_name(name) => {
-                let error = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
-                (topics.by_name(name), error)
+        match requested.name.as_deref() {
+            // A topic id takes precedence: the Java client sends an empty name with it.
+            Some(name) if requested.topic_id.is_zero() => self.by_name(name),
+            _ => self.by_id(requested.topic_id),
+        }
+    }
+
+    fn by_id(self, topic_id: Uuid) -> MetadataResponseTopic {
+        let error = match self.view.image.topics().by_id(topic_id) {
+            Some(topic) if self.allows(Operation::Describe, topic.name()) => {
+                return self.topic(topic);
             }
-            Some(_) => (None, ErrorCode::INVALID_TOPIC_EXCEPTION),
+            Some(_) => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+            None => ErrorCode::UNKNOWN_TOPIC_ID,
         };
-        match found {
-            Some(topic) => self.topic(topic),
-            None => MetadataResponseTopic {
-                error_code: error.0,
-                name: name
-                    .or((self.version < NULLABLE_NAMES).then_some(""))
-                    .map(Into::into),
-                topic_id: requested.topic_id,
-                is_internal: name.is_some_and(is_internal_topic),
-                ..MetadataResponseTopic::default()
-            },
+        MetadataResponseTopic {
+            error_code: error.0,
+            name: (self.version < NULLABLE_NAMES).then(|| "".into()),
+            topic_id,
+            ..MetadataResponseTopic::default()
+        }
+    }
+
+    fn by_name(self, name: &str) -> MetadataResponseTopic {
+        let failed = |error: ErrorCode, is_internal| MetadataResponseTopic {
+            error_code: error.0,
+            name: Some(name.into()),
+            is_internal,
+            ..MetadataResponseTopic::default()
+        };
+        // Authorize first, so that the error does not reveal whether the topic exists.
+        if !self.allows(Operation::Describe, name) {
+            return failed(ErrorCode::TOPIC_AUTHORIZATION_FAILED, false);
+        }
+        if let Some(topic) = self.view.image.topics().by_name(name) {
+            return self.topic(topic);
+        }
+        if self.auto_creates
+            && !self.access.allows_on_cluster_quietly(Operation::Create)
+            && !self.allows(Operation::Create, name)
+        {
+            return failed(
+                ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+                is_internal_topic(name),
+            );
+        }
+        let error = match is_topic_name(name) {
+            true => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+            false => ErrorCode::INVALID_TOPIC_EXCEPTION,
+        };
+        MetadataResponseTopic {
+            topic_authorized_operations: self.operations(name),
+            ..failed(error, is_internal_topic(name))
+        }
+    }
+
+    fn allows(self, operation: Operation, topic: &str) -> bool {
+        self.access.allows(operation, ResourceType::Topic, topic)
+    }
+
+    fn operations(self, topic: &str) -> i32 {
+        match self.with_operations {
+            true => self.access.operations(ResourceType::Topic, topic),
+            false => i32::MIN,
         }
     }
 
@@ -115,10 +182,7 @@ impl Describer<'_> {
             partitions: partitions
                 .map(|(index, partition)| self.partition(index, partition))
                 .collect(),
-            topic_authorized_operations: match self.with_operations {
-                true => topic_operations(),
-                false => i32::MIN,
-            },
+            topic_authorized_operations: self.operations(topic.name()),
             ..MetadataResponseTopic::default()
         }
     }

@@ -3,12 +3,13 @@
 use klamm_protocol::messages::delete_records::DeleteRecordsRequest;
 use klamm_protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
 use klamm_protocol::messages::fetch::FetchRequest;
-use klamm_protocol::messages::init_producer_id::InitProducerIdRequest;
+use klamm_protocol::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 use klamm_protocol::messages::list_offsets::ListOffsetsRequest;
 use klamm_protocol::messages::offset_for_leader_epoch::OffsetForLeaderEpochRequest;
 use klamm_protocol::messages::produce::ProduceRequest;
 
 use super::call::{Call, Handler, Outcome};
+use super::record_access::{PerTopic, authorize_producer};
 use crate::broker::replicas::Produced;
 use crate::rpc::{Authorization, RequestError, Route, decode, respond};
 
@@ -16,14 +17,18 @@ use crate::rpc::{Authorization, RequestError, Route, decode, respond};
 pub(super) const fn produce(authorization: Authorization) -> Route<Call> {
     Route::new::<ProduceRequest>(authorization, |call: Call, frame| {
         Box::pin(async move {
-            let (header, request) = decode::<ProduceRequest>(&frame)?;
+            let (header, mut request) = decode::<ProduceRequest>(&frame)?;
             // The records can be freed as soon as they are appended.
             drop(frame);
+            let denied = request.remove_denied(&call.access());
             let (listener, replicas) = (&call.origin.listener, &call.broker.replicas);
             match replicas.produce(request, call.version, listener).await {
-                Produced::Response(response) => respond::<ProduceRequest>(&header, &response),
-                Produced::NoResponse => Ok(None),
-                Produced::Close => Err(RequestError::Close),
+                Produced::Response(mut response) => {
+                    response.responses.extend(denied);
+                    respond::<ProduceRequest>(&header, &response)
+                }
+                Produced::NoResponse if denied.is_empty() => Ok(None),
+                Produced::NoResponse | Produced::Close => Err(RequestError::Close),
             }
         })
     })
@@ -37,29 +42,36 @@ pub(super) const fn fetch(authorization: Authorization) -> Route<Call> {
             drop(frame);
             let listener = &call.origin.listener;
             let replicas = &call.broker.replicas;
-            let fetched = replicas.fetch(request, call.version, listener).await;
-            fetched.encode(&header).map(Some)
+            let fetched = replicas.fetch_as(call.access(), request, call.version, listener);
+            fetched.await.encode(&header).map(Some)
         })
     })
 }
 
 impl Handler for ListOffsetsRequest {
-    async fn handle(self, call: Call) -> Outcome<Self> {
-        let replicas = &call.broker.replicas;
-        Ok(replicas.list_offsets(self, call.version).await)
+    async fn handle(mut self, call: Call) -> Outcome<Self> {
+        let denied = self.remove_denied(&call.access());
+        let mut response = call.broker.replicas.list_offsets(self, call.version).await;
+        response.topics.extend(denied);
+        Ok(response)
     }
 }
 
 impl Handler for OffsetForLeaderEpochRequest {
-    async fn handle(self, call: Call) -> Outcome<Self> {
-        let replicas = &call.broker.replicas;
-        Ok(replicas.offset_for_leader_epoch(self).await)
+    async fn handle(mut self, call: Call) -> Outcome<Self> {
+        let denied = self.remove_denied(&call.access());
+        let mut response = call.broker.replicas.offset_for_leader_epoch(self).await;
+        response.topics.extend(denied);
+        Ok(response)
     }
 }
 
 impl Handler for DeleteRecordsRequest {
-    async fn handle(self, call: Call) -> Outcome<Self> {
-        Ok(call.broker.replicas.delete_records(self).await)
+    async fn handle(mut self, call: Call) -> Outcome<Self> {
+        let denied = self.remove_denied(&call.access());
+        let mut response = call.broker.replicas.delete_records(self).await;
+        response.topics.extend(denied);
+        Ok(response)
     }
 }
 
@@ -71,6 +83,13 @@ impl Handler for DescribeLogDirsRequest {
 
 impl Handler for InitProducerIdRequest {
     async fn handle(self, call: Call) -> Outcome<Self> {
+        if let Err(error) = authorize_producer(&call.access(), self.transactional_id.as_deref()) {
+            return Ok(InitProducerIdResponse {
+                error_code: error.0,
+                producer_epoch: -1,
+                ..Default::default()
+            });
+        }
         Ok(call.broker.replicas.init_producer_id(self).await)
     }
 }

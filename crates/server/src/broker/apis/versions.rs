@@ -6,7 +6,7 @@ use klamm_protocol::{ApiKey, Offset, VersionRange};
 use super::ROUTES;
 use super::call::{Call, Handler, Outcome};
 use crate::rpc::{Authorization, NodeVersions, Route};
-use crate::settings::broker_features;
+use crate::settings::supported_features;
 
 impl Handler for ApiVersionsRequest {
     async fn handle(self, call: Call) -> Outcome<Self> {
@@ -17,7 +17,7 @@ impl Handler for ApiVersionsRequest {
         };
         let node = NodeVersions {
             apis: ROUTES.iter().filter_map(offered).collect(),
-            supported: broker_features(),
+            supported: supported_features().collect(),
             kraft_version: published.kraft_version,
             last: Offset(published.end.0 - 1),
         };

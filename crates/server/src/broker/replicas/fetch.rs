@@ -4,6 +4,7 @@
 //! fetches of an idle partition are reported to the replica with the next append
 //! (`Replica::asked_again`), so that the follower does not appear to lag.
 
+mod access;
 mod recalls;
 mod region;
 mod response;
@@ -21,6 +22,7 @@ use klamm_replica::{Isolation, Reader};
 use tokio::time::{Instant, timeout_at};
 
 use super::Replicas;
+use crate::rpc::Access;
 pub(super) use recalls::{Recalls, newly_led};
 pub(super) use region::RegionBudget;
 #[cfg(all(test, target_os = "linux"))]
@@ -35,10 +37,23 @@ const WITH_TOPIC_IDS: i16 = 13;
 const FROM_FOLLOWERS: i16 = 11;
 
 impl Replicas {
-    /// Responds once `min_bytes` are available or `max_wait_ms` has passed. Leader hints use the
-    /// endpoints of `listener`.
+    /// Fetches without authorization.
+    #[cfg(test)]
     pub(crate) async fn fetch(
         &self,
+        request: FetchRequest,
+        version: i16,
+        listener: &str,
+    ) -> Fetched {
+        self.fetch_as(Access::Unrestricted, request, version, listener)
+            .await
+    }
+
+    /// Responds once `min_bytes` are available or `max_wait_ms` has passed. Leader hints use the
+    /// endpoints of `listener`.
+    pub(crate) async fn fetch_as(
+        &self,
+        access: Access<'_>,
         request: FetchRequest,
         version: i16,
         listener: &str,
@@ -80,7 +95,7 @@ impl Replicas {
             let answered = {
                 let shared = &self.0;
                 let mut session = lock(&begun.session);
-                let mut scanned = shared.scan(&mut session, reader, limits, is_first);
+                let mut scanned = shared.scan(&mut session, reader, &access, limits, is_first);
                 let is_enough = is_last || session.is_empty() || scanned.is_enough(limits);
                 is_enough.then(|| {
                     shared.read_records(&mut scanned, reader);

@@ -77,13 +77,13 @@ impl Call {
         let (reply, queue) = (Reply(reply), self.controller.clone());
         let queued = queue.run(move |controller| {
             if let Some((broker, Authorization::Cluster(operation))) = &self.envelope
-                && !controller.allows_on_cluster(broker, *operation)
+                && !controller.access(broker).allows_on_cluster(*operation)
             {
                 let error = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
                 return reply.send(Err(RequestError::Envelope(error)));
             }
-            let is_allowed =
-                |operation| controller.allows_on_cluster(&self.origin.client, operation);
+            let access = controller.access(&self.origin.client);
+            let is_allowed = |operation| access.allows_on_cluster(operation);
             match self
                 .authorization
                 .denial(&request, self.version, is_allowed)

@@ -13,7 +13,7 @@ use klamm_protocol::{BrokerId, ErrorCode};
 use super::ROUTES;
 use super::call::{ActiveHandler, Call, Outcome, ReadHandler};
 use crate::controller::{Active, Controller};
-use crate::rpc::{ErrorResponse, NodeVersions, cluster_operations};
+use crate::rpc::{ErrorResponse, NodeVersions};
 use crate::settings::supported_features;
 
 /// The endpoint type of controllers (KIP-919).
@@ -42,9 +42,8 @@ impl ReadHandler for DescribeClusterRequest {
             })
         });
         let leader = controller.quorum().raft().leader();
-        let allowed = |operation| controller.allows_on_cluster(&call.origin.client, operation);
-        let wanted = self.include_cluster_authorized_operations;
-        let operations = cluster_operations(wanted, allowed);
+        let access = controller.access(&call.origin.client);
+        let operations = access.cluster_operations(self.include_cluster_authorized_operations);
         DescribeClusterResponse {
             endpoint_type: CONTROLLERS,
             cluster_id: controller.node().cluster_id.as_str().into(),

@@ -15,11 +15,10 @@ use crate::settings::effects::report_on_controller;
 
 impl ActiveHandler for DescribeConfigsRequest {
     fn handle(&self, call: &Call, active: &mut Active<'_>) -> Outcome<Self> {
+        let access = active.access(&call.origin.client);
         let describe = DescribeConfigs {
             request: self,
-            may_describe: &|kind, name| {
-                active.allows(&call.origin.client, Operation::DescribeConfigs, kind, name)
-            },
+            may_describe: &|kind, name| access.allows(Operation::DescribeConfigs, kind, name),
         };
         let response = describe.answer(&active.view()?);
         Ok(active.read(response))
@@ -28,12 +27,11 @@ impl ActiveHandler for DescribeConfigsRequest {
 
 impl ActiveHandler for AlterConfigsRequest {
     fn handle(&self, call: &Call, active: &mut Active<'_>) -> Outcome<Self> {
+        let access = active.access(&call.origin.client);
         let alter = AlterConfigs {
             request: self,
             forwarded: call.is_forwarded(),
-            may_alter: &|kind, name| {
-                active.allows(&call.origin.client, Operation::AlterConfigs, kind, name)
-            },
+            may_alter: &|kind, name| access.allows(Operation::AlterConfigs, kind, name),
         };
         let decision = alter.decide(&active.view()?);
         report_on_controller(active.node.settings.node.id, &decision.records);
@@ -43,13 +41,12 @@ impl ActiveHandler for AlterConfigsRequest {
 
 impl ActiveHandler for IncrementalAlterConfigsRequest {
     fn handle(&self, call: &Call, active: &mut Active<'_>) -> Outcome<Self> {
+        let access = active.access(&call.origin.client);
         let alter = IncrementalAlterConfigs {
             request: self,
             forwarded: call.is_forwarded(),
-            may_alter: &|kind, name| {
-                active.allows(&call.origin.client, Operation::AlterConfigs, kind, name)
-            },
-            may_act: active.allows_on_cluster(&call.origin.client, Operation::ClusterAction),
+            may_alter: &|kind, name| access.allows(Operation::AlterConfigs, kind, name),
+            may_act: access.allows_on_cluster_quietly(Operation::ClusterAction),
         };
         let decision = alter.decide(&active.view()?);
         report_on_controller(active.node.settings.node.id, &decision.records);

@@ -16,10 +16,11 @@ use crate::controller::Active;
 
 impl ActiveHandler for ElectLeadersRequest {
     fn handle(&self, call: &Call, active: &mut Active<'_>) -> Outcome<Self> {
+        let access = active.access(&call.origin.client);
         let elect = ElectLeaders {
             request: self,
             version: call.version,
-            authorized: active.allows_on_cluster(&call.origin.client, Operation::Alter),
+            authorized: access.allows_on_cluster(Operation::Alter),
             arrived: call.arrived,
         };
         let decision = elect.decide(&active.view()?, active.runtime.now());

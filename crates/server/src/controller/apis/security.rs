@@ -59,16 +59,11 @@ impl ActiveHandler for AlterUserScramCredentialsRequest {
 
 impl ActiveHandler for CreateDelegationTokenRequest {
     fn handle(&self, call: &Call, active: &mut Active<'_>) -> Outcome<Self> {
+        let access = active.access(&call.origin.client);
         let id = random_uuid().map_err(CommitError::RandomSource)?;
         let config = &active.node.settings.tokens.config;
-        let may_create_for = |user: &str| {
-            active.allows(
-                &call.origin.client,
-                Operation::CreateTokens,
-                ResourceType::User,
-                user,
-            )
-        };
+        let may_create_for =
+            |user: &str| access.allows(Operation::CreateTokens, ResourceType::User, user);
         let create = CreateDelegationToken {
             request: self,
             requester: requester(call, active),

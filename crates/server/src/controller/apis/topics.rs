@@ -17,14 +17,16 @@ const HAS_DELETION_DISABLED: i16 = 3;
 
 impl ActiveHandler for CreateTopicsRequest {
     fn handle(&self, call: &Call, active: &mut Active<'_>) -> Outcome<Self> {
-        let creates_all = active.allows_on_cluster(&call.origin.client, Operation::Create);
-        let allows = |operation, name: &str| {
-            active.allows(&call.origin.client, operation, ResourceType::Topic, name)
-        };
+        let access = active.access(&call.origin.client);
+        let creates_all = access.allows_on_cluster_quietly(Operation::Create);
         let create = CreateTopics {
             request: self,
-            may_create: &|name| creates_all || allows(Operation::Create, name),
-            may_describe_configs: &|name| allows(Operation::DescribeConfigs, name),
+            may_create: &|name| {
+                creates_all || access.allows(Operation::Create, ResourceType::Topic, name)
+            },
+            may_describe_configs: &|name| {
+                access.allows_quietly(Operation::DescribeConfigs, ResourceType::Topic, name)
+            },
         };
         let decision = create.decide(&active.view()?, random_id, |bound| fastrand::usize(..bound));
         active.commit(decision)
@@ -40,9 +42,10 @@ impl ActiveHandler for DeleteTopicsRequest {
             };
             return Ok(active.read(self.error_response(call.version, error, None)));
         }
-        let deletes_all = active.allows_on_cluster(&call.origin.client, Operation::Delete);
+        let access = active.access(&call.origin.client);
+        let deletes_all = access.allows_on_cluster_quietly(Operation::Delete);
         let allows = |operation, name: &str| {
-            deletes_all || active.allows(&call.origin.client, operation, ResourceType::Topic, name)
+            deletes_all || access.allows(operation, ResourceType::Topic, name)
         };
         let delete = DeleteTopics {
             request: self,
@@ -56,16 +59,10 @@ impl ActiveHandler for DeleteTopicsRequest {
 
 impl ActiveHandler for CreatePartitionsRequest {
     fn handle(&self, call: &Call, active: &mut Active<'_>) -> Outcome<Self> {
+        let access = active.access(&call.origin.client);
         let create = CreatePartitions {
             request: self,
-            may_alter: &|name| {
-                active.allows(
-                    &call.origin.client,
-                    Operation::Alter,
-                    ResourceType::Topic,
-                    name,
-                )
-            },
+            may_alter: &|name| access.allows(Operation::Alter, ResourceType::Topic, name),
         };
         let decision = create.decide(&active.view()?, |bound| fastrand::usize(..bound));
         active.commit(decision)

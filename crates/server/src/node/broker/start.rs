@@ -15,20 +15,23 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::observer_thread::{MetadataSource, ObserverThread};
 use crate::broker::combined::Combined;
+use crate::broker::features::warn_about_unimplemented;
 use crate::broker::feed::Feed;
 use crate::broker::lifecycle::{LifecycleError, LifecycleManager, Signals};
 use crate::broker::observer::{Inputs, Observer, Outputs};
 use crate::broker::publisher::Publisher;
 use crate::broker::replicas::{ControllerRequest, LogDir, Replicas, ReplicasConfig};
-use crate::broker::{ApiContext, BrokerService, Controllers, Published, controller_requests};
+use crate::broker::{
+    ApiContext, AutoCreation, BrokerService, Controllers, Published, controller_requests,
+};
 use crate::node::dirs::{LockedDir, LockedDirs};
 use crate::node::setup::{PLAINTEXT, bind, endpoints, open_store, raft_settings, static_voters};
 use crate::node::{StartError, Workers};
 use crate::os::{Clock, Descriptors, joined, random_id};
 use crate::quorum::shared::{ActiveController, LocalLog};
 use crate::quorum::{Durability, LastErrors, Quorum, Transport};
-use crate::rpc::{BoundListener, ListenerRegistry};
-use crate::settings::{BrokerSettings, broker_features};
+use crate::rpc::{Authorizer, BoundListener, ListenerRegistry};
+use crate::settings::{BrokerSettings, supported_features};
 
 /// The capacity of the queue of requests from the replicas to the controller.
 const MAX_CONTROLLER_REQUESTS: usize = 100;
@@ -140,12 +143,13 @@ pub(super) async fn start(
         published: published.subscribe(),
         offline_dirs: replicas.offline_dirs(),
         registration: startup.registration(&endpoints, &replicas),
-        supported: broker_features(),
+        supported: supported_features().collect(),
         heartbeat_interval: settings.heartbeat_interval,
         session_timeout: settings.session_timeout,
         registration_timeout: settings.registration_timeout,
     };
     let known = published.subscribe();
+    tokio::spawn(warn_about_unimplemented(published.subscribe()));
     let (closing, is_closing) = watch::channel(false);
     let lifecycle = spawn_lifecycle(lifecycle, closing.clone())?;
     let publisher = Publisher {
@@ -155,6 +159,8 @@ pub(super) async fn start(
             id: settings.node.id,
             cluster_id: startup.metadata_dir().meta.cluster_id.clone(),
             settings: settings.clone(),
+            authorizer: settings.authorizer().map(Authorizer::new),
+            auto_creation: AutoCreation::new(settings.auto_creation()),
             published: published.subscribe(),
             replicas: replicas.clone(),
             forwarding: controllers.channel(),
@@ -326,8 +332,7 @@ impl Startup {
             security_protocol: PLAINTEXT,
             ..RegisteredListener::default()
         };
-        let features = broker_features();
-        let features = features.into_iter().map(|(name, range)| Feature {
+        let features = supported_features().map(|(name, range)| Feature {
             name: name.into(),
             min_supported_version: range.min,
             max_supported_version: range.max,

@@ -37,11 +37,9 @@ fn defaults_are_kafkas() {
 #[test]
 fn unsupported_settings_are_rejected() {
     says(
-        &format!(
-            "{BROKER}authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n"
-        ),
+        &format!("{BROKER}authorizer.class.name=com.example.Authorizer\n"),
         &expect![
-            "server.properties:7: authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer: klamm's brokers do not enforce ACLs; remove the key to allow all clients"
+            "server.properties:7: authorizer.class.name=com.example.Authorizer: klamm cannot load a Java authorizer; use the built-in org.apache.kafka.metadata.authorizer.StandardAuthorizer, or remove the key"
         ],
     );
     says(
@@ -89,11 +87,15 @@ fn unused_and_unknown_keys_are_reported() {
 }
 
 #[test]
-fn auto_topic_creation_is_reported_as_disabled() {
-    for text in ["", "auto.create.topics.enable=true\n"] {
+fn auto_created_topics_use_the_controller_defaults_unless_overridden() {
+    for (text, expected) in [
+        ("", (-1, -1)),
+        ("num.partitions=1", (1, -1)),
+        ("default.replication.factor=2", (-1, 2)),
+    ] {
         let (settings, _) = read(&format!("{BROKER}{text}")).expect("usable");
-        let told = settings.configs.properties.get("auto.create.topics.enable");
-        assert_eq!(told.map(String::as_str), Some("false"), "{text}");
+        let topic = settings.auto_creation().definition("orders").unwrap();
+        assert_eq!((topic.num_partitions, topic.replication_factor), expected);
     }
 }
 

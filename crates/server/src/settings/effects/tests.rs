@@ -36,6 +36,7 @@ fn read(role: &str, lines: &str) -> Result<(String, Vec<Warning>), klamm_config:
         ServerSettings::Broker(broker) => (None, Some(broker)),
         ServerSettings::Combined { controller, broker } => (Some(controller), Some(broker)),
     };
+    let auto_creation = broker.as_ref().map(|broker| broker.auto_creation());
     let mut memory = 0;
     if let Some(controller) = &mut controller {
         memory = max_request_memory(&controller.controller.properties);
@@ -52,7 +53,7 @@ fn read(role: &str, lines: &str) -> Result<(String, Vec<Warning>), klamm_config:
     }
     let secret = controller.as_ref().map(|it| &it.tokens.config.secret_key);
     Ok((
-        format!("{controller:?} {broker:?} {secret:?} {memory}"),
+        format!("{controller:?} {broker:?} {secret:?} {memory} {auto_creation:?}"),
         warnings,
     ))
 }

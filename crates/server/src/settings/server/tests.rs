@@ -71,7 +71,6 @@ fn both_roles_have_one_file() {
     ] {
         let told = |key: &str| properties.get(key).map(String::as_str);
         assert_eq!(told("log.retention.hours"), Some("1"));
-        assert_eq!(told("auto.create.topics.enable"), Some("false"));
     }
 }
 
@@ -134,11 +133,11 @@ fn each_role_needs_a_listener_of_its_own() {
 fn settings_unsupported_by_either_role_are_rejected() {
     says(
         &format!(
-            "{COMBINED}authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
+            "{COMBINED}authorizer.class.name=com.example.Authorizer\n\
              controller.quorum.auto.join.enable=true\nklamm.http.listener=9101\n"
         ),
         &expect![[r#"
-            server.properties:7: authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer: klamm's brokers do not enforce ACLs; remove the key to allow all clients
+            server.properties:7: authorizer.class.name=com.example.Authorizer: klamm cannot load a Java authorizer; use the built-in org.apache.kafka.metadata.authorizer.StandardAuthorizer, or remove the key
             server.properties:8: controller.quorum.auto.join.enable=true: must be false: klamm's controllers do not support auto-join
             server.properties:9: klamm.http.listener=9101: "9101" is not a server address: the port is missing; write host:port, such as localhost:9092 or [::1]:9092; give HOST:PORT, such as 127.0.0.1:9101
         "#]],

@@ -10,9 +10,11 @@ use klamm_replica::{FetchPosition, FetchReply, Isolation, Readable, Reader};
 use super::super::Shared;
 use super::super::hosted::{HostedReplica, ReplicaContext};
 use super::super::watchers::Watch;
+use super::access::denied_topics;
 use super::is_error;
 use super::region::{SegmentRegion, is_truncated};
 use super::session::{ReportedOffsets, Session, SessionPartition, Slot, TopicKey};
+use crate::rpc::Access;
 
 /// The size limits of a response.
 #[derive(Clone, Copy, Debug)]
@@ -99,16 +101,23 @@ impl Shared {
         &self,
         session: &mut Session,
         reader: Reader,
+        access: &Access<'_>,
         limits: Limits,
         is_first: bool,
     ) -> Scanned {
         let context = self.context();
         let mut scanned = Scanned::default();
+        let denied = denied_topics(session, reader, access);
         for slot in session.due() {
             let watch = Arc::clone(session.watch());
             let Some(wanted) = session.at(slot) else {
                 continue;
             };
+            if let Some(error) = denied.as_ref().and_then(|it| it.get(&wanted.topic)) {
+                let found = PartitionScan::error(slot, *error, reader);
+                scanned.partitions.push(found);
+                continue;
+            }
             let index = wanted.asked.partition;
             let hosted = match &wanted.topic {
                 TopicKey::Name(name) => self.find_by_name(&context.image, name, index),

@@ -1,6 +1,6 @@
 //! The leader's state for one fetch session. Up-to-date partitions are skipped until they change.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use klamm_protocol::messages::fetch::{FetchPartition, FetchRequest};
@@ -151,6 +151,17 @@ impl Session {
             }
         }
         self.due.values().copied().collect()
+    }
+
+    /// The topics that have partitions in the session.
+    pub(super) fn topics(&self) -> HashSet<&TopicKey> {
+        self.slots.keys().map(|(topic, _)| topic).collect()
+    }
+
+    /// Includes the partitions of the selected topics in the next scan, even if they are unchanged.
+    pub(super) fn mark_due(&mut self, is_selected: impl Fn(&TopicKey) -> bool) {
+        let selected = self.wanted.iter().filter(|(_, it)| is_selected(&it.topic));
+        self.due.extend(selected.map(|(slot, it)| (it.turn, *slot)));
     }
 
     /// Returns a partition if it is still in the session.
