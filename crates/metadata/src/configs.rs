@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use klamm_protocol::BrokerId;
 use klamm_protocol::data::metadata::ConfigRecord;
 
-use crate::Record;
+use crate::{Record, SharedMap};
 
 /// The resource that a dynamic config applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -61,7 +61,7 @@ impl ConfigResource {
 pub struct Configs {
     /// Each resource's configs, nested by resource type and name so that a lookup need not allocate
     /// a `ConfigResource`.
-    resources: BTreeMap<ConfigResourceKind, BTreeMap<Box<str>, Values>>,
+    resources: BTreeMap<ConfigResourceKind, SharedMap<Box<str>, Values>>,
 }
 
 /// One resource's configs, by key.
@@ -85,20 +85,16 @@ impl Configs {
     /// The sorted names of the resources of this type that have dynamic configs.
     pub fn names(&self, kind: ConfigResourceKind) -> impl Iterator<Item = &str> {
         let names = self.resources.get(&kind).into_iter();
-        names.flat_map(BTreeMap::keys).map(|name| &**name)
+        names.flatten().map(|(name, _)| &**name)
     }
 
     /// Every resource that has dynamic configs.
     pub fn resources(&self) -> impl Iterator<Item = ConfigResource> {
-        let named = |(kind, names): (&ConfigResourceKind, _)| {
-            let kind = *kind;
-            let names: &BTreeMap<Box<str>, Values> = names;
-            names
-                .keys()
+        let kinds = self.resources.keys().copied();
+        kinds.flat_map(|kind| {
+            self.names(kind)
                 .map(move |name| ConfigResource::new(kind, name))
-                .collect::<Vec<_>>()
-        };
-        self.resources.iter().flat_map(named)
+        })
     }
 
     /// The node's dynamic value, falling back to the cluster default.
@@ -127,7 +123,7 @@ impl Configs {
         match &record.value {
             Some(value) => {
                 let names = self.resources.entry(kind).or_default();
-                let values = names.entry(Box::from(name)).or_default();
+                let values = names.get_or_default_cow(Box::from(name));
                 values
                     .0
                     .insert(Box::from(&*record.name), Box::from(&**value));
@@ -145,20 +141,20 @@ impl Configs {
         let Some(names) = self.resources.get_mut(&kind) else {
             return;
         };
-        if let Some(values) = names.get_mut(name) {
+        if let Some(values) = names.get_mut_cow(name) {
             change(values);
             if values.0.is_empty() {
-                names.remove(name);
+                names.remove_cow(&Box::<str>::from(name));
             }
         }
-        if names.is_empty() {
+        if names.len() == 0 {
             self.resources.remove(&kind);
         }
     }
 
     pub(crate) fn records(&self) -> impl Iterator<Item = Record> {
         self.resources.iter().flat_map(|(kind, names)| {
-            names.iter().flat_map(|(resource, values)| {
+            names.into_iter().flat_map(|(resource, values)| {
                 values.0.iter().map(|(key, value)| {
                     Record::Config(ConfigRecord {
                         resource_type: kind.0,

@@ -1,6 +1,7 @@
 //! The metadata image.
 
 use std::fmt;
+use std::sync::Arc;
 
 use klamm_protocol::data::metadata::ProducerIdsRecord;
 
@@ -27,17 +28,19 @@ impl fmt::Display for BrokerEpoch {
 /// [`Image::apply`] is the only mutator, so the same records always produce the same image and the
 /// indexes are always current. Strings are copied out of records, so that the image does not keep
 /// their batches in memory.
+///
+/// Cloning is cheap: topics, configs, ACLs, quotas and credentials are shared copy-on-write.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Image {
     features: Features,
     cluster: Cluster,
     topics: Topics,
     configs: Configs,
-    quotas: ClientQuotas,
+    quotas: Arc<ClientQuotas>,
     next_producer_id: Option<i64>,
-    acls: Acls,
-    scram: ScramCredentials,
-    tokens: DelegationTokens,
+    acls: Arc<Acls>,
+    scram: Arc<ScramCredentials>,
+    tokens: Arc<DelegationTokens>,
 }
 
 /// A point-in-time copy of an image, for writing a snapshot.
@@ -132,14 +135,14 @@ impl Image {
             }
             Record::Config(r) => self.configs.set(r),
             Record::FeatureLevel(r) => self.features.set(r)?,
-            Record::ClientQuota(r) => self.quotas.set(r),
+            Record::ClientQuota(r) => Arc::make_mut(&mut self.quotas).set(r),
             Record::ProducerIds(r) => self.next_producer_id = Some(r.next_producer_id),
-            Record::AccessControlEntry(r) => self.acls.add(r)?,
-            Record::RemoveAccessControlEntry(r) => self.acls.remove(r)?,
-            Record::UserScramCredential(r) => self.scram.set(r)?,
-            Record::RemoveUserScramCredential(r) => self.scram.remove(r)?,
-            Record::DelegationToken(r) => self.tokens.set(r),
-            Record::RemoveDelegationToken(r) => self.tokens.remove(&r.token_id),
+            Record::AccessControlEntry(r) => Arc::make_mut(&mut self.acls).add(r)?,
+            Record::RemoveAccessControlEntry(r) => Arc::make_mut(&mut self.acls).remove(r)?,
+            Record::UserScramCredential(r) => Arc::make_mut(&mut self.scram).set(r)?,
+            Record::RemoveUserScramCredential(r) => Arc::make_mut(&mut self.scram).remove(r)?,
+            Record::DelegationToken(r) => Arc::make_mut(&mut self.tokens).set(r),
+            Record::RemoveDelegationToken(r) => Arc::make_mut(&mut self.tokens).remove(&r.token_id),
             // Clusters migrated from ZooKeeper contain a migration record, which is unused since
             // 4.0.
             Record::NoOp(_) | Record::ZkMigrationState(_) => {}
@@ -155,17 +158,7 @@ impl Image {
 
     /// Takes a point-in-time copy for writing a snapshot.
     pub fn freeze(&self) -> Frozen {
-        Frozen(Self {
-            features: self.features.clone(),
-            cluster: self.cluster.clone(),
-            topics: self.topics.frozen(),
-            configs: self.configs.clone(),
-            quotas: self.quotas.clone(),
-            next_producer_id: self.next_producer_id,
-            acls: self.acls.clone(),
-            scram: self.scram.clone(),
-            tokens: self.tokens.clone(),
-        })
+        Frozen(self.clone())
     }
 
     /// The records that recreate the image, in Apache Kafka's snapshot order. As in Kafka, state

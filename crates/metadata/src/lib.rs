@@ -72,3 +72,7 @@ pub use record::{Record, RecordError};
 pub use replicas::Replicas;
 pub use topics::{Topic, Topics, is_internal_topic};
 pub use version::{MetadataVersion, ParseMetadataVersionError};
+
+/// A sorted copy-on-write map, for state that grows with the number of topics. A clone shares all
+/// entries, and a change copies one chunk of them.
+type SharedMap<K, V> = immutable_chunkmap::map::Map<K, V, 32>;

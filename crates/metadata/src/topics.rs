@@ -3,13 +3,12 @@
 mod indexes;
 mod places;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use klamm_protocol::data::metadata::{PartitionChangeRecord, PartitionRecord, TopicRecord};
 use klamm_protocol::{BrokerId, PartitionIndex, Uuid};
 
-use crate::{ApplyError, MetadataVersion, Partition, Place, Record};
+use crate::{ApplyError, MetadataVersion, Partition, Place, Record, SharedMap};
 use indexes::Indexes;
 use places::PartitionSet;
 
@@ -83,10 +82,10 @@ impl Topic {
 /// The topics, with indexes of their partitions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Topics {
-    by_id: BTreeMap<Uuid, Arc<Topic>>,
-    by_name: BTreeMap<Arc<str>, Uuid>,
+    by_id: SharedMap<Uuid, Arc<Topic>>,
+    by_name: SharedMap<Arc<str>, Uuid>,
     /// Topic names containing '.' or '_', keyed by their normalized metric name.
-    collidable: BTreeSet<(String, Arc<str>)>,
+    collidable: SharedMap<(Arc<str>, Arc<str>), ()>,
     indexes: Indexes,
 }
 
@@ -110,7 +109,7 @@ impl Topics {
     pub fn colliding(&self, name: &str) -> Option<&str> {
         let unified = unified(name)?;
         let first = (unified.clone(), Arc::from(""));
-        let (other, name) = self.collidable.range(first..).next()?;
+        let ((other, name), ()) = self.collidable.range(first..).next()?;
         (*other == unified).then_some(&**name)
     }
 
@@ -121,25 +120,19 @@ impl Topics {
 
     /// Whether there is no topic.
     pub fn is_empty(&self) -> bool {
-        self.by_id.is_empty()
+        self.len() == 0
     }
 
     /// Every topic in the order of the ids.
     pub fn iter(&self) -> impl Iterator<Item = &Topic> {
-        self.by_id.values().map(Arc::as_ref)
-    }
-
-    /// A cheap copy without indexes, for writing a snapshot. Partitions are shared copy-on-write.
-    pub(crate) fn frozen(&self) -> Self {
-        Self {
-            by_id: self.by_id.clone(),
-            ..Self::default()
-        }
+        self.by_id.into_iter().map(|(_, topic)| &**topic)
     }
 
     /// Every topic in the order of the names.
     pub fn iter_by_name(&self) -> impl Iterator<Item = &Topic> {
-        self.by_name.values().filter_map(|id| self.by_id(*id))
+        self.by_name
+            .into_iter()
+            .filter_map(|(_, id)| self.by_id(*id))
     }
 
     /// The partitions in which the broker is a replica, in the ISR, in the ELR or the leader.
@@ -207,24 +200,29 @@ impl Topics {
 
     pub(crate) fn add(&mut self, record: &TopicRecord) -> Result<(), ApplyError> {
         let id = record.topic_id;
-        if self.by_name.contains_key(&*record.name) || self.by_id.contains_key(&id) {
+        if self.by_name(&record.name).is_some() || self.by_id(id).is_some() {
             return Err(ApplyError::TopicExists(record.name.to_string()));
         }
         let name: Arc<str> = Arc::from(&*record.name);
-        self.by_name.insert(name.clone(), id);
-        self.collidable
-            .extend(unified(&name).map(|unified| (unified, name.clone())));
+        self.by_name.insert_cow(name.clone(), id);
+        if let Some(unified) = unified(&name) {
+            self.collidable.insert_cow((unified, name.clone()), ());
+        }
         let chunks = Vec::new();
-        self.by_id.insert(id, Arc::new(Topic { id, name, chunks }));
+        self.by_id
+            .insert_cow(id, Arc::new(Topic { id, name, chunks }));
         Ok(())
     }
 
     /// Removes a topic and returns its name.
     pub(crate) fn remove(&mut self, id: Uuid) -> Result<Arc<str>, ApplyError> {
-        let topic = self.by_id.remove(&id).ok_or(ApplyError::UnknownTopic(id))?;
-        self.by_name.remove(&topic.name);
+        let topic = self
+            .by_id
+            .remove_cow(&id)
+            .ok_or(ApplyError::UnknownTopic(id))?;
+        self.by_name.remove_cow(&topic.name);
         if let Some(unified) = unified(&topic.name) {
-            self.collidable.remove(&(unified, topic.name.clone()));
+            self.collidable.remove_cow(&(unified, topic.name.clone()));
         }
         for (index, partition) in topic.partitions() {
             let place = Place { topic: id, index };
@@ -236,7 +234,7 @@ impl Topics {
     pub(crate) fn add_partition(&mut self, record: &PartitionRecord) -> Result<(), ApplyError> {
         let place = Place::of(record.topic_id, record.partition_id);
         let partition = Partition::from_record(record)?;
-        let topic = self.by_id.get_mut(&place.topic);
+        let topic = self.by_id.get_mut_cow(&place.topic);
         let topic = topic.ok_or(ApplyError::UnknownTopic(place.topic))?;
         let count = topic.partition_count();
         let index = usize::try_from(place.index.0).ok();
@@ -303,7 +301,7 @@ impl Topics {
 
     /// Replaces a partition that exists.
     fn replace(&mut self, place: Place, changed: Partition) {
-        let topic = self.by_id.get_mut(&place.topic);
+        let topic = self.by_id.get_mut_cow(&place.topic);
         let topic = topic.expect("the partition being replaced exists");
         let partition = Arc::make_mut(topic).partition_mut(place.index.0 as usize);
         self.indexes.replace(place, Some(partition), Some(&changed));
@@ -353,18 +351,22 @@ impl Topics {
             }
         }
         assert_eq!(self.indexes, scanned);
-        let names: BTreeMap<_, _> = self
+        let names: SharedMap<_, _> = self
             .iter()
             .map(|topic| (topic.name.clone(), topic.id))
             .collect();
         assert_eq!(self.by_name, names);
-        let collidable = names.keys().filter(|name| name.contains(['.', '_']));
-        let collidable = collidable.map(|name| (name.replace('.', "_"), name.clone()));
+        let collidable = names
+            .into_iter()
+            .filter(|(name, _)| name.contains(['.', '_']));
+        let collidable =
+            collidable.map(|(name, _)| ((name.replace('.', "_").into(), name.clone()), ()));
         assert_eq!(self.collidable, collidable.collect());
     }
 }
 
 /// Replaces '.' with '_'. Returns `None` if the name contains neither.
-fn unified(name: &str) -> Option<String> {
-    name.contains(['.', '_']).then(|| name.replace('.', "_"))
+fn unified(name: &str) -> Option<Arc<str>> {
+    name.contains(['.', '_'])
+        .then(|| name.replace('.', "_").into())
 }

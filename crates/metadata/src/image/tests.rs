@@ -273,3 +273,43 @@ fn names_that_metrics_do_not_tell_apart_collide() {
     image.apply(&remove.into()).unwrap();
     assert_eq!(colliding(&image, "a.b_c"), None);
 }
+
+/// Brokers clone the image for every metadata update.
+#[test]
+fn adding_a_topic_to_a_clone_does_not_copy_the_other_topics() {
+    let mut random = fastrand::Rng::with_seed(1);
+    let mut add_topic = |image: &mut Image| {
+        let topic_id = klamm_protocol::Uuid::from_bytes(random.u128(..).to_be_bytes());
+        let name = format!("topic.{}", image.topics().len());
+        let topic = TopicRecord {
+            name: name.as_str().into(),
+            topic_id,
+            ..Default::default()
+        };
+        let partition = PartitionRecord {
+            topic_id,
+            partition_id: 0,
+            replicas: [1, 2].into_iter().collect(),
+            isr: [1, 2].into_iter().collect(),
+            leader: 2,
+            ..Default::default()
+        };
+        let config = klamm_protocol::data::metadata::ConfigRecord {
+            resource_type: crate::ConfigResourceKind::TOPIC.0,
+            resource_name: name.as_str().into(),
+            name: "retention.ms".into(),
+            value: Some("1".into()),
+            ..Default::default()
+        };
+        for record in [topic.into(), partition.into(), config.into()] {
+            image.apply(&record).unwrap();
+        }
+    };
+    let mut image = at_level(33);
+    let all = allocation_counter::measure(|| (0..5_000).for_each(|_| add_topic(&mut image)));
+    let one = allocation_counter::measure(|| add_topic(&mut image.clone()));
+    assert!(all.bytes_current < 5_000 * 1_500, "{all:?}");
+    assert!(one.bytes_total < 100_000, "{one:?}");
+    assert_eq!(image.topics().len(), 5_000);
+    image.topics().assert_indexes_equal_a_full_scan();
+}

@@ -1,18 +1,16 @@
 //! Compact partition sets.
 
-use std::collections::BTreeMap;
-
 use klamm_protocol::{PartitionIndex, Uuid};
 use smallvec::SmallVec;
 
-use crate::Place;
+use crate::{Place, SharedMap};
 
 /// A set of partitions, stored as one bitset per topic. This is compact because a set usually
 /// contains most of a topic's partitions or none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct PartitionSet {
     /// Each topic's partition indexes, as a bitset that is never empty.
-    topics: BTreeMap<Uuid, Bits>,
+    topics: SharedMap<Uuid, Bits>,
 }
 
 /// A bitset. The last word is never 0, so equal sets have equal representations.
@@ -23,32 +21,31 @@ const WORD_BITS: usize = u64::BITS as usize;
 
 impl PartitionSet {
     pub(super) fn is_empty(&self) -> bool {
-        self.topics.is_empty()
+        self.topics.len() == 0
     }
 
     pub(super) fn len(&self) -> usize {
-        self.topics.values().map(Bits::len).sum()
+        self.topics.into_iter().map(|(_, bits)| bits.len()).sum()
     }
 
     pub(super) fn insert(&mut self, place: Place) {
         self.topics
-            .entry(place.topic)
-            .or_default()
+            .get_or_default_cow(place.topic)
             .insert(number(place));
     }
 
     pub(super) fn remove(&mut self, place: Place) {
-        if let Some(bits) = self.topics.get_mut(&place.topic) {
+        if let Some(bits) = self.topics.get_mut_cow(&place.topic) {
             bits.remove(number(place));
             if bits.0.is_empty() {
-                self.topics.remove(&place.topic);
+                self.topics.remove_cow(&place.topic);
             }
         }
     }
 
     /// Iterates in order of topic id and partition index.
     pub(super) fn iter(&self) -> impl Iterator<Item = Place> {
-        self.topics.iter().flat_map(|(topic, bits)| {
+        self.topics.into_iter().flat_map(|(topic, bits)| {
             let index = |number: usize| PartitionIndex(number as i32);
             bits.iter().map(move |number| Place {
                 topic: *topic,
