@@ -77,6 +77,8 @@ pub struct Log {
     closed: Vec<Segment>,
     active: Active,
     epochs: LeaderEpochs,
+    /// Whether the next append must first write the leader epoch checkpoint.
+    has_unsaved_epoch: bool,
     start: Offset,
     end: Offset,
     flushed: Offset,
@@ -272,6 +274,13 @@ impl Log {
             return self.or_failed(written);
         }
         Ok(())
+    }
+
+    /// Like [`Log::begin_epoch`], but without disk I/O: the checkpoint is written before the next
+    /// append. Nothing is lost in a crash, because [`Log::open`] discards an epoch that has no
+    /// records.
+    pub fn begin_epoch_lazily(&mut self, epoch: LeaderEpoch) {
+        self.has_unsaved_epoch |= self.epochs.assign(epoch, self.end);
     }
 
     /// Applies new options to future appends. Existing segments are unchanged.

@@ -174,7 +174,7 @@ impl Log {
 
     fn write(&mut self, batches: &[Incoming]) -> Result<(), LogError> {
         let is_first = self.epochs.entries().is_empty();
-        let mut is_new = false;
+        let mut is_new = std::mem::take(&mut self.has_unsaved_epoch);
         for batch in batches {
             let header = &batch.header;
             is_new |= self

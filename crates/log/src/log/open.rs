@@ -181,6 +181,7 @@ impl Log {
             repairs: Mutex::new(()),
             truncations: Truncations::default(),
             epochs,
+            has_unsaved_epoch: false,
         };
         if log.epochs != known || recovery.epochs_rebuilt {
             log.write_epochs()?;

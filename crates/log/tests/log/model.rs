@@ -148,7 +148,10 @@ impl History {
         self.model.epoch += self.rng.i32(1..3);
         let epoch = LeaderEpoch(self.model.epoch);
         self.trace.push(format!("begin epoch {epoch}"));
-        self.log().begin_epoch(epoch).unwrap();
+        match epoch.0 % 2 {
+            0 => self.log().begin_epoch(epoch).unwrap(),
+            _ => self.log().begin_epoch_lazily(epoch),
+        }
     }
 
     fn flush(&mut self) {

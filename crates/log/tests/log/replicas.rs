@@ -34,6 +34,19 @@ fn an_epoch_begins_before_its_first_batch() {
 }
 
 #[test]
+fn lazy_epoch_is_checkpointed_with_its_first_batch() {
+    let dir = MemDir::default();
+    let checkpoint = || String::from_utf8(dir.bytes("leader-epoch-checkpoint").unwrap()).unwrap();
+    let (mut log, _) = open(&dir, SMALL, Recover::All).unwrap();
+    log.append(batch(0, 2, 3, 10, 0).into_bytes(), 0).unwrap();
+    log.begin_epoch_lazily(LeaderEpoch(5));
+    assert_eq!(log.last_epoch(), Some(LeaderEpoch(5)));
+    assert_eq!(checkpoint(), "0\n1\n2 0\n");
+    log.append(batch(3, 5, 1, 10, 0).into_bytes(), 0).unwrap();
+    assert_eq!(checkpoint(), "0\n2\n2 0\n5 3\n");
+}
+
+#[test]
 fn an_epoch_that_cannot_be_written_puts_the_log_out_of_use() {
     let dir = MemDir::default();
     let (mut log, _) = open(&dir, SMALL, Recover::All).unwrap();

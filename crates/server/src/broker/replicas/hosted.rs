@@ -378,7 +378,7 @@ impl State {
     ) -> Result<(), LogError> {
         while let Some(output) = self.replica.poll_output() {
             match output {
-                Output::BeginEpoch { epoch, start } => self.begin_epoch(epoch, start)?,
+                Output::BeginEpoch { epoch, start } => self.begin_epoch(epoch, start),
                 Output::Truncate(end) => {
                     hosted.dir.lower_recovery_point(&hosted.name, end)?;
                     let reason = match self.log.last_epoch() {
@@ -418,13 +418,13 @@ impl State {
         Ok(())
     }
 
-    fn begin_epoch(&mut self, epoch: LeaderEpoch, start: Offset) -> Result<(), LogError> {
+    fn begin_epoch(&mut self, epoch: LeaderEpoch, start: Offset) {
         assert_eq!(
             start,
             self.log.end(),
             "the log and its replica end at the same offset"
         );
-        self.log.begin_epoch(epoch)
+        self.log.begin_epoch_lazily(epoch);
     }
 
     fn acknowledge(&mut self, acked: Acked) {
