@@ -26,4 +26,4 @@ pub(crate) use apis::{ApiContext, AutoCreation, BrokerService};
 pub(crate) use channel::{ControllerChannel, Controllers};
 pub(crate) use lifecycle::Signals;
 pub use lifecycle::{LifecycleError, UnsupportedFeature};
-pub(crate) use published::{Changes, MetadataDelta, Published};
+pub(crate) use published::{MetadataDelta, Published};

@@ -28,6 +28,12 @@ impl Feed {
         self.0.filled.notify_one();
     }
 
+    /// Whether an unread metadata update is waiting.
+    pub(crate) fn has_update(&self) -> bool {
+        let next = self.0.next.lock().unwrap_or_else(PoisonError::into_inner);
+        next.is_some()
+    }
+
     /// Waits for the next update.
     pub(crate) async fn next(&self) -> (Published, MetadataDelta) {
         loop {

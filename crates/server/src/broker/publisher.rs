@@ -38,6 +38,9 @@ impl Publisher {
         }
         let known = broker.published();
         broker.replicas.publish(&known, &MetadataDelta::All).await;
+        while broker.replicas.has_backlog() {
+            broker.replicas.create_from_backlog().await;
+        }
         let listeners = std::mem::take(&mut self.listeners);
         let settings = &broker.settings.connections;
         let (listener_registry, closing) = (&self.listener_registry, &self.closing);
@@ -52,6 +55,12 @@ impl Publisher {
         );
         self.signals.ready.send_replace(true);
         loop {
+            while broker.replicas.has_backlog() {
+                broker.replicas.create_from_backlog().await;
+                if self.feed.has_update() {
+                    break;
+                }
+            }
             let (published, delta) = self.feed.next().await;
             if !delta.is_empty() {
                 broker.replicas.publish(&published, &delta).await;

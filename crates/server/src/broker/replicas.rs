@@ -10,6 +10,7 @@
 //! - After a crash, logs are scanned from their recovery points, and producer state is rebuilt from
 //!   the snapshot written at the last segment roll or clean shutdown.
 
+mod backlog;
 mod closing;
 mod controller_requests;
 mod describe_log_dirs;
@@ -76,6 +77,7 @@ struct Shared {
     /// The latest metadata image.
     image: RwLock<Arc<Image>>,
     hosted: RwLock<HashMap<Place, Arc<HostedReplica>>>,
+    backlog: Mutex<backlog::Backlog>,
     /// Logs loaded at startup that metadata has not assigned to this broker yet.
     found: Mutex<HashMap<Place, UnassignedLog>>,
     /// The previous broker epoch, if the last shutdown was clean.

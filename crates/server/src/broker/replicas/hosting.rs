@@ -1,7 +1,8 @@
 //! Creates, updates and removes replicas according to the metadata.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, PoisonError};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, MutexGuard, PoisonError};
 
 use klamm_log::{LogError, PartitionDir, PartitionMetadata, Recover, SetAside};
 use klamm_metadata::{Image, Partition, Place, Topic, directory, is_internal_topic};
@@ -9,18 +10,25 @@ use klamm_protocol::{BrokerId, Offset, Uuid};
 use klamm_replica::{LogState, Replica, RoleKind};
 use tokio::time::Instant;
 
+use super::backlog::Backlog;
 use super::fetch::newly_led;
 use super::hosted::{HostedReplica, ReplicaContext};
 use super::log_dir::{CheckpointedOffsets, LogDir};
 use super::opening::{Opened, UnassignedLog, open_log, set_stray};
 use super::topic::TopicSettings;
 use super::{Replicas, Shared, ignored_configs};
-use crate::broker::{Changes, MetadataDelta, Published};
+use crate::broker::{MetadataDelta, Published};
 use crate::os::random_id;
+
+/// The most replicas that one metadata update creates before it becomes visible. A small topic is
+/// thus writable as soon as clients can see it, and a large one does not delay leader changes.
+const MAX_IMMEDIATE_CREATIONS: usize = 64;
 
 impl Replicas {
     /// Applies a metadata update to the local replicas. Requests see the update once this returns.
     /// Updates must be passed in metadata log order.
+    ///
+    /// If the update has many new replicas, they are left to [`Self::create_from_backlog`].
     pub(crate) async fn publish(&self, published: &Published, delta: &MetadataDelta) {
         let image = Arc::clone(&published.image);
         let delta = delta.clone();
@@ -28,6 +36,16 @@ impl Replicas {
         for (dir, name) in moved.await {
             self.remove_later(dir, name);
         }
+    }
+
+    /// Whether any replicas are waiting to be created.
+    pub(crate) fn has_backlog(&self) -> bool {
+        !self.0.backlog().is_empty()
+    }
+
+    /// Creates the next few replicas that [`Self::publish`] postponed.
+    pub(crate) async fn create_from_backlog(&self) {
+        self.blocking(Shared::create_from_backlog).await;
     }
 
     /// Deletes a renamed partition directory after a delay that lets readers finish.
@@ -70,7 +88,10 @@ impl Shared {
         let (places, configs) = match delta {
             MetadataDelta::All => (self.all_places(&image), true),
             MetadataDelta::Some(changes) => {
-                let gone = self.places_of_removed(changes);
+                let removed = changes.removed_topics.iter();
+                let gone = removed
+                    .filter_map(|id| before.topics().by_id(*id))
+                    .flat_map(places_of);
                 let changed = changes.partitions.iter().copied().chain(gone);
                 let configs = changes.node_configs || !changes.topic_configs.is_empty();
                 (changed.collect(), configs)
@@ -96,20 +117,17 @@ impl Shared {
         if *delta == MetadataDelta::All {
             self.set_strays(&image);
         }
-        let mut topics: HashMap<Uuid, Arc<TopicSettings>> = HashMap::new();
-        let mut followed = Vec::new();
-        for place in here {
-            let (Some(topic), Some(partition)) =
-                (image.topics().by_id(place.topic), is_here(&place))
-            else {
-                continue;
-            };
-            let settings = topics.entry(place.topic);
-            let settings = settings.or_insert_with(|| self.topic(&image, topic.name()));
-            let settings = Arc::clone(settings);
-            followed.extend(self.host(place, topic, partition, &settings, &context));
+        // Coordinators need the logs of internal topics as soon as the update is visible.
+        let can_wait = |place: &Place| {
+            let topic = image.topics().by_id(place.topic);
+            self.hosted(*place).is_none() && topic.is_some_and(|it| !is_internal_topic(it.name()))
+        };
+        let (mut new, mut now): (Vec<_>, Vec<_>) = here.into_iter().partition(can_wait);
+        if new.len() <= MAX_IMMEDIATE_CREATIONS {
+            now.append(&mut new);
         }
-        self.fetchers.follow(self, followed);
+        self.backlog().extend(new);
+        self.host_all(now, &context);
         // Recall followers only after the replicas have become leaders.
         self.recalls.recall(&newly_led, Instant::now());
         if configs {
@@ -118,21 +136,46 @@ impl Shared {
         moved
     }
 
+    fn backlog(&self) -> MutexGuard<'_, Backlog> {
+        self.backlog.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn create_from_backlog(self: &Arc<Self>) {
+        let is_stopped = self.publishing_stopped.lock();
+        let is_stopped = is_stopped.unwrap_or_else(PoisonError::into_inner);
+        if *is_stopped {
+            // The next startup creates them.
+            *self.backlog() = Backlog::default();
+            return;
+        }
+        let batch = self.backlog().take_batch();
+        self.host_all(batch, &self.context());
+        self.backlog().log_if_finished();
+    }
+
+    /// Updates or creates the replicas of those partitions that are still assigned to this broker.
+    fn host_all(self: &Arc<Self>, places: Vec<Place>, context: &ReplicaContext) {
+        let image = &context.image;
+        let mut topics: HashMap<Uuid, Arc<TopicSettings>> = HashMap::new();
+        let mut followed = Vec::new();
+        for place in places {
+            if let Some(topic) = image.topics().by_id(place.topic)
+                && let Some(partition) = topic.partition(place.index)
+                && partition.replicas().contains(&self.broker)
+            {
+                let settings = topics.entry(place.topic);
+                let settings = settings.or_insert_with(|| self.topic(image, topic.name()));
+                followed.extend(self.host(place, topic, partition, settings, context));
+            }
+        }
+        self.fetchers.follow(self, followed);
+    }
+
     fn all_places(&self, image: &Image) -> BTreeSet<Place> {
         let here = image.topics().of_broker(self.broker);
         let here = here.filter(|(_, partition)| partition.replicas().contains(&self.broker));
         let hosted = self.all_hosted().into_iter().map(|hosted| hosted.place);
         here.map(|(place, _)| place).chain(hosted).collect()
-    }
-
-    fn places_of_removed(&self, changes: &Changes) -> Vec<Place> {
-        if changes.removed_topics.is_empty() {
-            return Vec::new();
-        }
-        let hosted = self.all_hosted().into_iter().map(|hosted| hosted.place);
-        hosted
-            .filter(|place| changes.removed_topics.contains(&place.topic))
-            .collect()
     }
 
     /// Renames as stray the logs loaded at startup that the metadata does not assign to this
@@ -252,6 +295,7 @@ impl Shared {
         let mut all = self.hosted.write().unwrap_or_else(PoisonError::into_inner);
         all.insert(place, Arc::clone(&hosted));
         drop(all);
+        hosted.dir.replica_count.fetch_add(1, Ordering::Relaxed);
         hosted.dir.changed();
         // Queue this after inserting the replica: assignments of unknown replicas are dropped.
         if partition.directory(self.broker) != Some(directory) {
@@ -298,13 +342,10 @@ impl Shared {
             // The directory was removed from this node, so the replica starts empty.
             tracing::warn!(directory = %named, "the replica's assigned directory is not in log.dirs");
         }
-        let all = self.all_hosted();
-        let logs = |dir: &Arc<LogDir>| {
-            let inside = |hosted: &&Arc<HostedReplica>| Arc::ptr_eq(&hosted.dir, dir);
-            all.iter().filter(inside).count()
-        };
         let usable = self.dirs.iter().filter(|dir| !dir.is_failed());
-        usable.min_by_key(|dir| logs(dir)).cloned()
+        usable
+            .min_by_key(|dir| dir.replica_count.load(Ordering::Relaxed))
+            .cloned()
     }
 
     /// Stops a replica that is no longer assigned here and renames its directory for deletion.
@@ -315,6 +356,7 @@ impl Shared {
         };
         self.fetchers.forget(place);
         let HostedReplica { dir, name, .. } = &*hosted;
+        dir.replica_count.fetch_sub(1, Ordering::Relaxed);
         let aside = hosted.end(context, |_| {
             let partitions = dir.partitions();
             partitions.set_aside(name, SetAside::Delete, random_id())
@@ -330,18 +372,18 @@ impl Shared {
 
     /// Applies changed configs to the replicas.
     fn configure(&self, delta: &MetadataDelta, image: &Image, context: &ReplicaContext) {
-        let is_touched = |topic: &str| match delta {
-            MetadataDelta::All => true,
-            MetadataDelta::Some(changes) => {
-                changes.node_configs || changes.topic_configs.contains(topic)
+        let affected = match delta {
+            MetadataDelta::Some(changes) if !changes.node_configs => {
+                let names = changes.topic_configs.iter();
+                let topics = names.filter_map(|name| image.topics().by_name(name));
+                let places = topics.flat_map(places_of);
+                places.filter_map(|place| self.hosted(place)).collect()
             }
+            _ => self.all_hosted(),
         };
         let mut topics: HashMap<Uuid, Arc<TopicSettings>> = HashMap::new();
-        for hosted in self.all_hosted() {
+        for hosted in affected {
             let name = &hosted.name.topic;
-            if !is_touched(name) {
-                continue;
-            }
             let settings = topics.entry(hosted.place.topic);
             let settings = settings.or_insert_with(|| self.topic(image, name));
             // Offline replicas need no configuration.
@@ -351,4 +393,11 @@ impl Shared {
             });
         }
     }
+}
+
+fn places_of(topic: &Topic) -> impl Iterator<Item = Place> {
+    topic.partitions().map(|(index, _)| Place {
+        topic: topic.id(),
+        index,
+    })
 }

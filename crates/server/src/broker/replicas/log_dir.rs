@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use klamm_log::{
@@ -18,6 +18,8 @@ pub(crate) struct LogDir {
     id: Uuid,
     root: Arc<dyn Dir>,
     partitions: PartitionDirs,
+    /// The number of replicas hosted in this directory, for placing new ones.
+    pub(super) replica_count: AtomicUsize,
     failed: AtomicBool,
     written: Mutex<CheckpointCache>,
     /// Incremented before each log truncation, so that a concurrent checkpoint does not write a
@@ -106,6 +108,7 @@ impl LogDir {
             id,
             root,
             partitions: PartitionDirs::of(path),
+            replica_count: AtomicUsize::new(0),
             failed: AtomicBool::new(false),
             written: Mutex::default(),
             lowered: AtomicU64::new(0),
@@ -215,8 +218,7 @@ impl LogDir {
     /// Resets any checkpointed recovery point of a new log to 0, because the log may reuse the name
     /// of a longer, deleted one.
     pub(super) fn forget_recovery_point(&self, partition: &PartitionDir) -> Result<(), LogError> {
-        let is_known = (self.written().recovery_points.entries.iter())
-            .any(|entry| entry.partition == partition.partition && entry.topic == partition.topic);
+        let is_known = find(&mut self.written().recovery_points.entries, partition).is_some();
         match is_known {
             true => self.lower_recovery_point(partition, Offset(0)),
             false => Ok(()),
@@ -234,10 +236,7 @@ impl LogDir {
         self.lowered.fetch_add(1, Ordering::AcqRel);
         let CachedCheckpoint { entries, at } = &mut written.recovery_points;
         *at = None;
-        let found = entries
-            .iter_mut()
-            .find(|entry| entry.partition == partition.partition && entry.topic == partition.topic);
-        match found {
+        match find(entries, partition) {
             Some(entry) if entry.offset > end => entry.offset = end,
             _ => return Ok(()),
         }
@@ -252,6 +251,16 @@ impl LogDir {
     fn written(&self) -> MutexGuard<'_, CheckpointCache> {
         self.written.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Finds a partition in the sorted entries of a checkpoint.
+fn find<'e>(
+    entries: &'e mut [PartitionOffset],
+    name: &PartitionDir,
+) -> Option<&'e mut PartitionOffset> {
+    let key = (&name.topic, name.partition);
+    let index = entries.binary_search_by(|entry| (&entry.topic, entry.partition).cmp(&key));
+    entries.get_mut(index.ok()?)
 }
 
 #[cfg(test)]

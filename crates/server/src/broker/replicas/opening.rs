@@ -175,6 +175,7 @@ impl Replicas {
             open_files,
             image: RwLock::new(Arc::new(Image::new())),
             hosted: RwLock::default(),
+            backlog: Mutex::default(),
             found: Mutex::new(found),
             previous_epoch,
             broker_epoch: AtomicI64::new(-1),

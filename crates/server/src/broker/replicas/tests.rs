@@ -1,5 +1,6 @@
 //! Tests of the replica manager with real files and sockets and a fake controller.
 
+mod backlog;
 mod clients;
 mod cluster;
 mod configs;
