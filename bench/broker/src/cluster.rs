@@ -13,11 +13,11 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 /// The heap of one of Apache Kafka's nodes, as its start script has it.
-pub(crate) const HEAP_MIB: u32 = 1024;
+pub const HEAP_MIB: u32 = 1024;
 
 /// A cluster that runs, until it is dropped.
 #[derive(Debug)]
-pub(crate) enum Cluster {
+pub enum Cluster {
     /// `klamm up`: all in one process.
     Klamm(Up),
     /// Three processes that are broker and controller.
@@ -26,7 +26,7 @@ pub(crate) enum Cluster {
 
 /// `klamm up`.
 #[derive(Debug)]
-pub(crate) struct Up {
+pub struct Up {
     child: Child,
     bootstrap: String,
     dir: TempDir,
@@ -34,7 +34,7 @@ pub(crate) struct Up {
 
 impl Cluster {
     /// Starts one, and says how long it took until it was ready.
-    pub(crate) fn start(klamm: Option<&Path>) -> Result<(Self, Duration), String> {
+    pub fn start(klamm: Option<&Path>) -> Result<(Self, Duration), String> {
         match klamm {
             Some(binary) => {
                 let (up, took) = Up::start(binary)?;
@@ -54,18 +54,21 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn is_klamm(&self) -> bool {
+    /// Whether the nodes are klamm's.
+    pub fn is_klamm(&self) -> bool {
         matches!(self, Self::Klamm(_))
     }
 
-    pub(crate) fn bootstrap(&self) -> String {
+    /// The brokers' addresses, separated by commas.
+    pub fn bootstrap(&self) -> String {
         match self {
             Self::Klamm(up) => up.bootstrap.clone(),
             Self::Apache(cluster) => cluster.bootstrap(),
         }
     }
 
-    pub(crate) async fn connect(&self) -> Result<Client, String> {
+    /// Connects to the first broker.
+    pub async fn connect(&self) -> Result<Client, String> {
         let servers = ServerAddress::parse_list(&self.bootstrap());
         let servers = servers.map_err(|error| error.to_string())?;
         let server = servers.first().ok_or("there are no brokers")?;
@@ -73,12 +76,12 @@ impl Cluster {
     }
 
     /// The CPU time of all its processes.
-    pub(crate) fn cpu_time(&self) -> Result<Duration, String> {
+    pub fn cpu_time(&self) -> Result<Duration, String> {
         self.pids().into_iter().map(bench_common::cpu_time).sum()
     }
 
     /// The memory of all its processes that is resident, in MiB.
-    pub(crate) fn resident_mib(&self) -> Result<f64, String> {
+    pub fn resident_mib(&self) -> Result<f64, String> {
         self.pids()
             .into_iter()
             .map(bench_common::resident_mib)
@@ -93,7 +96,7 @@ impl Cluster {
     }
 
     /// The end of its logs, for a problem.
-    pub(crate) fn tail(&self) -> String {
+    pub fn tail(&self) -> String {
         match self {
             Self::Klamm(up) => up.tail(),
             Self::Apache(cluster) => cluster.tails(),

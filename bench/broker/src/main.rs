@@ -4,17 +4,16 @@
 //! `bench/run broker` is how it is meant to be started; docs/benchmarks.md says how to read it.
 
 mod alone;
-mod cluster;
 mod figures;
 mod load;
 mod machine;
 mod rejoin;
-mod topics;
 
 use std::process::ExitCode;
 use std::time::Duration;
 
-use bench_common::{HEAD, Options, Row};
+use bench_broker::{cluster, topics};
+use bench_common::{Options, Row};
 
 use alone::Alone;
 use cluster::Cluster;
@@ -119,15 +118,7 @@ fn run(options: &Options) -> Result<bool, String> {
     }
 
     let rows = figures.rows(size);
-    if options.json {
-        let json = serde_json::to_string_pretty(&rows);
-        println!("{}", json.map_err(|error| error.to_string())?);
-    } else {
-        println!("{HEAD}");
-        for row in &rows {
-            println!("{row}");
-        }
-    }
+    options.print(&rows)?;
     let counts = |row: &&Row| !options.quick || row.is_steady();
     Ok(rows.iter().filter(counts).all(Row::is_met))
 }

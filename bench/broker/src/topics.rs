@@ -9,14 +9,14 @@ use klamm_protocol::messages::metadata::{MetadataRequest, MetadataRequestTopic};
 use tokio::time::sleep;
 
 /// Every partition has so many replicas.
-pub(crate) const REPLICAS: usize = 3;
+pub const REPLICAS: usize = 3;
 /// How long a server may take for a request, and a cluster until all replicas are in the ISR.
 const PATIENCE: Duration = Duration::from_secs(120);
 /// Between two looks.
 const INTERVAL: Duration = Duration::from_millis(10);
 
 /// Creates a topic, and waits until every replica of it is in its ISR.
-pub(crate) async fn create(client: &Client, name: &str, partitions: usize) -> Result<(), String> {
+pub async fn create(client: &Client, name: &str, partitions: usize) -> Result<(), String> {
     let request = CreateTopicsRequest {
         topics: vec![CreatableTopic {
             name: name.into(),
@@ -34,7 +34,7 @@ pub(crate) async fn create(client: &Client, name: &str, partitions: usize) -> Re
 }
 
 /// Waits until every partition of a topic has a leader and so many replicas in its ISR.
-pub(crate) async fn in_sync(
+pub async fn in_sync(
     client: &Client,
     name: &str,
     partitions: usize,
@@ -62,7 +62,7 @@ pub(crate) async fn in_sync(
 }
 
 /// Deletes a topic.
-pub(crate) async fn delete(client: &Client, name: &str) -> Result<(), String> {
+pub async fn delete(client: &Client, name: &str) -> Result<(), String> {
     let request = DeleteTopicsRequest {
         topics: vec![DeleteTopicState {
             name: Some(name.into()),

@@ -1,6 +1,8 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use crate::{HEAD, Row};
+
 /// What a bench beside Apache Kafka's servers is asked for.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -38,6 +40,20 @@ pub fn main(
 }
 
 impl Options {
+    /// Prints the results as a Markdown table, or as JSON with `--json`.
+    pub fn print(&self, rows: &[Row]) -> Result<(), String> {
+        if self.json {
+            let json = serde_json::to_string_pretty(rows);
+            println!("{}", json.map_err(|error| error.to_string())?);
+        } else {
+            println!("{HEAD}");
+            for row in rows {
+                println!("{row}");
+            }
+        }
+        Ok(())
+    }
+
     fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Self, String> {
         let mut klamm = None;
         let (mut quick, mut json, mut check) = (false, false, false);
