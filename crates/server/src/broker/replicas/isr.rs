@@ -149,7 +149,7 @@ fn apply_results(
         };
         if let Err(error) = &answer {
             let isr: Vec<i32> = proposal.isr.iter().map(|member| member.broker.0).collect();
-            tracing::info!(%place, ?isr, %error, "the controller rejected an ISR change");
+            tracing::info!(%place, ?isr, %error, "failed to change the ISR");
         }
         let Some(hosted) = shared.hosted(place) else {
             continue;
