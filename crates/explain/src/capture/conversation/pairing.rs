@@ -40,6 +40,9 @@ impl Conversation {
             (Carries::Kafka, false) => head.is_possible(),
             _ => head.is_likely(),
         };
+        if self.waiting.len() == MAX_IN_FLIGHT {
+            self.unanswered(1, sink);
+        }
         if self.tokens.is_token(is_full.then_some(&head)) {
             let token = self.message(from, Kind::Token(Direction::Request), head.size);
             self.waiting.push_back(InFlight {
@@ -64,9 +67,6 @@ impl Conversation {
         let mut message = self.message(from, Kind::Message(Direction::Request), head.size);
         message.api = Some(head.api);
         message.correlation_id = Some(head.correlation_id);
-        if self.waiting.len() == MAX_IN_FLIGHT {
-            self.unanswered(1, sink);
-        }
         self.waiting.push_back(InFlight {
             head: Some((head.api, head.correlation_id)),
             sent: message.time,

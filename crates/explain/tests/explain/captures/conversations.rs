@@ -157,6 +157,25 @@ fn what_is_no_kafka() {
 }
 
 #[test]
+fn unanswered_tokens_count_towards_the_in_flight_limit() {
+    let handshake = ApiVersion {
+        key: ApiKey::SASL_HANDSHAKE,
+        version: 0,
+    };
+    let token = b"\0\0\0\x08\0me\0pass";
+    let mut connection = Connection::open(40_000, [1, 2]);
+    connection.exchange(handshake, 1, 1448);
+    connection.send(true, &token.repeat(10_001), 1448);
+    connection.send(false, &[0; 4], 1448);
+    let shown = one(connection);
+    // The first token was dropped, so the response is matched to the second.
+    assert_eq!(
+        shown.messages.last().unwrap().answers,
+        Some(shown.messages[3].number)
+    );
+}
+
+#[test]
 fn tokens_without_headers() {
     let handshake = ApiVersion {
         key: ApiKey::SASL_HANDSHAKE,
