@@ -29,8 +29,10 @@ pub fn smallest_record(kind: &RecordType, version: i16) -> Option<SmallestRecord
     let numbers = [kind.code, version].map(|number| number as u8);
     let (front, embedded) = match kind.contents {
         // Types and versions are below 128, so each varint is one byte.
-        Contents::Metadata => ([&[1], &numbers[..]].concat(), Embedded::Metadata),
-        Contents::RemoteLog => (numbers.to_vec(), Embedded::RemoteLog),
+        Contents::Metadata | Contents::RemoteLog => (
+            [&[1], &numbers[..]].concat(),
+            Embedded::Metadata(kind.contents),
+        ),
         _ => (
             version.to_be_bytes().to_vec(),
             Embedded::Versioned(kind.value),

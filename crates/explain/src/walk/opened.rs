@@ -25,10 +25,9 @@ pub(crate) enum Embedded {
     Lenient(&'static Schema),
     /// A message whose first field is its version.
     SelfVersioned(&'static Schema),
-    /// A record of the metadata log: format, type and version, then a message.
-    Metadata,
-    /// A remote log metadata record: type and version, then a message.
-    RemoteLog,
+    /// A record of the metadata log or of `__remote_log_metadata`: frame version, record type and
+    /// record version, then a message.
+    Metadata(Contents),
     /// A coordinator's key: an int16 type, then a message of version 0.
     Key(Contents),
 }
@@ -138,7 +137,7 @@ impl Walk {
                 Some(version) => self.versioned(schema, i16::from_be_bytes(version).into(), out),
                 None => self.halt(self.at, "the version prefix is missing"),
             },
-            Embedded::Metadata => {
+            Embedded::Metadata(contents) => {
                 let format = self.number(out, ("format", "uvarint"), Part::Body)?;
                 if format != METADATA_FORMAT {
                     self.set_sensitive();
@@ -146,9 +145,8 @@ impl Walk {
                         format!("metadata records have format {METADATA_FORMAT}, not {format}");
                     return self.halt(self.at, what);
                 }
-                self.typed(Contents::Metadata, out)
+                self.typed(contents, out)
             }
-            Embedded::RemoteLog => self.typed(Contents::RemoteLog, out),
             Embedded::Key(contents) => {
                 let code = self.number(out, ("type", "int16"), Part::Body)?;
                 match contents.record_type(code).and_then(|kind| kind.key) {
@@ -281,8 +279,7 @@ pub(crate) fn value_format(
     }
     match contents {
         Contents::Opaque => None,
-        Contents::Metadata => Some(Embedded::Metadata),
-        Contents::RemoteLog => Some(Embedded::RemoteLog),
+        Contents::Metadata | Contents::RemoteLog => Some(Embedded::Metadata(contents)),
         Contents::Groups | Contents::Transactions | Contents::ShareStates => {
             let kind = coordinator_type(contents, key)?;
             Some(Embedded::Versioned(kind.value))

@@ -210,3 +210,23 @@ fn records_of_the_metadata_log_are_opened() {
     assert!(tree.problems.is_empty(), "{:?}", tree.problems);
     assert_eq!(nodes(&tree, "Name")[0].value, Value::Text("t".into()));
 }
+
+#[test]
+fn remote_log_metadata_starts_with_a_frame_version() {
+    // RemotePartitionDeleteMetadataRecord v0: "t", and zeros in all other fields.
+    let value = [&[1, 2, 0, 2, b't'][..], &[0; 35]].concat();
+    let mut builder = BatchBuilder::new(BatchOptions::default());
+    let record = NewRecord {
+        value: Some(&value),
+        ..NewRecord::default()
+    };
+    builder.append(&record).unwrap();
+    let bytes = builder.finish().unwrap().into_bytes();
+    let tree = decode::records(
+        bytes,
+        klamm_explain::Contents::RemoteLog,
+        &Options::default(),
+    );
+    assert!(tree.problems.is_empty(), "{:?}", tree.problems);
+    assert_eq!(nodes(&tree, "Name")[0].value, Value::Text("t".into()));
+}
