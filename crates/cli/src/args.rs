@@ -13,6 +13,7 @@ use crate::explain::ExplainArgs;
 use crate::history::HistoryArgs;
 use crate::leaders::LeadersArgs;
 use crate::leadership::{ApplyArgs, BalanceArgs, DrainArgs, RestoreArgs, TransferArgs};
+use crate::quorum::QuorumArgs;
 use crate::server::ServerArgs;
 use crate::storage::{FormatArgs, InfoArgs, RandomUuidArgs};
 use crate::up::UpArgs;
@@ -60,6 +61,7 @@ pub(crate) enum Command {
     Up(UpArgs),
     Drill(DrillArgs),
     History(HistoryArgs),
+    Quorum(QuorumArgs),
     Completions(CompletionsArgs),
     Man(ManArgs),
 }

@@ -41,6 +41,9 @@ fn is_long_flag(command: &Command, flag: &str) -> bool {
         || command
             .get_arguments()
             .any(|arg| arg.get_long() == Some(name))
+        || command
+            .get_subcommands()
+            .any(|nested| is_long_flag(nested, flag))
 }
 
 #[cfg(test)]

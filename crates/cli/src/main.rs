@@ -29,6 +29,7 @@ mod output;
 mod pages;
 mod patterns;
 mod properties;
+mod quorum;
 mod server;
 mod storage;
 mod table;
@@ -80,6 +81,7 @@ fn main() -> ExitCode {
         Command::Up(args) => up::run(args, &out),
         Command::Drill(args) => drill::run(args, &out),
         Command::History(args) => history::run(args, &out),
+        Command::Quorum(args) => quorum::run(args, &out),
         Command::Completions(args) => pages::completions(args, &out),
         Command::Man(args) => pages::man(args, &out),
     };

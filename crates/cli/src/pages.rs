@@ -62,6 +62,10 @@ fn pages() -> Vec<Page> {
     [&root]
         .into_iter()
         .chain(root.get_subcommands())
+        .chain(
+            root.get_subcommands()
+                .flat_map(clap::Command::get_subcommands),
+        )
         .cloned()
         .map(page)
         .collect()

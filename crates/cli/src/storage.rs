@@ -32,7 +32,7 @@ fn new_id() -> Result<String, Problem> {
 }
 
 /// Loads a node's settings and prints the warnings.
-fn settings(config: &Path, out: &Output) -> Result<NodeSettings, Problem> {
+pub(crate) fn settings(config: &Path, out: &Output) -> Result<NodeSettings, Problem> {
     let properties = properties::read(config, "--config")?;
     let (node, warnings) = NodeSettings::read(&properties).map_err(|error| {
         Problem::misuse(format!("{} cannot be used", config.display())).because(error.to_string())
@@ -44,7 +44,7 @@ fn settings(config: &Path, out: &Output) -> Result<NodeSettings, Problem> {
 }
 
 /// Prints results. A closed pipe is not an error.
-fn show(text: &str, out: &Output) -> Result<(), Problem> {
+pub(crate) fn show(text: &str, out: &Output) -> Result<(), Problem> {
     match out.results(text) {
         Ok(()) | Err(WriteError::Closed) => Ok(()),
         Err(WriteError::Problem(problem)) => Err(problem),

@@ -19,6 +19,7 @@ mod leaders;
 mod leadership;
 mod logging;
 mod misuse;
+mod quorum;
 mod server;
 mod storage;
 mod support;

@@ -1,6 +1,7 @@
 mod cluster;
 mod configs;
 mod elect_leaders;
+mod quorum;
 mod reassignments;
 mod topic_changes;
 mod topic_partitions;
@@ -22,6 +23,7 @@ pub use elect_leaders::{
     ElectLeadersError, ElectLeadersOptions, ElectLeadersResult, ElectionScope, ElectionType,
     MAX_ELECTIONS_PER_REQUEST,
 };
+pub use quorum::{QuorumDescription, QuorumReplica};
 pub use reassignments::{AlterReassignmentsOptions, ListReassignmentsOptions, OngoingReassignment};
 pub use topic_changes::{
     CreatePartitionsOptions, CreateTopicsOptions, CreatedTopic, DeleteTopicsOptions, NewPartitions,

@@ -1,6 +1,7 @@
 use std::time::Duration;
 
 use klamm_protocol::Request;
+use klamm_protocol::messages::add_raft_voter::AddRaftVoterRequest;
 use klamm_protocol::messages::alter_partition_reassignments::AlterPartitionReassignmentsRequest;
 use klamm_protocol::messages::api_versions::ApiVersionsRequest;
 use klamm_protocol::messages::create_partitions::CreatePartitionsRequest;
@@ -20,6 +21,8 @@ use klamm_protocol::messages::list_partition_reassignments::ListPartitionReassig
 use klamm_protocol::messages::metadata::MetadataRequest;
 use klamm_protocol::messages::offset_for_leader_epoch::OffsetForLeaderEpochRequest;
 use klamm_protocol::messages::produce::ProduceRequest;
+use klamm_protocol::messages::remove_raft_voter::RemoveRaftVoterRequest;
+use klamm_protocol::messages::unregister_controller::UnregisterControllerRequest;
 
 /// A request that this client sends.
 pub(crate) trait ClientRequest: Request {
@@ -57,6 +60,9 @@ pauses! {
     ListPartitionReassignmentsRequest: client since 0,
     DescribeClusterRequest: client since 0,
     DescribeTopicPartitionsRequest: client since 0,
+    AddRaftVoterRequest: client since 0,
+    RemoveRaftVoterRequest: client since 0,
+    UnregisterControllerRequest: client since 0,
     ProduceRequest: client since 6,
     InitProducerIdRequest: client since 1,
     FetchRequest: client since 8,

@@ -59,7 +59,8 @@ pub use admin::{
     DescribeConfigsOptions, DescribeTopicPartitionsOptions, DescribeTopicsOptions,
     ElectLeadersError, ElectLeadersOptions, ElectLeadersResult, ElectionScope, ElectionType,
     ListReassignmentsOptions, MAX_ELECTIONS_PER_REQUEST, NewPartitions, NewTopic,
-    OngoingReassignment, PartitionDescription, Placement, TopicDescription, TopicSelection,
+    OngoingReassignment, PartitionDescription, Placement, QuorumDescription, QuorumReplica,
+    TopicDescription, TopicSelection,
 };
 pub use builder::{BuildError, ClientBuilder};
 pub use config::{Bootstrap, ClientConfig};

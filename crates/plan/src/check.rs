@@ -20,6 +20,20 @@ pub struct Quorum {
     pub observers: BTreeSet<BrokerId>,
 }
 
+impl Quorum {
+    /// Fails unless the caught-up voters are a majority.
+    pub fn require_majority(&self) -> Result<(), Finding> {
+        check_majority(self, &BTreeSet::new()).map_or(Ok(()), Err)
+    }
+
+    /// Returns how many caught-up voters can fail without the quorum losing its majority.
+    pub fn tolerated_failures(&self) -> usize {
+        self.caught_up
+            .len()
+            .saturating_sub(self.voters.len() / 2 + 1)
+    }
+}
+
 /// A reason why a check fails.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]

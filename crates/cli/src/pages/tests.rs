@@ -39,6 +39,7 @@ fn help_texts() {
     expect_file!["../../tests/snapshots/help-up.txt"].assert_eq(&help(&["up"]));
     expect_file!["../../tests/snapshots/help-drill.txt"].assert_eq(&help(&["drill"]));
     expect_file!["../../tests/snapshots/help-history.txt"].assert_eq(&help(&["history"]));
+    expect_file!["../../tests/snapshots/help-quorum.txt"].assert_eq(&help(&["quorum"]));
     expect_file!["../../tests/snapshots/help-completions.txt"].assert_eq(&help(&["completions"]));
     expect_file!["../../tests/snapshots/help-man.txt"].assert_eq(&help(&["man"]));
 }
@@ -67,8 +68,12 @@ fn man_pages() {
         "klamm-up",
         "klamm-drill",
         "klamm-history",
+        "klamm-quorum",
         "klamm-completions",
         "klamm-man",
+        "klamm-quorum-status",
+        "klamm-quorum-add",
+        "klamm-quorum-remove",
     ];
     assert_eq!(names, commands);
     expect_file!["../../tests/snapshots/klamm.1"].assert_eq(&pages[0].text);

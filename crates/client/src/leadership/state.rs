@@ -1,22 +1,16 @@
 //! Reads the cluster state that the planners and checks need.
 
 use klamm_plan::{Cluster, Partition, Quorum, Topic};
-use klamm_protocol::messages::describe_quorum::{
-    DescribeQuorumRequest, ReplicaState, RequestPartitionData, RequestTopicData,
-};
-use klamm_protocol::{BrokerId, ErrorCode};
+use klamm_protocol::ErrorCode;
 
 use super::LeadershipError;
 use crate::admin::metadata_from;
-use crate::call::{Call, Effect, Verdict};
 use crate::client::Route;
-use crate::{Admin, ClientError, ConfigResource, DescribeConfigsOptions, TopicSelection};
+use crate::{
+    Admin, ClientError, ConfigResource, DescribeConfigsOptions, QuorumDescription, TopicSelection,
+};
 
 const MIN_ISR: &str = "min.insync.replicas";
-
-/// How long ago a healthy voter may last have been caught up: the default of
-/// `controller.quorum.fetch.timeout.ms`.
-const MAX_VOTER_LAG_MS: i64 = 2_000;
 
 /// Reads the live brokers, all topics that the user may describe, and the running reassignments.
 pub async fn read_cluster(admin: &Admin) -> Result<Cluster, LeadershipError> {
@@ -110,64 +104,25 @@ pub async fn read_min_isr(admin: &Admin, cluster: &mut Cluster) -> Result<(), Le
 /// Reads the controller quorum. Returns `None` if the brokers do not support DescribeQuorum, as in
 /// ZooKeeper mode.
 pub async fn read_quorum(admin: &Admin) -> Result<Option<Quorum>, LeadershipError> {
-    let request = |_version, _timeout_ms| DescribeQuorumRequest {
-        topics: vec![RequestTopicData {
-            topic_name: "__cluster_metadata".into(),
-            partitions: vec![RequestPartitionData::default()],
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
-    let call = Call::new(Route::Controller, Effect::Read, admin.deadline(None));
-    let result = call.make(&admin.client, request, |_version, response| {
-        let log = response
-            .topics
-            .iter()
-            .flat_map(|topic| &topic.partitions)
-            .next();
-        Verdict::of(log.map_or(response.error_code, |log| log.error_code))
-    });
-    let (server, response) = match result.await {
-        Ok(reply) => (reply.server, reply.response),
-        Err(ClientError::Unsupported { .. }) => return Ok(None),
-        Err(error) => return Err(error.into()),
-    };
-    ClientError::check::<DescribeQuorumRequest>(
-        &server,
-        response.error_code,
-        response.error_message,
-    )?;
-    let Some(log) = response
-        .topics
-        .into_iter()
-        .flat_map(|topic| topic.partitions)
-        .next()
-    else {
-        return Err(LeadershipError::unreadable(
-            "the controller quorum",
-            "the response is empty",
-        ));
-    };
-    ClientError::check::<DescribeQuorumRequest>(&server, log.error_code, log.error_message)?;
+    match admin.describe_quorum().await {
+        Ok(description) => Ok(Some(Quorum::from(&description))),
+        Err(ClientError::Unsupported { .. }) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
 
-    // The leader reports its own clock as its timestamp. Version 0 has no timestamps.
-    let leader = log
-        .current_voters
-        .iter()
-        .find(|voter| voter.replica_id == log.leader_id);
-    let now = leader
-        .map(|leader| leader.last_caught_up_timestamp)
-        .filter(|&now| now >= 0);
-    let is_caught_up = |voter: &&ReplicaState| match now {
-        Some(now) => voter.last_caught_up_timestamp >= now - MAX_VOTER_LAG_MS,
-        None => voter.log_end_offset >= log.high_watermark,
-    };
-    let id = |replica: &ReplicaState| BrokerId(replica.replica_id);
-    let mut quorum = Quorum::default();
-    quorum.voters.extend(log.current_voters.iter().map(id));
-    quorum
-        .caught_up
-        .extend(log.current_voters.iter().filter(is_caught_up).map(id));
-    quorum.observers.extend(log.observers.iter().map(id));
-    Ok(Some(quorum))
+impl From<&QuorumDescription> for Quorum {
+    fn from(description: &QuorumDescription) -> Self {
+        let mut quorum = Self::default();
+        for voter in &description.voters {
+            quorum.voters.insert(voter.id);
+            if description.is_caught_up(voter) {
+                quorum.caught_up.insert(voter.id);
+            }
+        }
+        quorum
+            .observers
+            .extend(description.observers.iter().map(|observer| observer.id));
+        quorum
+    }
 }
