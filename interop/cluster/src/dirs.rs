@@ -27,6 +27,11 @@ impl Spec {
 }
 
 impl Nodes {
+    /// The path of a node's properties file.
+    pub fn config_file(&self, id: u32) -> PathBuf {
+        self.dir().join(format!("node-{id}/server.properties"))
+    }
+
     /// The directory in which a node has the directories of its partitions; of two the first, which
     /// has the metadata.
     pub fn data_dir(&self, id: u32) -> PathBuf {

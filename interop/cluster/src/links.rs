@@ -5,75 +5,91 @@ use crate::ports::free_ports;
 use crate::proxy::Proxy;
 use crate::spec::Address;
 
-/// A way from a broker to another node, over a proxy of its own.
+/// A directed network link between two nodes, with its own proxy.
 ///
-/// Each broker reaches others by listeners that are named after it, for brokers and for controllers,
-/// so that every node can tell each of them another address.
+/// Each node connects through listeners that are named after it, so that the destination can
+/// advertise a different proxy to every source.
 #[derive(Debug)]
 pub(crate) struct Link {
     from: u32,
     to: u32,
-    /// What the listener is called that it leads to.
+    /// The name of the destination's listener.
     pub(crate) name: String,
-    /// Where that one listens.
+    /// The port of the destination's listener.
     pub(crate) port: u16,
     proxy: Proxy,
 }
 
-/// All ways of a cluster; none where nodes reach each other directly.
+/// All links of a cluster; empty if the nodes connect directly.
 #[derive(Debug, Default)]
 pub(crate) struct Links(Vec<Link>);
 
 impl Links {
-    /// From every broker to every node. One leads to itself: a broker must have the listener by which
-    /// it reaches the others.
+    /// Links every broker to every node, and every controller to every controller. This includes a
+    /// link to the node itself, because a node must have the listener through which it connects.
     pub(crate) fn start(nodes: &[Address]) -> Self {
-        let brokers = || nodes.iter().filter(|node| node.role == Role::Broker);
-        let pairs = brokers().flat_map(|from| nodes.iter().map(move |to| (from.id, to)));
-        let ports = free_ports(brokers().count() * nodes.len());
-        let links = pairs.zip(ports).map(|((from, to), port)| Link {
-            from,
-            to: to.id,
-            name: listener(to.role, from),
-            port,
-            proxy: Proxy::start(port),
-        });
+        let pairs: Vec<_> = nodes
+            .iter()
+            .flat_map(|from| nodes.iter().map(move |to| (from, to)))
+            .filter(|(from, to)| from.role == Role::Broker || to.role != Role::Broker)
+            .collect();
+        let links = pairs
+            .iter()
+            .zip(free_ports(pairs.len()))
+            .map(|((from, to), port)| Link {
+                from: from.id,
+                to: to.id,
+                name: listener(to.role, from.id),
+                port,
+                proxy: Proxy::start(port),
+            });
         Self(links.collect())
     }
 
-    /// Those that lead to a node.
+    /// The links whose destination is `node`.
     pub(crate) fn to(&self, node: u32) -> impl Iterator<Item = &Link> {
         self.0.iter().filter(move |link| link.to == node)
     }
 
-    /// The names of all listeners, each once.
+    /// The distinct listener names.
     pub(crate) fn all_names(&self) -> impl Iterator<Item = &str> {
         let names: BTreeSet<&str> = self.0.iter().map(|link| &*link.name).collect();
         names.into_iter()
     }
 
-    /// What a node's file says of the names: a broker takes those of its own, a controller knows all.
+    /// The properties that make a node connect through its own listener names.
     pub(crate) fn names(&self, node: &Address) -> Vec<(&'static str, String)> {
-        const OF_CONTROLLERS: &str = "controller.listener.names";
+        const CONTROLLER_LISTENERS: &str = "controller.listener.names";
         if self.0.is_empty() {
             return Vec::new();
         }
+        let own = listener(Role::Controller, node.id);
         match node.role {
             Role::Broker => vec![
                 ("inter.broker.listener.name", listener(node.role, node.id)),
-                (OF_CONTROLLERS, listener(Role::Controller, node.id)),
+                (CONTROLLER_LISTENERS, own),
             ],
             Role::Controller | Role::Combined => {
-                let names = self.to(node.id).map(|link| &*link.name);
-                let names: Vec<&str> = std::iter::once("CONTROLLER").chain(names).collect();
-                vec![(OF_CONTROLLERS, names.join(","))]
+                let mut names = vec![&*own, "CONTROLLER"];
+                names.extend(
+                    self.to(node.id)
+                        .map(|link| &*link.name)
+                        .filter(|name| *name != own),
+                );
+                vec![(CONTROLLER_LISTENERS, names.join(","))]
             }
         }
     }
 
-    /// The one from a broker to another node.
     pub(crate) fn between(&self, from: u32, to: u32) -> Option<&Link> {
         self.to(to).find(|link| link.from == from)
+    }
+
+    /// The address at which node `from` reaches a controller.
+    pub(crate) fn controller_address(&self, from: u32, controller: &Address) -> String {
+        let link = self.between(from, controller.id);
+        let port = link.map_or(controller.advertised_port, |link| link.proxy.port());
+        format!("127.0.0.1:{port}")
     }
 }
 
@@ -83,7 +99,7 @@ impl Link {
     }
 }
 
-/// The listener of nodes with this role for one broker.
+/// The name of the listener that nodes with `role` reserve for node `from`.
 fn listener(role: Role, from: u32) -> String {
     match role {
         Role::Broker => format!("BROKER_{from}"),

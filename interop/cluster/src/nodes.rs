@@ -86,7 +86,7 @@ impl Nodes {
         let id = spec.cluster_id.clone().unwrap_or_else(random_cluster_id);
         for node in &mut nodes {
             if !spec.spares.contains(&node.address.id) {
-                let args = spec.format(node.address.role);
+                let args = spec.format(&node.address, &addresses, &links);
                 node.start(Some((&id, &args)));
             }
         }
@@ -131,7 +131,7 @@ impl Nodes {
         self.proxy.as_ref().expect("a cluster with a proxy")
     }
 
-    /// What a broker reaches another node through.
+    /// The proxy through which one node connects to another.
     ///
     /// # Panics
     /// If the cluster was not asked to have it.
@@ -185,6 +185,11 @@ impl Nodes {
         self.node(id, Node::stop);
     }
 
+    /// Sends a signal, such as `TERM`, to a running node without waiting for its effect.
+    pub fn signal(&self, id: u32, signal: &str) {
+        self.node(id, |node| node.signal(signal));
+    }
+
     /// Has a node that runs do nothing, with all it has open, until it is resumed.
     pub fn pause(&self, id: u32) {
         self.node(id, |node| node.signal("STOP"));
@@ -203,8 +208,19 @@ impl Nodes {
     /// Starts a spare broker for the first time.
     pub fn join(&self, id: u32) {
         self.spares().retain(|spare| *spare != id);
-        let args = self.spec.format(self.address(id).role);
+        let args = self.spec.format_to_join(self.address(id).role);
         self.node(id, |node| node.start(Some((&self.id, &args))));
+    }
+
+    /// Deletes a stopped node's data, formats it to join the cluster, and starts it.
+    ///
+    /// # Panics
+    /// If the data cannot be deleted.
+    pub fn restart_with_empty_disk(&self, id: u32) {
+        for dir in self.data_dirs(id) {
+            std::fs::remove_dir_all(dir).expect("the temporary directory is writable");
+        }
+        self.join(id);
     }
 
     /// Sets a property of a node from its next start on.

@@ -25,7 +25,7 @@ pub struct Spec {
     dynamic: bool,
     /// Whether brokers reach the controller through a proxy.
     pub(crate) proxied: bool,
-    /// Whether brokers reach every other node through a proxy of their own.
+    /// Whether each directed link between nodes has its own proxy.
     pub(crate) linked: bool,
     /// Whether brokers have a listener for clients that say who they are.
     sasl: bool,
@@ -156,8 +156,8 @@ impl Spec {
         self
     }
 
-    /// Every broker reaches every other node through a proxy of its own, [`Nodes::link`]; clients reach
-    /// brokers directly.
+    /// Nodes connect to each other through one proxy per directed link, [`Nodes::link`]. Clients
+    /// connect directly.
     #[must_use]
     pub fn linked(mut self) -> Self {
         self.linked = true;
@@ -224,7 +224,7 @@ impl Spec {
         self
     }
 
-    /// The quorum's voters can change (KIP-853); there is one controller to begin with.
+    /// Formats a dynamic quorum (KIP-853) with all controllers as its initial voters.
     #[must_use]
     pub fn dynamic_quorum(mut self) -> Self {
         self.dynamic = true;
@@ -275,11 +275,33 @@ impl Spec {
         }
     }
 
-    /// More arguments of `format` for a node with this role.
-    pub(crate) fn format(&self, role: Role) -> Vec<String> {
+    /// The extra `format` arguments of a node that starts with the cluster.
+    pub(crate) fn format(&self, node: &Address, all: &[Address], links: &Links) -> Vec<String> {
+        let mut args = self.format_args.clone();
+        if self.dynamic && node.role != Role::Broker {
+            let voter = |voter: &Address| {
+                let (id, address) = (voter.id, links.controller_address(node.id, voter));
+                // A directory id is 22 base64 characters, of which the last carries two bits.
+                format!("{id}@{address}:controller{id:011}A")
+            };
+            let voters: Vec<_> = all
+                .iter()
+                .filter(|node| node.role != Role::Broker)
+                .map(voter)
+                .collect();
+            match voters.len() {
+                1 => args.push("--standalone".to_owned()),
+                _ => args.extend(["--initial-controllers".to_owned(), voters.join(",")]),
+            }
+        }
+        args
+    }
+
+    /// The extra `format` arguments of a node that joins the running cluster.
+    pub(crate) fn format_to_join(&self, role: Role) -> Vec<String> {
         let mut args = self.format_args.clone();
         if self.dynamic && role != Role::Broker {
-            args.push("--standalone".to_owned());
+            args.push("--no-initial-controllers".to_owned());
         }
         args
     }
@@ -331,11 +353,7 @@ impl Spec {
             Role::Controller => "controller",
         };
         let controllers = all.iter().filter(|node| node.role != Role::Broker);
-        let server = |to: &Address| {
-            let link = links.between(node.id, to.id);
-            let port = link.map_or(to.advertised_port, |link| link.proxy().port());
-            format!("127.0.0.1:{port}")
-        };
+        let server = |to: &Address| links.controller_address(node.id, to);
         let voter = |node: &Address| format!("{}@{}", node.id, server(node));
         let (key, list): (_, Vec<String>) = if self.dynamic {
             let key = "controller.quorum.bootstrap.servers";
