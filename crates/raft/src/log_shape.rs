@@ -88,6 +88,12 @@ impl LogShape {
             .map_or_else(of_snapshot, |(epoch, _)| *epoch)
     }
 
+    /// The epoch of the record before `end`, if that record is in the log.
+    pub fn epoch_before(&self, end: Offset) -> Option<LeaderEpoch> {
+        let (epoch, _) = self.epochs.iter().rfind(|(_, start)| *start < end)?;
+        (end <= self.end).then_some(*epoch)
+    }
+
     /// The latest snapshot.
     pub fn latest_snapshot(&self) -> Option<OffsetAndEpoch> {
         self.snapshots.last_key_value().map(|(id, _)| *id)
@@ -191,9 +197,8 @@ impl LogShape {
 
     /// Whether the epoch of `id` matches that of the record before its offset.
     pub(crate) fn is_valid_snapshot_id(&self, id: OffsetAndEpoch) -> bool {
-        let of_record = self.epochs.iter().rfind(|(_, start)| *start < id.offset);
-        match of_record {
-            Some((epoch, _)) => id.offset <= self.end && *epoch == id.epoch,
+        match self.epoch_before(id.offset) {
+            Some(epoch) => epoch == id.epoch,
             None => self.snapshots.contains_key(&id),
         }
     }

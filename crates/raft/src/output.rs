@@ -216,6 +216,10 @@ fn advice(error: ErrorCode) -> &'static str {
             "; it belongs to another cluster: check controller.quorum.bootstrap.servers (or \
              controller.quorum.voters), and the cluster.id in meta.properties"
         }
+        ErrorCode::INVALID_VOTER_KEY => {
+            "; its node.id or directory.id differs from the voter's: if its disk was replaced, \
+             remove the voter and add it again"
+        }
         _ => "",
     }
 }

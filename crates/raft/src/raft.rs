@@ -3,6 +3,7 @@
 mod answers;
 mod describe;
 mod epoch;
+mod failover;
 mod fetch;
 mod fetched;
 mod records;
@@ -28,8 +29,9 @@ pub(crate) use voter_changes::VoterUpdate;
 
 use crate::voter_history::VoterHistory;
 use crate::{
-    AppendId, ControlRecord, ElectionState, Inbound, Incident, KRaftVersion, Leadership, Node,
-    OffsetAndEpoch, Output, Request, RequestId, Response, SendError, Settings, VoterSet,
+    AppendId, ControlRecord, ElectionState, Endpoint, Inbound, Incident, KRaftVersion, Leadership,
+    Node, OffsetAndEpoch, Output, ReplicaKey, Request, RequestId, Response, SendError, Settings,
+    VoterSet,
 };
 
 /// One node of the metadata quorum.
@@ -60,6 +62,10 @@ pub struct Raft {
     /// The highest known high watermark. It never decreases.
     high_watermark: Option<Offset>,
     peers: Peers,
+    /// The elections that this node has started since it last knew a leader.
+    elections: u32,
+    /// The endpoint of a silent leader, and the time until which this observer avoids it.
+    avoided: Option<(Endpoint, Duration)>,
     random: Random,
     outputs: VecDeque<Output>,
     /// The current content of the `quorum-state` file.
@@ -112,6 +118,8 @@ impl Raft {
             }),
             high_watermark: snapshot.filter(|offset| *offset > Offset(0)),
             peers: Peers::default(),
+            elections: 0,
+            avoided: None,
             outputs: VecDeque::new(),
             persisted: start.election.unwrap_or_default(),
             announced: None,
@@ -159,7 +167,7 @@ impl Raft {
         };
         let is_good = match response {
             Ok(response) => self.dispatch_response(node, response, now),
-            Err(error) => self.handle_send_error(error, now),
+            Err(error) => self.handle_send_error(node, error, now),
         };
         let backoff = (!is_good).then(|| now.after(self.settings.retry_backoff));
         self.peers.finished(id, backoff);
@@ -222,6 +230,23 @@ impl Raft {
     /// Whether this node is a voter.
     pub fn is_voter(&self) -> bool {
         self.voters.voters().contains(self.settings.replica())
+    }
+
+    /// Whether this node is a follower or observer whose last request to the leader succeeded.
+    pub fn is_following(&self) -> bool {
+        matches!(&self.role, Role::Follower(role) if role.has_fetched && !role.has_failed)
+    }
+
+    /// Whether this node is following the leader and has all records that it reported as committed.
+    pub fn is_caught_up(&self) -> bool {
+        self.is_following() && matches!(&self.role, Role::Follower(role) if role.is_caught_up)
+    }
+
+    /// The voter that has this node's id but another directory id, if any. Either this node's disk
+    /// was replaced, or two nodes have the same id.
+    pub fn conflicting_voter(&self) -> Option<ReplicaKey> {
+        let voter = self.voters().voter(self.settings.id)?;
+        (!self.is_voter()).then_some(voter.key)
     }
 
     /// The offset below which all records are committed, or `None` if it is not known yet.

@@ -48,10 +48,6 @@ pub(crate) struct Prospective {
 pub(crate) struct Candidate {
     pub(crate) votes: Votes,
     pub(crate) election_at: Duration,
-    /// The election attempt number, starting at 1, which scales the backoff after a lost election.
-    pub(crate) retries: u32,
-    /// When to start the next pre-vote; `None` until this election is lost.
-    pub(crate) backoff_until: Option<Duration>,
 }
 
 /// The node fetches from the leader.
@@ -63,10 +59,24 @@ pub(crate) struct Follower {
     /// The fetch deadline, after which a voter starts an election.
     pub(crate) fetch_until: Duration,
     /// Whether a fetch has succeeded since the node became a follower. If so, the leader is
-    /// presumed alive and pre-votes are rejected. Cleared when the leader resigns.
+    /// presumed alive and pre-votes are rejected. Cleared when the leader resigns or is down.
     pub(crate) has_fetched: bool,
+    /// Whether the log reached the leader's high watermark in the last successful fetch.
+    pub(crate) is_caught_up: bool,
+    /// Whether the last request to the leader failed.
+    pub(crate) has_failed: bool,
     /// The snapshot being fetched and the number of bytes received.
     pub(crate) snapshot: Option<(OffsetAndEpoch, u64)>,
+}
+
+impl Follower {
+    /// Records a successful Fetch or FetchSnapshot.
+    pub(crate) fn fetch_succeeded(&mut self, next_deadline: Duration, is_caught_up: bool) {
+        self.fetch_until = next_deadline;
+        self.has_fetched = true;
+        self.is_caught_up = is_caught_up;
+        self.has_failed = false;
+    }
 }
 
 /// The node has resigned as leader of this epoch.

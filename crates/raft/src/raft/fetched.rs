@@ -61,9 +61,11 @@ impl Raft {
         };
         if is_handled {
             let fetch_until = now.after(self.settings.fetch_timeout);
+            let committed = Offset(partition.high_watermark);
+            let is_caught_up = committed >= Offset(0) && self.high_watermark >= Some(committed);
+            self.avoided = None;
             if let Role::Follower(role) = &mut self.role {
-                role.fetch_until = fetch_until;
-                role.has_fetched = true;
+                role.fetch_succeeded(fetch_until, is_caught_up);
             }
         }
         is_handled

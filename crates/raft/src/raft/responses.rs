@@ -71,14 +71,19 @@ impl Raft {
         } = said;
         if epoch < self.epoch || error == ErrorCode::UNKNOWN_LEADER_EPOCH {
             // The peer has a stale epoch.
-            return Some(true);
+            return Some(false);
         }
         let is_stale = matches!(
             error,
             ErrorCode::FENCED_LEADER_EPOCH | ErrorCode::NOT_LEADER_OR_FOLLOWER
         );
         if epoch > self.epoch || is_stale {
-            return Some(self.learn(epoch, leader, endpoints, now));
+            if epoch == self.epoch {
+                self.suspect_leader(node, now);
+            }
+            // A role change cancels the backoff. Without one, a retry would be a busy loop.
+            self.learn(epoch, leader, endpoints, now);
+            return Some(false);
         }
         if leader.is_some() && self.leader().is_none() {
             // An observer can discover the leader and receive records in the same Fetch.
@@ -89,8 +94,6 @@ impl Raft {
         }
         match error {
             ErrorCode::BROKER_NOT_AVAILABLE => Some(false),
-            // The voter's directory id changed, which is no reason to back off.
-            ErrorCode::INVALID_VOTER_KEY => Some(true),
             ErrorCode::NONE => None,
             error => Some(self.unexpected(node, api, error)),
         }

@@ -18,6 +18,19 @@ use crate::{
 };
 
 impl Raft {
+    /// The control records for a snapshot that ends at `end`; empty with a static quorum.
+    pub fn snapshot_control_records(&self, end: Offset) -> Vec<ControlRecord> {
+        let mut history = self.voters.clone();
+        history.truncate(end);
+        match history.version().has_dynamic_voters() {
+            true => vec![
+                ControlRecord::KRaftVersion(history.version()),
+                ControlRecord::Voters(history.voters().clone()),
+            ],
+            false => Vec::new(),
+        }
+    }
+
     /// Registers a complete, durable snapshot of `len` bytes that the caller created.
     pub fn snapshot_made(&mut self, id: OffsetAndEpoch, len: u64) -> Result<(), SnapshotError> {
         if self.high_watermark.is_none_or(|known| known < id.offset) {
@@ -249,8 +262,7 @@ impl Raft {
         let Some((id, position)) = role.snapshot else {
             return self.malformed(node);
         };
-        role.fetch_until = fetch_until;
-        role.has_fetched = true;
+        role.fetch_succeeded(fetch_until, false);
         let of = &partition.snapshot_id;
         if is_gone || of.end_offset < 0 || of.epoch < 0 {
             // The leader deleted the snapshot. The next Fetch discovers the current one.

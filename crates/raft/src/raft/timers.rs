@@ -39,12 +39,11 @@ impl Raft {
                 return true;
             }
             Role::Prospective(role) => {
-                let open = role.votes.open();
-                self.request_votes(&open, true, now);
+                let voters = role.votes.not_granting();
+                self.request_votes(&voters, true, now);
             }
             Role::Candidate(role) => {
-                let is_over = role.backoff_until.unwrap_or(role.election_at);
-                if now.is_past(is_over) {
+                if now.is_past(role.election_at) {
                     self.become_prospective(now);
                     return true;
                 }
@@ -58,7 +57,12 @@ impl Raft {
                 self.become_prospective(now);
                 return true;
             }
-            Role::Follower(_) => self.follow(now),
+            Role::Follower(role) => {
+                if now.is_past(role.fetch_until) {
+                    self.avoid_silent_leader(now);
+                }
+                self.follow(now);
+            }
             Role::Resigned(role) => {
                 if now.is_past(role.election_at) {
                     // Bump the epoch, because an epoch has at most one leader.
@@ -104,7 +108,7 @@ impl Raft {
         false
     }
 
-    /// Fetches from the leader, or from a bootstrap server if the leader is unresponsive.
+    /// Fetches from the leader, or from a bootstrap server if an observer's leader is unresponsive.
     fn follow(&mut self, now: Now) {
         let Role::Follower(role) = &self.role else {
             return;
@@ -115,9 +119,10 @@ impl Raft {
             id: role.leader,
             endpoint: endpoint.clone(),
         });
-        let is_lost = !self.is_voter() && now.is_past(role.fetch_until);
+        let is_usable =
+            |node: &Node| !self.avoids(&node.endpoint, now) && !self.peers.is_backing_off(node.id);
         match node {
-            Some(node) if !is_lost && !self.peers.is_backing_off(node.id) => {
+            Some(node) if self.is_voter() || is_usable(&node) => {
                 // The fetch offset acknowledges all earlier records, so they must be flushed.
                 if self.log.is_flushed() && !self.peers.any_waiting() {
                     let request = match snapshot {
@@ -140,7 +145,7 @@ impl Raft {
         let first = self.random.below(servers as u64) as usize;
         let ready = (0..servers)
             .filter_map(|index| self.bootstrap_node((first + index) % servers))
-            .find(|node| self.peers.is_ready(node.id));
+            .find(|node| self.peers.is_ready(node.id) && !self.avoids(&node.endpoint, now));
         if let Some(node) = ready {
             let request = self.fetch_request_now();
             self.send(node, request, now);
@@ -164,7 +169,7 @@ impl Raft {
         let of_role = match &self.role {
             Role::Unattached(role) => role.election_at.filter(|_| is_voter),
             Role::Prospective(role) => Some(role.election_at),
-            Role::Candidate(role) => Some(role.backoff_until.unwrap_or(role.election_at)),
+            Role::Candidate(role) => Some(role.election_at),
             Role::Follower(role) => Some(role.fetch_until).filter(|_| is_voter),
             Role::Resigned(role) => Some(role.election_at),
             Role::Leader(leader) => {

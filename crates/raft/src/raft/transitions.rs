@@ -26,7 +26,7 @@ impl Raft {
         } else if saved.leader == Some(local.id) {
             Role::Resigned(self.resigned(Vec::new(), now))
         } else if saved.leader.is_none() && self.is_own_vote(saved) {
-            Role::Candidate(self.candidate(1, now))
+            Role::Candidate(self.candidate(now))
         } else if let Some(leader) = saved.leader {
             let endpoints = self.voters().endpoints(leader);
             if endpoints.endpoint(&self.settings.listener).is_some() {
@@ -118,13 +118,10 @@ impl Raft {
         let Some(next) = self.epoch.0.checked_add(1) else {
             return;
         };
-        let retries = match &self.role {
-            Role::Candidate(role) => role.retries + 1,
-            _ => 1,
-        };
+        self.elections = self.elections.saturating_add(1);
         self.leave_role();
         self.epoch = LeaderEpoch(next);
-        let role = self.candidate(retries, now);
+        let role = self.candidate(now);
         let is_won = role.votes.is_won();
         self.role = Role::Candidate(role);
         self.complete_transition(now);
@@ -248,12 +245,10 @@ impl Raft {
         self.is_voter() && saved.voted.is_some_and(|voted| voted.stands_for(local))
     }
 
-    fn candidate(&mut self, retries: u32, now: Now) -> Candidate {
+    fn candidate(&mut self, now: Now) -> Candidate {
         Candidate {
             votes: Votes::new(self.voters(), self.settings.replica()),
             election_at: now.after(self.random.spread(self.settings.election_timeout)),
-            retries,
-            backoff_until: None,
         }
     }
 
@@ -270,6 +265,8 @@ impl Raft {
             voted,
             fetch_until: now.after(self.settings.fetch_timeout),
             has_fetched: false,
+            is_caught_up: false,
+            has_failed: false,
             snapshot: None,
         }
     }
@@ -309,6 +306,10 @@ impl Raft {
                 true => role.election_at.or(Some(random_at)),
                 false => None,
             };
+        }
+        if matches!(self.role, Role::Leader(_) | Role::Follower(_)) {
+            self.elections = 0;
+            self.avoided = None;
         }
         self.persist();
         self.announce();

@@ -1,7 +1,5 @@
 //! Vote and pre-vote handling.
 
-use std::time::Duration;
-
 use klamm_protocol::messages::vote::{VoteRequest, VoteResponse};
 use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset, Request as _, Uuid};
 
@@ -69,6 +67,9 @@ impl Raft {
         if granted && !pre_vote && self.role.voted(self.settings.replica()).is_none() {
             self.vote_for(candidate, now);
         }
+        if granted && pre_vote {
+            self.yield_pre_vote(candidate.id, tip, now);
+        }
         self.respond_to_vote(inbound, ErrorCode::NONE, granted);
     }
 
@@ -115,19 +116,15 @@ impl Raft {
                 } else if role.votes.is_lost() {
                     self.lose_pre_vote(now);
                 }
+                // Retry after a backoff: the voter may not have noticed the leader's failure yet.
+                return granted;
             }
             Role::Candidate(role) => {
                 role.votes.record(node, granted);
                 if role.votes.is_won() {
                     self.become_leader(now);
-                } else if role.votes.is_lost() && role.backoff_until.is_none() {
-                    // Retry without waiting for the election timeout. Exponential backoff keeps
-                    // colliding candidates from using up epochs.
-                    let steps = 2u64 << (role.retries - 1).min(20);
-                    let wait = LOST_ELECTION_WAIT_MS * self.random.below(steps);
-                    let wait = Duration::from_millis(wait);
-                    let wait = wait.min(self.settings.election_backoff_max);
-                    role.backoff_until = Some(now.after(wait));
+                } else if !granted {
+                    self.shorten_election(now);
                 }
             }
             _ => {}
@@ -137,17 +134,18 @@ impl Raft {
 
     /// Handles a request that failed without a response. Returns false if requests to the
     /// destination should back off.
-    pub(super) fn handle_send_error(&mut self, error: SendError, now: Now) -> bool {
+    pub(super) fn handle_send_error(&mut self, node: BrokerId, error: SendError, now: Now) -> bool {
         match error {
             SendError::UnsupportedVersion if matches!(self.role, Role::Prospective(_)) => {
                 // A voter does not support pre-vote, so fall back to a standard election.
                 self.become_candidate(now);
                 true
             }
-            SendError::UnsupportedVersion | SendError::Unreachable => false,
+            SendError::UnsupportedVersion => false,
+            SendError::Unreachable => {
+                self.suspect_leader(node, now);
+                false
+            }
         }
     }
 }
-
-/// The base backoff after a lost election, in milliseconds.
-const LOST_ELECTION_WAIT_MS: u64 = 100;

@@ -24,10 +24,10 @@ impl Votes {
         }
     }
 
-    /// Records a vote. Repeated votes and votes from non-voters are ignored.
+    /// Records a vote. A grant is final, and votes from non-voters are ignored.
     pub(crate) fn record(&mut self, voter: BrokerId, granted: bool) {
         if let Some((_, vote)) = self.by_voter.get_mut(&voter) {
-            vote.get_or_insert(granted);
+            *vote = Some(granted).max(*vote);
         }
     }
 
@@ -55,6 +55,15 @@ impl Votes {
         let votes = self.by_voter.values();
         votes
             .filter(|(_, vote)| vote.is_none())
+            .map(|(key, _)| *key)
+            .collect()
+    }
+
+    /// The voters that have not responded or have rejected the request.
+    pub(crate) fn not_granting(&self) -> Vec<ReplicaKey> {
+        let votes = self.by_voter.values();
+        votes
+            .filter(|(_, vote)| *vote != Some(true))
             .map(|(key, _)| *key)
             .collect()
     }
