@@ -30,6 +30,7 @@ mod connections;
 mod detector;
 mod output;
 mod periodic;
+mod registration;
 mod replay;
 mod snapshot;
 #[cfg(any(test, feature = "testing"))]
@@ -84,6 +85,8 @@ pub struct Runtime<T> {
     /// controller resumes replay if it steps down.
     committed: Replay,
     active: Option<ActiveState>,
+    /// The earliest time at which a standby may send ControllerRegistration again.
+    register_at: Duration,
     snapshots: SnapshotPolicy,
     outbox: Outbox<T>,
 }
@@ -95,6 +98,7 @@ impl<T> Runtime<T> {
             config,
             committed: Replay::default(),
             active: None,
+            register_at: Duration::ZERO,
             snapshots,
             outbox: Outbox::new(),
         }
@@ -134,10 +138,11 @@ impl<T> Runtime<T> {
                         self.activate(raft, storage, now)?;
                         continue;
                     }
+                    self.register_standby(raft, now);
                 }
             }
             self.capture_image(raft, now);
-            self.release(high_watermark(raft));
+            self.release(raft);
             return Ok(self.outbox.pop());
         }
     }
@@ -178,18 +183,23 @@ impl<T> Runtime<T> {
         if is_committed {
             self.committed = Replay::new(state.image, state.committed_end);
         }
-        while let Some(deferred) = self.outbox.pop_deferred(Offset(i64::MAX)) {
+        for (end, deferred) in self.outbox.take_deferred() {
             match deferred {
                 Deferred::Response(token) => self.outbox.push(Output::NotController(token)),
                 Deferred::Snapshot(_) => self.snapshots.finished(),
-                Deferred::LeaderChanges(_) | Deferred::Features(_) | Deferred::Checkpoint(_) => {}
+                Deferred::LeaderChanges(changes) => {
+                    self.outbox
+                        .defer(end, Deferred::InDoubt(state.epoch, changes));
+                }
+                Deferred::InDoubt(..) => self.outbox.defer(end, deferred),
+                Deferred::Features(_) | Deferred::Checkpoint(_) => {}
             }
         }
     }
 
     /// Captures the image for a snapshot or a checkpoint, if one is due.
     fn capture_image(&mut self, raft: &Raft, now: Now) {
-        let end = raft.log().end();
+        let end = self.end(raft);
         let is_snapshot_due = self.can_snapshot(raft) && self.snapshots.start_if_due(now.elapsed);
         // A snapshot allows the log after an older checkpoint to be deleted.
         if let Some(state) = &mut self.active
@@ -202,25 +212,29 @@ impl<T> Runtime<T> {
                 .defer(end, Deferred::Checkpoint(Box::new(checkpoint)));
         }
         if is_snapshot_due {
-            let snapshot = Snapshot::at_log_end(self.image(), raft);
+            let snapshot = Snapshot::at(end, self.image(), raft);
             self.outbox
                 .defer(end, Deferred::Snapshot(Box::new(snapshot)));
         }
     }
 
     fn can_snapshot(&self, raft: &Raft) -> bool {
-        let Replay { loader, end } = &self.committed;
-        let log = raft.log();
-        let is_new = log.latest_snapshot().is_none_or(|id| id.offset < log.end());
-        is_new && (self.is_active() || *end == log.end() && !loader.in_transaction())
+        let latest = raft.log().latest_snapshot();
+        let is_new = latest.is_none_or(|id| id.offset < self.end(raft));
+        is_new && (self.is_active() || !self.committed.loader.in_transaction())
     }
 
-    fn release(&mut self, high_watermark: Offset) {
-        while let Some(deferred) = self.outbox.pop_deferred(high_watermark) {
+    fn release(&mut self, raft: &Raft) {
+        while let Some((end, deferred)) = self.outbox.pop_deferred(high_watermark(raft)) {
             match deferred {
                 Deferred::Response(token) => self.outbox.push(Output::Respond(token)),
                 Deferred::LeaderChanges(changes) => {
                     self.outbox.push(Output::LeadersChanged(changes))
+                }
+                Deferred::InDoubt(epoch, changes) => {
+                    if raft.log().epoch_before(end) == Some(epoch) {
+                        self.outbox.push(Output::LeadersChanged(changes));
+                    }
                 }
                 Deferred::Snapshot(snapshot) => self.outbox.push(Output::Snapshot(snapshot)),
                 Deferred::Checkpoint(checkpoint) => self.committed = *checkpoint,

@@ -25,14 +25,14 @@ use tokio::time::sleep_until;
 use crate::metrics::{LogLimiter, MetricsRecorder};
 use crate::os::Clock;
 use crate::quorum::shared::LocalLogPublisher;
-use crate::quorum::{DiskEvent, Quorum, RaftResponse, snapshot_policy};
+use crate::quorum::{DiskEvent, Outcome, Quorum, RaftResponse, Transport, snapshot_policy};
 use crate::rpc::{Access, Client, Peer};
 use handle::{Inputs, Work};
 
 pub(crate) use active::{Active, CommitError};
 pub(crate) use apis::ControllerService;
 pub use fatal::Fatal;
-pub(crate) use handle::{Handle, channels};
+pub(crate) use handle::{Handle, Shutdown, channels};
 pub(crate) use klamm_controller::runtime::Pending;
 pub(crate) use node_info::NodeInfo;
 pub(crate) use status::Readiness;
@@ -60,6 +60,7 @@ pub(crate) struct Controller {
     node: Arc<NodeInfo>,
     runtime: Runtime<Responder>,
     quorum: Quorum,
+    transport: Transport,
     /// Publishes the metadata log's committed offset to the broker of a combined node.
     local_log: Option<LocalLogPublisher>,
     metrics: MetricsRecorder,
@@ -73,6 +74,7 @@ impl Controller {
         clock: Clock,
         node: Arc<NodeInfo>,
         quorum: Quorum,
+        transport: Transport,
         local_log: Option<LocalLogPublisher>,
     ) -> Self {
         let snapshots = snapshot_policy(&node.settings.metadata_log);
@@ -81,6 +83,7 @@ impl Controller {
             runtime: Runtime::new(node.runtime_config(), snapshots),
             node,
             quorum,
+            transport,
             local_log,
             metrics: MetricsRecorder::new(clock.elapsed()),
             rejected_registrations: LogLimiter::new(MAX_REJECTED_BROKERS),
@@ -101,8 +104,11 @@ impl Controller {
         let mut batch = Vec::with_capacity(MAX_BATCH);
         // All work that was queued before this time has been handled.
         let mut handled_until = Duration::ZERO;
-        loop {
+        // Set during a graceful shutdown, while this node waits for its successor.
+        let mut exit_at = None;
+        while exit_at.is_none_or(|at| self.clock.elapsed() < at && !self.has_successor()) {
             let deadline = self.runtime.deadline(self.quorum.raft());
+            let deadline = deadline.into_iter().chain(exit_at).min();
             let deadline = deadline.map(|at| self.clock.instant(at).into());
             let timer = async {
                 match deadline {
@@ -113,10 +119,23 @@ impl Controller {
             let idle_since = self.clock.elapsed();
             tokio::select! {
                 biased;
-                _ = &mut inputs.stop => return Ok(()),
+                shutdown = &mut inputs.stop, if exit_at.is_none() => {
+                    if shutdown != Ok(Shutdown::Graceful) || !self.resign() {
+                        return Ok(());
+                    }
+                    // The successor may need this node's vote. Exit before it would campaign again.
+                    let timeout = self.node.settings.node.quorum.election_timeout / 2;
+                    exit_at = Some(self.clock.elapsed() + timeout);
+                    self.drain_outputs()?;
+                }
                 Some(event) = inputs.disk.recv() => {
                     self.record_idle_time(idle_since);
                     self.handle_disk_event(event)?;
+                }
+                Some(Outcome { id, response }) = inputs.responses.recv() => {
+                    self.record_idle_time(idle_since);
+                    self.quorum.raft.handle_response(id, response, self.clock.now().into());
+                    self.drain_outputs()?;
                 }
                 Some(id) = inputs.closed.recv() => {
                     self.record_idle_time(idle_since);
@@ -152,6 +171,24 @@ impl Controller {
                 .tick(&mut self.quorum.raft, now.into(), Some(handled_until));
             self.drain_outputs()?;
         }
+        Ok(())
+    }
+
+    /// Resigns if this node is the leader and another voter can take over. Returns whether it did.
+    fn resign(&mut self) -> bool {
+        let raft = &mut self.quorum.raft;
+        let can_resign = raft.is_leader() && raft.voters().len() > 1;
+        if can_resign {
+            let epoch = raft.epoch();
+            tracing::info!(epoch = epoch.0, "resigning as metadata quorum leader");
+            raft.resign(epoch, self.clock.now().into());
+        }
+        can_resign
+    }
+
+    fn has_successor(&self) -> bool {
+        let leader = self.quorum.raft().leader();
+        leader.is_some_and(|leader| leader != self.node.settings.node.id)
     }
 
     /// Records the time since `since` as idle time in the metrics, and returns the current time.

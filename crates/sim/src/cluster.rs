@@ -211,6 +211,7 @@ impl Cluster {
                 self.serve_inbox(node, generation)
             }
             Event::Alarm(Alarm::Broker { node, generation }) => self.broker_tick(node, generation),
+            Event::Register(id, request) => self.register_standby(id, &request),
             Event::Propose => self.propose(),
             Event::Crash => self.crash_one(),
             Event::Partition => self.partition(),

@@ -85,7 +85,7 @@ impl<R> Pending<R> {
 /// The state that exists only while this node is the active controller.
 #[derive(Debug)]
 pub(super) struct ActiveState {
-    epoch: LeaderEpoch,
+    pub(super) epoch: LeaderEpoch,
     /// The metadata up to `end`, including uncommitted records.
     pub(super) image: Image,
     pub(super) end: Offset,

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use klamm_metadata::{Features, Image};
-use klamm_protocol::{BrokerId, Offset, Uuid};
-use klamm_raft::Effect;
+use klamm_protocol::messages::controller_registration::ControllerRegistrationRequest;
+use klamm_protocol::{BrokerId, LeaderEpoch, Offset, Uuid};
+use klamm_raft::{Effect, Node};
 
 use super::replay::Replay;
 use super::{Snapshot, WriteError};
@@ -22,6 +23,9 @@ pub enum Output<T> {
     /// Fail this request with `NOT_CONTROLLER`, because the controller stepped down. The request's
     /// records may or may not commit.
     NotController(T),
+    /// Send this request to the active controller. The runtime does not need the response: it
+    /// retries until the registration appears in the log.
+    Register(Node, Box<ControllerRegistrationRequest>),
     /// Write this committed snapshot, then call
     /// [`Runtime::snapshot_finished`](super::Runtime::snapshot_finished).
     Snapshot(Box<Snapshot>),
@@ -85,6 +89,9 @@ impl LeaderChanges {
 pub(super) enum Deferred<T> {
     Response(T),
     LeaderChanges(LeaderChanges),
+    /// Leader changes appended in this epoch by a controller that has since stepped down. They
+    /// commit only if the next leader has their records.
+    InDoubt(LeaderEpoch, LeaderChanges),
     Features(Features),
     Snapshot(Box<Snapshot>),
     Checkpoint(Box<Replay>),
@@ -118,9 +125,13 @@ impl<T> Outbox<T> {
         self.deferred.insert(index, (until, deferred));
     }
 
-    pub(super) fn pop_deferred(&mut self, up_to: Offset) -> Option<Deferred<T>> {
+    pub(super) fn pop_deferred(&mut self, up_to: Offset) -> Option<(Offset, Deferred<T>)> {
         self.deferred.front().filter(|(at, _)| *at <= up_to)?;
-        self.deferred.pop_front().map(|(_, deferred)| deferred)
+        self.deferred.pop_front()
+    }
+
+    pub(super) fn take_deferred(&mut self) -> VecDeque<(Offset, Deferred<T>)> {
+        std::mem::take(&mut self.deferred)
     }
 
     pub(super) fn pending_responses(&self) -> usize {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use klamm_metadata::{Frozen, Image};
+use klamm_protocol::Offset;
 use klamm_raft::{ControlRecord, OffsetAndEpoch, Raft};
 
 /// The contents of a snapshot. They can be written on another thread.
@@ -20,17 +21,17 @@ pub struct Snapshot {
 impl Snapshot {
     /// Creates a snapshot at the log's end offset. `image` must reflect every record in the log.
     pub fn at_log_end(image: &Image, raft: &Raft) -> Self {
-        let version = raft.kraft_version();
-        let mut control = Vec::new();
-        if version.has_dynamic_voters() {
-            control.push(ControlRecord::KRaftVersion(version));
-            control.push(ControlRecord::Voters(raft.voters().clone()));
-        }
-        let (offset, epoch) = (raft.log().end(), raft.log().last_epoch());
+        Self::at(raft.log().end(), image, raft)
+    }
+
+    /// Creates a snapshot of `image`, which must reflect exactly the records before `offset`.
+    pub(super) fn at(offset: Offset, image: &Image, raft: &Raft) -> Self {
+        let log = raft.log();
+        let epoch = log.epoch_before(offset).unwrap_or(log.last_epoch());
         Self {
             id: OffsetAndEpoch { epoch, offset },
             image: image.freeze(),
-            control,
+            control: raft.snapshot_control_records(offset),
         }
     }
 }

@@ -224,37 +224,41 @@ impl ControllerChannel {
         let Some(to) = to else {
             return Err((None, ChannelError::NoController));
         };
-        let failed = |error| (Some(to.clone()), error);
-        let link = self.link(&to, deadline).await;
-        let link = link.map_err(|error| failed(error.into()))?;
-        let all = R::STABLE;
-        let Some(version) = link.versions.latest::<R>(all) else {
-            return Err(failed(ChannelError::Unsupported {
-                server: to.address.clone(),
-                api: R::KEY,
-                offered: link.versions.offered(R::KEY),
-                needed: all,
-            }));
-        };
-        let at = deadline.min(Instant::now() + self.controllers.timeout);
-        let answer = link
-            .connection
-            .call(version, request, at, |_| Duration::ZERO);
-        let response = tokio::select! {
-            answer = answer => answer.map_err(|error| {
-                failed(VersionsError::from(error).into())
-            })?,
+        let result = tokio::select! {
+            biased;
+            result = self.call(&to, request, deadline) => result,
             // Abandon the request only if a different node becomes active. If the leader is unknown
             // or was re-elected, it may already be processing the request, and will respond or
             // disconnect.
             _ = active.wait_for(|now| now.as_ref().is_some_and(|now| !now.is_same_node(&to))) => {
-                return Err(failed(ChannelError::NotController(to.address.clone())));
+                Err(ChannelError::NotController(to.address.clone()))
             }
         };
+        result.map_err(|error| (Some(to), error))
+    }
+
+    async fn call<R: ToController>(
+        &self,
+        to: &ActiveController,
+        request: &R,
+        deadline: Instant,
+    ) -> Result<R::Response, ChannelError> {
+        let link = self.link(to, deadline).await?;
+        let Some(version) = link.versions.latest::<R>(R::STABLE) else {
+            return Err(ChannelError::Unsupported {
+                server: to.address.clone(),
+                api: R::KEY,
+                offered: link.versions.offered(R::KEY),
+                needed: R::STABLE,
+            });
+        };
+        let deadline = deadline.min(Instant::now() + self.controllers.timeout);
+        let response = link
+            .connection
+            .call(version, request, deadline, |_| Duration::ZERO);
+        let response = response.await.map_err(VersionsError::from)?;
         match R::code(&response) {
-            ErrorCode::NOT_CONTROLLER => {
-                Err(failed(ChannelError::NotController(to.address.clone())))
-            }
+            ErrorCode::NOT_CONTROLLER => Err(ChannelError::NotController(to.address.clone())),
             _ => Ok(response),
         }
     }

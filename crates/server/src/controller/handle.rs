@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::Controller;
 use crate::os::{Clock, Now};
-use crate::quorum::DiskEvent;
+use crate::quorum::{DiskEvent, Outcome};
 use crate::rpc::{ConnectionId, Peer};
 
 /// The capacity of the work queue. A full queue applies backpressure to connections.
@@ -70,20 +70,31 @@ impl Handle {
     }
 }
 
+/// How a controller stops.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Shutdown {
+    /// A leader resigns first, so that the other voters elect a successor at once.
+    Graceful,
+    /// Like a crash: the other voters are not notified.
+    Abrupt,
+}
+
 /// The receiving ends of the controller's channels.
 #[derive(Debug)]
 pub(crate) struct Inputs {
     pub(super) work: mpsc::Receiver<Work>,
     pub(super) closed: mpsc::UnboundedReceiver<ConnectionId>,
     pub(super) disk: mpsc::UnboundedReceiver<DiskEvent>,
-    pub(super) stop: oneshot::Receiver<()>,
+    pub(super) responses: mpsc::UnboundedReceiver<Outcome>,
+    pub(super) stop: oneshot::Receiver<Shutdown>,
 }
 
 /// Creates a controller's channels.
 pub(crate) fn channels(
     clock: Clock,
     disk: mpsc::UnboundedReceiver<DiskEvent>,
-    stop: oneshot::Receiver<()>,
+    responses: mpsc::UnboundedReceiver<Outcome>,
+    stop: oneshot::Receiver<Shutdown>,
 ) -> (Handle, Inputs) {
     let (work, queue) = mpsc::channel(MAX_QUEUED);
     let (closed, closings) = mpsc::unbounded_channel();
@@ -96,6 +107,7 @@ pub(crate) fn channels(
         work: queue,
         closed: closings,
         disk,
+        responses,
         stop,
     };
     (handle, inputs)

@@ -2,7 +2,9 @@
 
 use klamm_controller::LeaderChange;
 use klamm_controller::runtime::Output;
-use klamm_raft::{Effect, SendError};
+use klamm_protocol::ErrorCode;
+use klamm_protocol::messages::controller_registration::ControllerRegistrationRequest;
+use klamm_raft::{Effect, Node};
 
 use super::{Controller, Fatal, Responder};
 use crate::os::Now;
@@ -10,15 +12,26 @@ use crate::os::Now;
 impl Controller {
     pub(super) fn drain_outputs(&mut self) -> Result<(), Fatal> {
         let now = self.clock.now();
+        let mut leader_changes = Vec::new();
         while let Some(output) = self
             .runtime
             .poll(&mut self.quorum.raft, &mut self.quorum.storage, now.into())
             .map_err(Fatal::from_runtime)?
         {
-            self.handle_output(output, now);
+            match output {
+                Output::LeadersChanged(changes) => leader_changes.push(changes),
+                output => self.handle_output(output, now),
+            }
         }
         if let Some(local_log) = &self.local_log {
             local_log.publish(self.quorum.raft());
+        }
+        // Logging a large election takes milliseconds, so responses and brokers go first.
+        for changes in leader_changes {
+            for (topic, change) in changes.iter() {
+                self.metrics.leader_changed(change);
+                log_leader_change(topic, change, changes.principal());
+            }
         }
         Ok(())
     }
@@ -35,12 +48,7 @@ impl Controller {
                     .start_snapshot(*snapshot, settings, now.timestamp_ms);
             }
             Output::Appended(end) => self.metrics.appended(end, now),
-            Output::LeadersChanged(changes) => {
-                for (topic, change) in changes.iter() {
-                    self.metrics.leader_changed(change);
-                    log_leader_change(topic, change, changes.principal());
-                }
-            }
+            Output::Register(leader, request) => self.register(&leader, *request),
             Output::Fencing(broker, why) => {
                 tracing::info!(broker = broker.0, why = why.name(), "fencing broker");
             }
@@ -59,6 +67,22 @@ impl Controller {
         }
     }
 
+    fn register(&self, leader: &Node, request: ControllerRegistrationRequest) {
+        let response = self.transport.call_once(&leader.endpoint, request);
+        let leader = leader.id.0;
+        tokio::spawn(async move {
+            let error = match response
+                .await
+                .map(|response| ErrorCode(response.error_code))
+            {
+                Ok(ErrorCode::NONE | ErrorCode::NOT_CONTROLLER) => return,
+                Ok(code) => code.to_string(),
+                Err(error) => error.to_string(),
+            };
+            tracing::warn!(leader, error, "controller registration failed; retrying");
+        });
+    }
+
     fn handle_raft_effect(&mut self, effect: Effect, now: Now) {
         match self.quorum.dispatch(effect, now.into()) {
             Some(Effect::Leadership(leadership)) => {
@@ -66,13 +90,7 @@ impl Controller {
                 self.metrics.stepped_down();
             }
             Some(Effect::HighWatermark(offset)) => self.metrics.committed(offset, now.elapsed),
-            // The node starts only as the sole voter, so it has no transport.
-            Some(Effect::Send(send)) => {
-                let result = Err(SendError::Unreachable);
-                self.quorum
-                    .raft
-                    .handle_response(send.id, result, now.into());
-            }
+            Some(Effect::Send(send)) => self.transport.send(send),
             _ => {}
         }
     }

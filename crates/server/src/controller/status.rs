@@ -12,7 +12,7 @@ pub(crate) enum Readiness {
     Active,
     /// A standby that is caught up.
     Following,
-    /// No active controller is known.
+    /// No active controller is known or reachable.
     NoLeader,
     /// Active, but its activation records are not committed yet.
     Activating,
@@ -23,17 +23,18 @@ pub(crate) enum Readiness {
 impl Controller {
     pub(crate) fn readiness(&self) -> Readiness {
         let raft = self.quorum.raft();
-        let committed = raft.high_watermark();
         if self.runtime.is_activating() {
             return Readiness::Activating;
         }
         if self.runtime.is_active() {
             return Readiness::Active;
         }
-        match (raft.leader(), committed) {
-            (None, _) => Readiness::NoLeader,
-            (Some(_), Some(committed)) if raft.log().end() >= committed => Readiness::Following,
-            (Some(_), _) => Readiness::Behind,
+        if raft.is_caught_up() {
+            Readiness::Following
+        } else if raft.is_following() {
+            Readiness::Behind
+        } else {
+            Readiness::NoLeader
         }
     }
 

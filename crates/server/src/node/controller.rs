@@ -6,21 +6,22 @@ use std::thread::JoinHandle;
 
 use klamm_log::LogOptions;
 use klamm_metadata::Controller as ControllerRegistration;
+use klamm_net::{ConnectionOptions, Connector};
 use klamm_protocol::LeaderEpoch;
 use klamm_raft::Endpoint;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::StartError;
 use super::dirs::LockedDir;
 use super::endpoint::Endpoint as HttpEndpoint;
 use super::setup::{PLAINTEXT, bind, endpoints, open_store, raft_settings, static_voters};
+use super::{Network, StartError};
 use crate::broker::Signals;
 use crate::controller::{
-    Controller, ControllerService, Fatal, Handle, NodeInfo, Readiness, channels,
+    Controller, ControllerService, Fatal, Handle, NodeInfo, Readiness, Shutdown, channels,
 };
 use crate::os::{Clock, random_id};
 use crate::quorum::shared::{LocalLog, share};
-use crate::quorum::{Durability, Quorum};
+use crate::quorum::{Durability, LastErrors, Quorum, Transport};
 use crate::rpc::{Authorizer, BoundListener, ListenerRegistry, listen};
 use crate::settings::{ControllerSettings, max_request_memory, supported_features};
 
@@ -33,12 +34,12 @@ pub(crate) struct LocalBroker {
     pub(crate) listener_registry: ListenerRegistry,
 }
 
-/// A running controller.
+/// A running controller. Dropping it stops it like a crash.
 #[derive(Debug)]
 pub struct ControllerNode {
     addresses: Vec<SocketAddr>,
     http_address: Option<SocketAddr>,
-    stop: Option<oneshot::Sender<()>>,
+    stop: Option<oneshot::Sender<Shutdown>>,
     closing: watch::Sender<bool>,
     /// The tasks that own the listening sockets.
     listeners: Vec<tokio::task::JoinHandle<()>>,
@@ -52,11 +53,18 @@ pub struct ControllerNode {
 impl ControllerNode {
     /// Starts a controller on a formatted directory. Must be called within a tokio runtime.
     ///
-    /// Returns once the listeners accept connections; the controller may not be active yet. Fails
-    /// unless this node is the quorum's only voter.
+    /// Returns once the listeners accept connections; the quorum may have no leader yet.
     pub async fn start(settings: ControllerSettings) -> Result<Self, StartError> {
+        Self::start_with_connector(settings, Network::default().connector).await
+    }
+
+    /// Starts a controller that opens its connections to other nodes with `connector`.
+    pub(crate) async fn start_with_connector(
+        settings: ControllerSettings,
+        connector: Arc<dyn Connector>,
+    ) -> Result<Self, StartError> {
         let locked = LockedDir::open(&settings.node.metadata_log_dir, settings.node.id)?;
-        Self::start_in(settings, Arc::new(locked), None).await
+        Self::start_in(settings, Arc::new(locked), None, connector).await
     }
 
     /// Starts a controller in a locked directory, which it may share with a broker.
@@ -64,12 +72,21 @@ impl ControllerNode {
         settings: ControllerSettings,
         locked: Arc<LockedDir>,
         broker: Option<LocalBroker>,
+        connector: Arc<dyn Connector>,
     ) -> Result<Self, StartError> {
         let options = LogOptions {
             refuse_emptied: true,
             ..settings.metadata_log.options
         };
         let (store, mut start) = open_store(&locked, options)?;
+        let (outcomes, responses) = mpsc::unbounded_channel();
+        let options = ConnectionOptions {
+            client_id: Some(format!("raft-client-{}", settings.node.id).as_str().into()),
+            ..ConnectionOptions::default()
+        };
+        let timeout = settings.node.quorum.request_timeout;
+        let transport =
+            Transport::new(connector, options, timeout, outcomes, LastErrors::default());
         let listeners = &settings.node.controller_listeners;
         let bound = bind(listeners, settings.connections.listen_backlog).await?;
         let http = HttpEndpoint::bind(&settings).await?;
@@ -90,13 +107,6 @@ impl ControllerNode {
         let durability = Durability::Flushed;
         let quorum = Quorum::start(raft, start, store, durability, disk_events, now.into());
         let quorum = quorum.map_err(StartError::Thread)?;
-        let voters = quorum.raft().voters();
-        if !voters.iter().all(|voter| voter.key.id == settings.node.id) || voters.is_empty() {
-            return Err(StartError::NotAlone {
-                voters: voters.iter().map(|voter| voter.key.id.0).collect(),
-                node_id: settings.node.id,
-            });
-        }
 
         let node = Arc::new(NodeInfo {
             authorizer: settings.authorizer.clone().map(Authorizer::new),
@@ -105,16 +115,18 @@ impl ControllerNode {
             settings,
         });
         let (stop, stopped) = oneshot::channel();
-        let (handle, inputs) = channels(clock, disk, stopped);
-        let controller = Controller::new(clock, Arc::clone(&node), quorum, sharing);
+        let (handle, inputs) = channels(clock, disk, responses, stopped);
+        let controller = Controller::new(clock, Arc::clone(&node), quorum, transport, sharing);
         let (exited, has_exited) = oneshot::channel();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .map_err(StartError::Thread)?;
         let thread = std::thread::Builder::new().name("klamm-controller".into());
         let thread = thread.spawn(move || {
-            let runtime = tokio::runtime::Builder::new_current_thread()
-                .enable_time()
-                .build()
-                .expect("a timer-only runtime needs no system resources");
             let outcome = runtime.block_on(controller.run(inputs));
+            // Do not wait for a DNS lookup.
+            runtime.shutdown_background();
             // The node may already have been dropped.
             let _ = exited.send(());
             outcome
@@ -202,17 +214,29 @@ impl ControllerNode {
         self.exited.is_terminated()
     }
 
-    /// Closes all connections, flushes the metadata log and stops the controller. The ports are
-    /// released when the tokio runtime next runs the listeners, which may be after this returns.
+    /// Resigns if this node leads other voters, flushes the metadata log and closes all
+    /// connections. The ports are released when the tokio runtime next runs the listeners, which
+    /// may be after this returns.
     pub fn stop(mut self) -> Result<(), Fatal> {
-        self.shut_down()
+        self.shut_down(Shutdown::Graceful)
     }
 
     /// Like [`ControllerNode::stop`], but does not block the runtime, and returns only when the
     /// ports can be bound again.
-    pub async fn stop_and_unbind(mut self) -> Result<(), Fatal> {
+    pub async fn stop_and_unbind(self) -> Result<(), Fatal> {
+        self.shut_down_and_unbind(Shutdown::Graceful).await
+    }
+
+    /// Stops the controller like a crash, without resigning. Returns when the ports can be bound
+    /// again.
+    pub async fn kill(self) {
+        // A crashed node reports no result.
+        let _ = self.shut_down_and_unbind(Shutdown::Abrupt).await;
+    }
+
+    async fn shut_down_and_unbind(mut self, shutdown: Shutdown) -> Result<(), Fatal> {
         let listeners = std::mem::take(&mut self.listeners);
-        let stopped = tokio::task::spawn_blocking(|| self.stop()).await;
+        let stopped = tokio::task::spawn_blocking(move || self.shut_down(shutdown)).await;
         for listener in listeners {
             listener.abort();
             let _ = listener.await;
@@ -220,12 +244,14 @@ impl ControllerNode {
         stopped.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
     }
 
-    fn shut_down(&mut self) -> Result<(), Fatal> {
-        let _ = self.closing.send(true);
+    fn shut_down(&mut self, shutdown: Shutdown) -> Result<(), Fatal> {
         if let Some(stop) = self.stop.take() {
-            let _ = stop.send(());
+            let _ = stop.send(shutdown);
         }
-        self.join()
+        // The listeners close last, because a resigned leader still votes.
+        let outcome = self.join();
+        let _ = self.closing.send(true);
+        outcome
     }
 
     fn join(&mut self) -> Result<(), Fatal> {
@@ -240,7 +266,7 @@ impl ControllerNode {
 impl Drop for ControllerNode {
     fn drop(&mut self) {
         // Only `stop` reports the result.
-        let _ = self.shut_down();
+        let _ = self.shut_down(Shutdown::Abrupt);
     }
 }
 
@@ -324,9 +350,10 @@ mod tests {
             signals: Signals::new(),
             listener_registry: ListenerRegistry::default(),
         };
-        let node = ControllerNode::start_in(settings, locked, Some(broker))
-            .await
-            .unwrap();
+        let node =
+            ControllerNode::start_in(settings, locked, Some(broker), Network::default().connector)
+                .await
+                .unwrap();
         let (short, long) = (Duration::from_millis(200), Duration::from_secs(60));
         let before = call::<ApiVersionsRequest>(&node, long).await.unwrap();
         assert!(!before.finalized_features.is_empty());

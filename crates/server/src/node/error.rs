@@ -86,7 +86,8 @@ pub enum StartError {
         /// The underlying error.
         source: io::Error,
     },
-    /// The metadata quorum has voters other than this node, which is not supported yet.
+    /// The metadata quorum has voters other than this node. Never returned, because a quorum may
+    /// have any number of voters.
     #[error(
         "the metadata quorum has the voters {voters:?}, but this release of klamm requires \
          node {node_id} to be the only voter"

@@ -74,7 +74,9 @@ impl ServerNode {
             signals,
             listener_registry,
         } = own.clone();
-        let controller = ControllerNode::start_in(controller, locked, Some(own)).await?;
+        let controller =
+            ControllerNode::start_in(controller, locked, Some(own), Network::default().connector)
+                .await?;
         let mut node = Self {
             controller: Some(controller),
             broker: None,
@@ -154,7 +156,9 @@ impl ServerNode {
             }
             None => Ok(()),
         };
-        self.stop_controller().await?;
+        if let Some(controller) = self.controller.take() {
+            controller.stop_and_unbind().await?;
+        }
         Ok(broker?)
     }
 
@@ -163,16 +167,9 @@ impl ServerNode {
         if let Some(broker) = self.broker.take() {
             broker.kill().await;
         }
-        // Everything a controller has acknowledged is durable, so stopping it is equivalent to a
-        // crash.
-        let _ = self.stop_controller().await;
-    }
-
-    async fn stop_controller(&mut self) -> Result<(), Fatal> {
-        let Some(controller) = self.controller.take() else {
-            return Ok(());
-        };
-        controller.stop_and_unbind().await
+        if let Some(controller) = self.controller.take() {
+            controller.kill().await;
+        }
     }
 }
 

@@ -96,9 +96,14 @@ impl Disk {
 
     /// Blocks until all earlier appends are written and, with `Durability::Flushed`, fsynced.
     pub(crate) fn barrier(&self) -> Result<(), StoreError> {
+        self.start_barrier().recv().map_err(|_| self.failure())
+    }
+
+    /// Like [`Disk::barrier`], but returns a channel for another thread to wait on.
+    pub(super) fn start_barrier(&self) -> Receiver<()> {
         let (done, is_done) = sync_channel(1);
         self.send(Job::Barrier(done));
-        is_done.recv().map_err(|_| self.failure())
+        is_done
     }
 
     /// The error that stopped the writer thread. Must be called only after a failure.

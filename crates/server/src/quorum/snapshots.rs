@@ -1,6 +1,7 @@
 //! Writes metadata snapshots (KIP-630) and applies metadata retention.
 
 use std::sync::Arc;
+use std::sync::mpsc::Receiver;
 use std::thread;
 
 use bytes::Bytes;
@@ -43,6 +44,9 @@ pub(crate) enum SnapshotError {
     /// A batch cannot be built.
     #[error(transparent)]
     Build(#[from] BuildError),
+    /// A write to the metadata log failed, which stops the node.
+    #[error("the metadata log writer has stopped")]
+    WriterStopped,
     /// The thread could not be started.
     #[error("failed to start the snapshot thread: {0}")]
     Thread(std::io::Error),
@@ -56,6 +60,8 @@ pub(crate) struct SnapshotJob {
     pub(super) control: Vec<ControlRecord>,
     /// The creation time, which is at or after the last record's timestamp.
     pub(super) timestamp_ms: i64,
+    /// Signals that the snapshot's records are in the local log. Other voters may be faster.
+    pub(super) log_written: Receiver<()>,
     pub(super) store: Arc<Store>,
     pub(super) events: UnboundedSender<DiskEvent>,
     pub(super) settings: MetadataLogSettings,
@@ -80,6 +86,9 @@ impl SnapshotJob {
     }
 
     fn run(&self) -> Result<DiskEvent, SnapshotError> {
+        self.log_written
+            .recv()
+            .map_err(|_| SnapshotError::WriterStopped)?;
         // Recovery assumes that the log before a snapshot was flushed.
         if self.store.log().flushed() < self.id.end {
             self.store.flush()?;
@@ -140,6 +149,7 @@ impl Store {
         let mut kept = self.log().len() + snapshot_bytes;
         let mut trim_to = None;
         let mut log_before = self.log().start();
+        let mut previous_len = 0;
         for (id, len, created_ms) in snapshots {
             let is_too_much = settings.max_retention_bytes.is_some_and(|max| kept > max);
             let is_too_old = settings.max_retention.is_some_and(|max| {
@@ -150,7 +160,9 @@ impl Store {
                 break;
             }
             trim_to = Some(id);
-            kept = kept.saturating_sub(self.log_len(log_before, id.end)? + len);
+            // Trimming to a snapshot keeps that snapshot and deletes the previous one.
+            kept = kept.saturating_sub(self.log_len(log_before, id.end)? + previous_len);
+            previous_len = len;
             log_before = id.end;
         }
         Ok(trim_to)

@@ -100,6 +100,7 @@ impl LogStorage {
             image: snapshot.image,
             control: snapshot.control,
             timestamp_ms,
+            log_written: self.disk.start_barrier(),
             store: Arc::clone(&self.store),
             events: self.events.clone(),
             settings: settings.clone(),
@@ -129,7 +130,7 @@ impl Storage for LogStorage {
 
     fn truncate(&mut self, end: Offset) -> Result<(), StoreError> {
         self.disk.barrier()?;
-        self.tail.truncate(end);
+        self.tail.clear();
         let mut log = self.store.log_mut();
         log_truncation(log.end(), end, "diverged from the leader");
         log.truncate_to(end)?;
@@ -160,7 +161,7 @@ impl Storage for LogStorage {
             .take()
             .expect("a snapshot is downloaded before it is installed");
         let bytes = writer.finish()?.len();
-        self.tail.truncate(Offset(0));
+        self.tail.clear();
         let mut log = self.store.log_mut();
         log_truncation(log.end(), id.offset, "replaced by a snapshot");
         log.reset_to(id.offset)?;

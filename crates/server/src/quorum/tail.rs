@@ -45,15 +45,11 @@ impl Tail {
         }
     }
 
-    /// Drops every cached append that has records at or after `end`.
-    pub(crate) fn truncate(&mut self, end: Offset) {
-        while let Some(last) = self.chunks.back()
-            && last.end > end
-        {
-            // The rest of a partly truncated append is read from the files.
-            self.bytes -= last.batches.len();
-            self.chunks.pop_back();
-        }
+    /// Empties the cache when the log is truncated. Every append must have been written. Keeping
+    /// the appends before a partly truncated one would leave a gap.
+    pub(crate) fn clear(&mut self) {
+        self.chunks.clear();
+        self.bytes = 0;
     }
 
     /// Reads up to `max_bytes`, but at least the batch that contains `from`. Returns `None` if that
@@ -176,12 +172,13 @@ mod tests {
     }
 
     #[test]
-    fn truncation_drops_affected_appends() {
+    fn read_after_a_truncation_skips_no_records() {
         let mut tail = Tail::default();
         tail.push(append(1, 0, 2, 10));
         tail.push(append(2, 2, 2, 10));
-        tail.truncate(Offset(3));
-        assert!(tail.read(Offset(2), 1).is_none());
-        assert!(tail.read(Offset(1), 1).is_some());
+        tail.clear();
+        tail.push(append(3, 3, 1, 10));
+        assert_eq!(tail.read(Offset(1), 10_000), None);
+        assert_eq!(offsets(tail.read(Offset(3), 10_000).unwrap()), [3]);
     }
 }

@@ -9,7 +9,7 @@ use klamm_net::{
     Cause, Connection, ConnectionOptions, Connector, NetError, ServerAddress, ServerVersions,
     VersionsError,
 };
-use klamm_raft::{Request, RequestId, Response, Send, SendError};
+use klamm_raft::{Endpoint, Request, RequestId, Response, Send, SendError};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::Instant;
 
@@ -67,6 +67,21 @@ impl Transport {
         }
     }
 
+    /// Sends one request on a new connection, where it does not wait behind a delayed Fetch.
+    pub(crate) fn call_once<R: klamm_protocol::Request>(
+        &self,
+        to: &Endpoint,
+        request: R,
+    ) -> impl Future<Output = Result<R::Response, RequestError>> + use<R> {
+        let address = ServerAddress::new(to.host.clone(), to.port);
+        let (connector, options) = (Arc::clone(&self.connector), self.options.clone());
+        let deadline = Instant::now() + self.timeout;
+        async move {
+            let link = connect(&*connector, &address, &options, deadline).await?;
+            link.call(&request, deadline).await
+        }
+    }
+
     /// Sends a request. Must be called within a tokio runtime.
     pub(crate) fn send(&mut self, send: Send) {
         // Drop closed, unused links, because nodes can change their addresses.
@@ -79,8 +94,9 @@ impl Transport {
         let (timeout, outcomes) = (self.timeout, self.outcomes.clone());
         let last_errors = self.last_errors.clone();
         tokio::spawn(async move {
-            let mut link = link.lock().await;
+            // Waiting for the link counts, so that requests to a frozen node do not pile up.
             let deadline = Instant::now() + timeout;
+            let mut link = link.lock().await;
             let exchange = async {
                 let open = match link.as_ref().filter(|link| !link.connection.is_closed()) {
                     Some(open) => open.clone(),
@@ -123,7 +139,7 @@ fn is_open(link: &Mutex<Option<Link>>) -> bool {
 
 /// Why a Raft request to another node got no response.
 #[derive(Debug, thiserror::Error)]
-enum RequestError {
+pub(crate) enum RequestError {
     #[error(transparent)]
     Net(#[from] VersionsError),
     #[error("no supported API version can encode the request")]

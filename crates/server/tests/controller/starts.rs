@@ -81,18 +81,6 @@ async fn http_port_in_use_fails_startup() {
 }
 
 #[tokio::test]
-async fn multiple_voters_are_rejected() {
-    let mut home = NodeDir::unformatted();
-    home.set(
-        "controller.quorum.voters",
-        "100@127.0.0.1:1,101@127.0.0.1:2",
-    );
-    home.format_as_configured();
-    expect!["the metadata quorum has the voters [100, 101], but this release of klamm requires node 100 to be the only voter"]
-        .assert_eq(&problem(&home).await);
-}
-
-#[tokio::test]
 async fn torn_tail_is_truncated_but_earlier_corruption_is_not() {
     let home = NodeDir::new();
     home.start().await.stop().await;

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "it is a test")]
 
 mod parted;
+mod quorum;
 mod released;
 
 use std::future::{Future, poll_fn};

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
-use klamm_controller::Why;
 use klamm_controller::runtime::testing::Fault;
 use klamm_controller::runtime::{ConnectionId, Output, Runtime, SnapshotPolicy};
+use klamm_controller::{Why, register_controller};
+use klamm_protocol::messages::controller_registration::ControllerRegistrationRequest;
 use klamm_protocol::{BrokerId, Offset};
 
 use super::Cluster;
@@ -196,6 +197,9 @@ impl Cluster {
                 let Inbound { from, ticket, .. } = pending.inbound;
                 self.reply_to(id, from, ticket, Response::NotController);
             }
+            Output::Register(leader, request) => {
+                self.transmit(id, leader.id, Event::Register(leader.id, request));
+            }
             Output::Snapshot(snapshot) => {
                 if snapshot.id.offset == self.truth.end
                     && !snapshot.image.records().eq(self.truth.image().snapshot())
@@ -227,6 +231,22 @@ impl Cluster {
             output => return Err(format!("{id}: unexpected {output:?}")),
         }
         Ok(())
+    }
+
+    pub(super) fn register_standby(
+        &mut self,
+        id: BrokerId,
+        request: &ControllerRegistrationRequest,
+    ) {
+        let now = self.clock();
+        if let Some(mut active) = self.node(id).active(now) {
+            let decision = active
+                .view()
+                .map(|view| register_controller(&view, request));
+            let result = decision.and_then(|decision| active.write(decision, None));
+            self.fail_with(result.map(drop).map_err(|error| format!("{id}: {error}")));
+            self.drive(id);
+        }
     }
 
     fn respond(&mut self, id: BrokerId, pending: PendingResponse) -> Result<(), String> {

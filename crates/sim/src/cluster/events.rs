@@ -2,6 +2,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use klamm_protocol::BrokerId;
+use klamm_protocol::messages::controller_registration::ControllerRegistrationRequest;
 use klamm_raft::AppendId;
 
 use super::mail::Mail;
@@ -23,6 +24,8 @@ pub(super) enum Event {
     },
     Deliver(Delivery),
     Mail(Mail),
+    /// A standby's registration arrives at this controller.
+    Register(BrokerId, Box<ControllerRegistrationRequest>),
     Alarm(Alarm),
     Propose,
     Crash,

@@ -162,7 +162,7 @@ fn run_read<R: ReadHandler>(
     reply: Reply<R::Response>,
 ) {
     let response = request.handle(&call, controller);
-    match R::READS_UNCOMMITTED {
+    match R::READS_UNCOMMITTED && controller.runtime.is_active() {
         // After a step-down the response is sent anyway; like any standby's, it may be out of date.
         true => controller.respond_after(controller.end(), move |_| reply.send(Ok(response))),
         false => reply.send(Ok(response)),

@@ -1,8 +1,8 @@
 //! The KRaft APIs, which the controller passes to its Raft state machine.
 
 use bytes::Bytes;
-use klamm_protocol::BrokerId;
 use klamm_protocol::messages::*;
+use klamm_protocol::{BrokerId, ErrorCode};
 use tokio::sync::oneshot;
 
 use super::call::Call;
@@ -90,6 +90,7 @@ pub(super) const fn raft<R: RaftHandler>(authorization: Authorization) -> Route<
 
 async fn serve<R: RaftHandler>(call: Call, frame: Bytes) -> RequestResult {
     let (header, request) = decode::<R>(&frame)?;
+    let is_forwarded = call.is_forwarded();
     let (sender, receiver) = oneshot::channel();
     let denial = call.submit(request, Some, |controller, request, call, reply| {
         if let Some(broker) = request.broker() {
@@ -107,10 +108,29 @@ async fn serve<R: RaftHandler>(call: Call, frame: Bytes) -> RequestResult {
         return respond::<R>(&header, &response);
     }
     let RaftResponse { response, records } = receiver.await.map_err(|_| RequestError::Close)?;
+    if is_forwarded && is_not_leader(&response) {
+        // The broker retries at the new leader.
+        return Err(RequestError::Envelope(ErrorCode::NOT_CONTROLLER));
+    }
     let mut response =
         R::from_raft(response).expect("a Raft response has the same API as its request");
     R::put_records(&mut response, read(records).await);
     respond::<R>(&header, &response)
+}
+
+/// Whether a request that brokers can forward failed because this node is not the leader.
+fn is_not_leader(response: &klamm_raft::Response) -> bool {
+    let not_leader = ErrorCode::NOT_LEADER_OR_FOLLOWER.0;
+    match response {
+        klamm_raft::Response::AddRaftVoter(response) => response.error_code == not_leader,
+        klamm_raft::Response::RemoveRaftVoter(response) => response.error_code == not_leader,
+        klamm_raft::Response::DescribeQuorum(response) => response
+            .topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .any(|partition| partition.error_code == not_leader),
+        _ => false,
+    }
 }
 
 /// Reads the records of a Fetch or FetchSnapshot response. Returns no bytes if the read fails, for

@@ -85,7 +85,9 @@ fn an_observer_flushes_before_a_snapshot() {
     assert_eq!(store.log().flushed(), Offset(0));
     let end = Offset(RECORDS);
     let (events, mut received) = unbounded_channel();
+    let disk = Disk::start(Arc::clone(&store), Durability::Written, events.clone()).unwrap();
     let job = SnapshotJob {
+        log_written: disk.start_barrier(),
         id: SnapshotId {
             end,
             epoch: LeaderEpoch(1),
