@@ -164,6 +164,11 @@ impl DurableRaft {
         self.raft.tick(now);
     }
 
+    /// See [`Raft::enable_auto_join`].
+    pub fn enable_auto_join(&mut self) {
+        self.raft.enable_auto_join();
+    }
+
     /// See [`Raft::resign`].
     pub fn resign(&mut self, epoch: LeaderEpoch, now: Now) {
         self.raft.resign(epoch, now);

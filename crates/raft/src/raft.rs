@@ -6,12 +6,14 @@ mod epoch;
 mod failover;
 mod fetch;
 mod fetched;
+mod membership;
 mod records;
 mod requests;
 mod responses;
 mod snapshot;
 mod timers;
 mod transitions;
+mod upgrade;
 mod vote;
 mod voter_changes;
 
@@ -24,8 +26,9 @@ use crate::log_shape::LogShape;
 use crate::peers::Peers;
 use crate::role::{Parked, Role, Unattached};
 use crate::time::{Now, Random};
-pub use voter_changes::UpgradeError;
-pub(crate) use voter_changes::VoterUpdate;
+pub use describe::VoterProgress;
+pub use upgrade::UpgradeError;
+pub(crate) use voter_changes::VoterChange;
 
 use crate::voter_history::VoterHistory;
 use crate::{
@@ -64,6 +67,8 @@ pub struct Raft {
     peers: Peers,
     /// The elections that this node has started since it last knew a leader.
     elections: u32,
+    /// Whether this node still has to add itself to the voters.
+    is_joining: bool,
     /// The endpoint of a silent leader, and the time until which this observer avoids it.
     avoided: Option<(Endpoint, Duration)>,
     random: Random,
@@ -75,8 +80,8 @@ pub struct Raft {
     installing: Option<OffsetAndEpoch>,
     /// Delayed fetches from a former leadership, to be failed after the role transition.
     refused: Vec<Parked>,
-    /// A pending voter update, to be failed after the role transition.
-    refused_update: Option<VoterUpdate>,
+    /// A pending voter change, to be failed after the role transition.
+    refused_change: Option<VoterChange>,
 }
 
 /// The on-disk state and configuration that a node starts with.
@@ -119,13 +124,14 @@ impl Raft {
             high_watermark: snapshot.filter(|offset| *offset > Offset(0)),
             peers: Peers::default(),
             elections: 0,
+            is_joining: false,
             avoided: None,
             outputs: VecDeque::new(),
             persisted: start.election.unwrap_or_default(),
             announced: None,
             installing: None,
             refused: Vec::new(),
-            refused_update: None,
+            refused_change: None,
         };
         raft.restore(start.election.unwrap_or_default(), now);
         raft.advance(now);
@@ -145,8 +151,10 @@ impl Raft {
                 self.fetch_snapshot_request(&inbound, request, now);
             }
             Request::DescribeQuorum(ref request) => self.describe_request(&inbound, request, now),
-            Request::AddRaftVoter(ref request) => self.add_voter_request(&inbound, request),
-            Request::RemoveRaftVoter(ref request) => self.remove_voter_request(&inbound, request),
+            Request::AddRaftVoter(ref request) => self.add_voter_request(&inbound, request, now),
+            Request::RemoveRaftVoter(ref request) => {
+                self.remove_voter_request(&inbound, request, now)
+            }
             Request::UpdateRaftVoter(ref request) => {
                 self.update_voter_request(&inbound, request, now);
             }
@@ -166,6 +174,7 @@ impl Raft {
             return;
         };
         let is_good = match response {
+            response if self.probe() == Some(id) => self.probe_finished(response, now),
             Ok(response) => self.dispatch_response(node, response, now),
             Err(error) => self.handle_send_error(node, error, now),
         };

@@ -65,6 +65,10 @@ pub(crate) struct Follower {
     pub(crate) is_caught_up: bool,
     /// Whether the last request to the leader failed.
     pub(crate) has_failed: bool,
+    /// Whether the leader has accepted this voter's UpdateRaftVoter request.
+    pub(crate) has_updated_leader: bool,
+    /// The earliest time for the next request to add, remove or update this node as a voter.
+    pub(crate) membership_request_at: Duration,
     /// The snapshot being fetched and the number of bytes received.
     pub(crate) snapshot: Option<(OffsetAndEpoch, u64)>,
 }

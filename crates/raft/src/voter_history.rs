@@ -35,6 +35,17 @@ impl VoterHistory {
         self.sets.last().map(|(offset, _)| *offset)
     }
 
+    /// The voter sets in the log that may still take effect: the last one before `high_watermark`,
+    /// and all later ones.
+    pub(crate) fn possible(&self, high_watermark: Offset) -> impl Iterator<Item = &VoterSet> {
+        let committed = self
+            .sets
+            .partition_point(|(offset, _)| *offset < high_watermark);
+        self.sets[committed.saturating_sub(1)..]
+            .iter()
+            .map(|(_, voters)| voters)
+    }
+
     /// The latest `kraft.version`.
     pub(crate) fn version(&self) -> KRaftVersion {
         self.versions

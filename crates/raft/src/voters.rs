@@ -111,6 +111,13 @@ impl VoterSet {
             .unwrap_or_default()
     }
 
+    /// Returns a copy without the voter `id`.
+    pub(crate) fn without(&self, id: BrokerId) -> Self {
+        let mut voters = self.clone();
+        voters.by_id.remove(&id);
+        voters
+    }
+
     /// Returns a copy with `voter` added, replacing any voter with the same id.
     pub(crate) fn with(&self, voter: Voter) -> Self {
         let mut voters = self.clone();

@@ -4,12 +4,24 @@ use klamm_protocol::messages::describe_quorum::{
     DescribeQuorumRequest, DescribeQuorumResponse, Listener, Node, ReplicaState,
     ResponsePartitionData, ResponseTopicData,
 };
-use klamm_protocol::{ErrorCode, Uuid};
+use klamm_protocol::{BrokerId, ErrorCode, Uuid};
 
 use super::Raft;
 use crate::role::{Leader, Replica, Role};
 use crate::time::Now;
 use crate::{Endpoint, Inbound, METADATA_TOPIC, Response};
+
+/// A voter's replication progress, as the leader sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct VoterProgress {
+    /// The voter's node id.
+    pub id: BrokerId,
+    /// The leader's records that the voter has not acknowledged in this epoch.
+    pub lag: i64,
+    /// Whether the voter had all of the leader's records within the last fetch timeout.
+    pub is_caught_up: bool,
+}
 
 impl Raft {
     /// The node's role, as named by Apache Kafka's `current-state` metric.
@@ -32,6 +44,20 @@ impl Raft {
             Role::Leader(leader) => leader.observers(now).count(),
             _ => 0,
         }
+    }
+
+    /// The progress of each voter; empty if this node is not the leader.
+    pub fn voter_progress(&self, now: Now) -> Vec<VoterProgress> {
+        let Role::Leader(leader) = &self.role else {
+            return Vec::new();
+        };
+        let progress = |voter: &Replica| VoterProgress {
+            id: voter.key.id,
+            lag: self.log.end().0 - voter.end.unwrap_or_default().0,
+            is_caught_up: voter.key.id == self.settings.id
+                || voter.was_caught_up_within(self.settings.fetch_timeout, now),
+        };
+        leader.voters.values().map(progress).collect()
     }
 
     pub(super) fn describe_request(
@@ -81,7 +107,7 @@ impl Raft {
                 },
                 last_caught_up_timestamp: match is_local {
                     true => now.timestamp_ms,
-                    false => replica.caught_up_ms,
+                    false => replica.caught_up.map_or(-1, |last| last.timestamp_ms),
                 },
                 ..ReplicaState::default()
             }

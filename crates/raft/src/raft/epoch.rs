@@ -203,7 +203,8 @@ impl Raft {
         if self.learn(epoch, Some(leader), endpoints, now) {
             Ok(())
         } else {
-            Err(ErrorCode::INVALID_REQUEST)
+            // Apache Kafka treats INVALID_REQUEST in its own epoch as fatal.
+            Err(ErrorCode::UNKNOWN_SERVER_ERROR)
         }
     }
 

@@ -66,15 +66,16 @@ impl Raft {
         }
     }
 
-    /// After an observer's fetch timeout, polls only the other bootstrap servers for one election
+    /// After an observer's fetch timeout, polls only the other controllers for one election
     /// timeout, because each request to a frozen leader costs a request timeout. The observer then
     /// tries the leader again.
     pub(super) fn avoid_silent_leader(&mut self, now: Now) {
         let Some(leader) = self.leader_node() else {
             return;
         };
-        let has_others = (0..self.settings.bootstrap.len())
-            .filter_map(|index| self.bootstrap_node(index))
+        let has_others = self
+            .discovery_nodes()
+            .iter()
             .any(|node| node.endpoint != leader.endpoint);
         let until = now.after(self.settings.election_timeout);
         self.avoided = has_others.then_some((leader.endpoint, until));

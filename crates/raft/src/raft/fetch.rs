@@ -136,13 +136,13 @@ impl Raft {
         }
     }
 
-    /// Publishes the leader's high watermark and completes a committed voter update.
+    /// Publishes the leader's high watermark and completes a committed voter change.
     pub(super) fn publish_high_watermark(&mut self) {
         if let Role::Leader(leader) = &self.role
             && let Some(offset) = leader.high_watermark
         {
             self.commit(offset);
-            self.complete_committed_update();
+            self.complete_committed_change();
         }
     }
 

@@ -137,7 +137,7 @@ impl Raft {
             ..LeaderChangeMessage::default()
         };
         let mut records = vec![ControlRecord::LeaderChange(message)];
-        if version.has_dynamic_voters() {
+        if version.has_dynamic_voters() && self.is_voter() {
             let local = self.own_voter();
             let is_known = self.voters().voter(local.key.id) == Some(&local);
             let is_in_log = self

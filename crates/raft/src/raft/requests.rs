@@ -30,16 +30,26 @@ impl Raft {
         Some(Node { id, endpoint })
     }
 
-    /// Returns the bootstrap server at `index`, or `None` if that address is this node's own. The
-    /// server's node id is unknown, so it gets a placeholder id.
-    pub(super) fn bootstrap_node(&self, index: usize) -> Option<Node> {
-        let endpoint: Endpoint = self.settings.bootstrap.get(index)?.clone();
+    /// The other nodes that may know the leader: the bootstrap servers, which get placeholder ids,
+    /// and any further voters in the log, because the configuration may predate a voter change.
+    pub(super) fn discovery_nodes(&self) -> Vec<Node> {
+        let bootstrap = &self.settings.bootstrap;
+        let servers = bootstrap.iter().zip(0..).map(|(endpoint, index)| Node {
+            id: BrokerId(FIRST_BOOTSTRAP_ID - index),
+            endpoint: endpoint.clone(),
+        });
+        let are_in_log = self.voters.voters_offset() >= Some(Offset(0));
+        let voters = self
+            .voters()
+            .iter()
+            .filter(|voter| are_in_log && voter.key.id != self.settings.id)
+            .filter_map(|voter| self.voter_node(voter.key.id))
+            .filter(|node| !bootstrap.contains(&node.endpoint));
         let own = self.settings.endpoints.endpoint(&self.settings.listener);
-        if own == Some(&endpoint) {
-            return None;
-        }
-        let id = BrokerId(FIRST_BOOTSTRAP_ID - i32::try_from(index).ok()?);
-        Some(Node { id, endpoint })
+        servers
+            .chain(voters)
+            .filter(|node| Some(&node.endpoint) != own)
+            .collect()
     }
 
     pub(super) fn vote_request_to(&self, voter: ReplicaKey, pre_vote: bool) -> Request {

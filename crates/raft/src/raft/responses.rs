@@ -28,32 +28,32 @@ impl Raft {
         response: Response,
         now: Now,
     ) -> bool {
-        let (error, key) = match &response {
-            Response::Vote(response) => (response.error_code, 52),
-            Response::BeginQuorumEpoch(response) => (response.error_code, 53),
-            Response::EndQuorumEpoch(response) => (response.error_code, 54),
-            Response::Fetch(response) => (response.error_code, 1),
-            Response::FetchSnapshot(response) => (response.error_code, 59),
-            // The state machine never sends these requests.
-            Response::DescribeQuorum(_)
-            | Response::AddRaftVoter(_)
-            | Response::RemoveRaftVoter(_)
-            | Response::UpdateRaftVoter(_) => return self.malformed(node),
+        let (error, api) = match &response {
+            Response::Vote(response) => (response.error_code, ApiKey::VOTE),
+            Response::BeginQuorumEpoch(response) => {
+                (response.error_code, ApiKey::BEGIN_QUORUM_EPOCH)
+            }
+            Response::EndQuorumEpoch(response) => (response.error_code, ApiKey::END_QUORUM_EPOCH),
+            Response::Fetch(response) => (response.error_code, ApiKey::FETCH),
+            Response::FetchSnapshot(response) => (response.error_code, ApiKey::FETCH_SNAPSHOT),
+            Response::DescribeQuorum(response) => (response.error_code, ApiKey::DESCRIBE_QUORUM),
+            Response::AddRaftVoter(response) => (response.error_code, ApiKey::ADD_RAFT_VOTER),
+            Response::RemoveRaftVoter(response) => (response.error_code, ApiKey::REMOVE_RAFT_VOTER),
+            Response::UpdateRaftVoter(response) => (response.error_code, ApiKey::UPDATE_RAFT_VOTER),
         };
         let error = ErrorCode(error);
-        if !error.is_ok() {
-            return self.unexpected(node, ApiKey(key), error);
-        }
         match response {
+            Response::AddRaftVoter(_)
+            | Response::RemoveRaftVoter(_)
+            | Response::UpdateRaftVoter(_) => self.membership_response(node, api, error, now),
+            // The state machine never sends this request.
+            Response::DescribeQuorum(_) => self.malformed(node),
+            _ if !error.is_ok() => self.unexpected(node, api, error),
             Response::Vote(response) => self.vote_response(node, &response, now),
             Response::BeginQuorumEpoch(response) => self.begin_epoch_response(node, &response, now),
             Response::EndQuorumEpoch(response) => self.end_epoch_response(node, &response, now),
             Response::Fetch(response) => self.fetch_response_from(node, response, now),
             Response::FetchSnapshot(response) => self.snapshot_response(node, &response, now),
-            Response::DescribeQuorum(_)
-            | Response::AddRaftVoter(_)
-            | Response::RemoveRaftVoter(_)
-            | Response::UpdateRaftVoter(_) => false,
         }
     }
 
@@ -77,7 +77,7 @@ impl Raft {
             error,
             ErrorCode::FENCED_LEADER_EPOCH | ErrorCode::NOT_LEADER_OR_FOLLOWER
         );
-        if epoch > self.epoch || is_stale {
+        if epoch > self.epoch || is_stale || !self.is_consistent(epoch, leader) {
             if epoch == self.epoch {
                 self.suspect_leader(node, now);
             }
@@ -116,7 +116,7 @@ impl Raft {
         false
     }
 
-    fn unexpected(&mut self, node: BrokerId, api: ApiKey, error: ErrorCode) -> bool {
+    pub(super) fn unexpected(&mut self, node: BrokerId, api: ApiKey, error: ErrorCode) -> bool {
         // This error is expected from a node that is shutting down.
         if error != ErrorCode::BROKER_NOT_AVAILABLE {
             self.incident(Incident::UnexpectedError { node, api, error });

@@ -1,6 +1,8 @@
 mod alone;
 mod following;
 mod leading;
+mod network;
+mod scenarios;
 mod snapshots;
 mod support;
 mod voter_changes;

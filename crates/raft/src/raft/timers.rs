@@ -18,21 +18,22 @@ impl Raft {
             return;
         }
         self.peers.expire(now, self.settings.retry_backoff);
+        self.finish_joining();
         while self.step(now) {}
         self.wake_parked(now);
     }
 
     /// Performs the current role's due work. Returns whether the role changed.
     fn step(&mut self, now: Now) -> bool {
-        let is_voter = self.is_voter();
+        let may_campaign = self.may_campaign();
         match &mut self.role {
             Role::Unattached(role) => match role.election_at {
-                Some(at) if is_voter && now.is_past(at) => {
+                Some(at) if may_campaign && now.is_past(at) => {
                     self.become_prospective(now);
                     return true;
                 }
                 // Try to discover the leader before the election timeout.
-                _ => self.fetch_from_bootstrap(now),
+                _ => self.discover_leader(now),
             },
             Role::Prospective(role) if now.is_past(role.election_at) => {
                 self.lose_pre_vote(now);
@@ -53,7 +54,7 @@ impl Raft {
                 }
             }
             Role::Leader(_) => return self.lead(now),
-            Role::Follower(role) if is_voter && now.is_past(role.fetch_until) => {
+            Role::Follower(role) if may_campaign && now.is_past(role.fetch_until) => {
                 self.become_prospective(now);
                 return true;
             }
@@ -64,7 +65,9 @@ impl Raft {
                 self.follow(now);
             }
             Role::Resigned(role) => {
-                if now.is_past(role.election_at) {
+                // A removed leader gets no BeginQuorumEpoch, so it must look for its successor.
+                let is_done = !may_campaign && role.unacknowledged.is_empty();
+                if is_done || now.is_past(role.election_at) {
                     // Bump the epoch, because an epoch has at most one leader.
                     let next = LeaderEpoch(self.epoch.0.saturating_add(1));
                     self.become_unattached(next, None, now);
@@ -84,6 +87,12 @@ impl Raft {
     }
 
     fn lead(&mut self, now: Now) -> bool {
+        if !self.may_campaign() {
+            // The leader's own removal has committed.
+            self.become_resigned(now);
+            return true;
+        }
+        self.expire_probe(now);
         let alone = self.voters().is_only(self.settings.replica());
         let interval = self.settings.fetch_timeout / 2;
         let Role::Leader(leader) = &mut self.role else {
@@ -108,7 +117,7 @@ impl Raft {
         false
     }
 
-    /// Fetches from the leader, or from a bootstrap server if an observer's leader is unresponsive.
+    /// Fetches from the leader, or from another controller if an observer's leader is unresponsive.
     fn follow(&mut self, now: Now) {
         let Role::Follower(role) = &self.role else {
             return;
@@ -124,29 +133,32 @@ impl Raft {
         match node {
             Some(node) if self.is_voter() || is_usable(&node) => {
                 // The fetch offset acknowledges all earlier records, so they must be flushed.
-                if self.log.is_flushed() && !self.peers.any_waiting() {
+                if self.log.is_flushed()
+                    && !self.peers.any_waiting()
+                    && self.peers.is_ready(node.id)
+                {
                     let request = match snapshot {
                         Some((id, position)) => self.snapshot_request_now(id, position),
-                        None => self.fetch_request_now(),
+                        None => self
+                            .membership_request(now)
+                            .unwrap_or_else(|| self.fetch_request_now()),
                     };
                     self.send(node, request, now);
                 }
             }
-            _ => self.fetch_from_bootstrap(now),
+            _ => self.discover_leader(now),
         }
     }
 
-    /// Fetches from a random bootstrap server to discover the leader.
-    fn fetch_from_bootstrap(&mut self, now: Now) {
-        let servers = self.settings.bootstrap.len();
-        if servers == 0 || self.peers.any_waiting() || !self.log.is_flushed() {
+    /// Fetches from a random controller to discover the leader.
+    fn discover_leader(&mut self, now: Now) {
+        if self.peers.any_waiting() || !self.log.is_flushed() {
             return;
         }
-        let first = self.random.below(servers as u64) as usize;
-        let ready = (0..servers)
-            .filter_map(|index| self.bootstrap_node((first + index) % servers))
-            .find(|node| self.peers.is_ready(node.id) && !self.avoids(&node.endpoint, now));
-        if let Some(node) = ready {
+        let mut nodes = self.discovery_nodes();
+        nodes.retain(|node| self.peers.is_ready(node.id) && !self.avoids(&node.endpoint, now));
+        if !nodes.is_empty() {
+            let node = nodes.swap_remove(self.random.below(nodes.len() as u64) as usize);
             let request = self.fetch_request_now();
             self.send(node, request, now);
         }
@@ -165,12 +177,12 @@ impl Raft {
         if self.installing.is_some() {
             return None;
         }
-        let is_voter = self.is_voter();
+        let may_campaign = self.may_campaign();
         let of_role = match &self.role {
-            Role::Unattached(role) => role.election_at.filter(|_| is_voter),
+            Role::Unattached(role) => role.election_at.filter(|_| may_campaign),
             Role::Prospective(role) => Some(role.election_at),
             Role::Candidate(role) => Some(role.election_at),
-            Role::Follower(role) => Some(role.fetch_until).filter(|_| is_voter),
+            Role::Follower(role) => Some(role.fetch_until).filter(|_| may_campaign),
             Role::Resigned(role) => Some(role.election_at),
             Role::Leader(leader) => {
                 let alone = self.voters().is_only(self.settings.replica());

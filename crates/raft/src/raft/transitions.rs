@@ -229,7 +229,7 @@ impl Raft {
         }
     }
 
-    fn is_consistent(&self, epoch: LeaderEpoch, leader: Option<BrokerId>) -> bool {
+    pub(super) fn is_consistent(&self, epoch: LeaderEpoch, leader: Option<BrokerId>) -> bool {
         let Some(said) = leader else {
             return true;
         };
@@ -267,6 +267,8 @@ impl Raft {
             has_fetched: false,
             is_caught_up: false,
             has_failed: false,
+            has_updated_leader: false,
+            membership_request_at: now.elapsed,
             snapshot: None,
         }
     }
@@ -287,22 +289,22 @@ impl Raft {
     }
 
     /// Prepares a role change by dropping in-flight requests. A leader also sets aside its delayed
-    /// fetches and pending voter update, which `complete_transition` then fails.
+    /// fetches and pending voter change, which `complete_transition` then fails.
     fn leave_role(&mut self) {
         self.peers.reset();
         if let Role::Leader(leader) = &mut self.role {
             self.refused.append(&mut leader.parked);
-            self.refused_update = leader.updating.take();
+            self.refused_change = leader.change.take();
         }
     }
 
     /// Completes a transition: starts a voter's election timer, persists and announces the new
     /// state, and fails the requests that were pending on a former leader.
     fn complete_transition(&mut self, now: Now) {
-        let is_voter = self.is_voter();
+        let may_campaign = self.may_campaign();
         let random_at = now.after(self.random.spread(self.settings.election_timeout));
         if let Role::Unattached(role) = &mut self.role {
-            role.election_at = match is_voter {
+            role.election_at = match may_campaign {
                 true => role.election_at.or(Some(random_at)),
                 false => None,
             };
@@ -317,8 +319,8 @@ impl Raft {
             let answer = self.refusal(&fetch, ErrorCode::NOT_LEADER_OR_FOLLOWER);
             self.answer(fetch.id, answer);
         }
-        if let Some(update) = self.refused_update.take() {
-            self.refuse_update(update);
+        if let Some(change) = self.refused_change.take() {
+            self.abort_change(change);
         }
     }
 }

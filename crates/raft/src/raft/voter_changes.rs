@@ -1,5 +1,7 @@
-//! Voter changes (KIP-853) and `kraft.version` upgrades. Updating a voter and upgrading from static
-//! voters are supported; adding and removing voters are not.
+//! AddRaftVoter, RemoveRaftVoter and UpdateRaftVoter (KIP-853), on the leader's side.
+//!
+//! A voter set takes effect when it is appended, and a majority of the new set commits it. Only one
+//! change is in progress at a time, so the majorities of the old and the new set always overlap.
 
 use klamm_protocol::messages::add_raft_voter::{AddRaftVoterRequest, AddRaftVoterResponse};
 use klamm_protocol::messages::remove_raft_voter::{
@@ -9,36 +11,40 @@ use klamm_protocol::messages::update_raft_voter::{
     CurrentLeader, UpdateRaftVoterRequest, UpdateRaftVoterResponse,
 };
 use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset, Uuid, VersionRange};
-use thiserror::Error;
 
 use super::Raft;
 use crate::role::{Leader, Role};
 use crate::time::Now;
 use crate::{
-    AnswerId, ControlRecord, Endpoint, Endpoints, Inbound, KRaftVersion, ReplicaKey, Response,
-    Voter,
+    AnswerId, ControlRecord, Endpoint, Endpoints, Inbound, Node, Output, ReplicaKey, RequestId,
+    Response, Send, SendError, Voter, VoterSet,
 };
 
-/// An UpdateRaftVoter request whose response waits for the commit.
+/// A voter change whose response is pending.
 #[derive(Debug)]
-pub(crate) struct VoterUpdate {
-    id: AnswerId,
-    listener: String,
-    end: Offset,
+pub(crate) struct VoterChange {
+    requester: Requester,
+    stage: Stage,
 }
 
-/// An error upgrading `kraft.version`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub enum UpgradeError {
-    /// This node does not lead the epoch, or has not committed anything in it.
-    #[error("not the leader of epoch {0}")]
-    NotLeader(LeaderEpoch),
-    /// The upgrade needs every voter's directory id, but only the local one is known.
-    #[error("the directory ids of the other voters are unknown")]
-    UnknownDirectories,
-    /// This node does not support the requested `kraft.version` level.
-    #[error("kraft.version {0} is not supported")]
-    Unsupported(KRaftVersion),
+#[derive(Debug)]
+enum Requester {
+    Add(AnswerId),
+    Remove(AnswerId),
+    Update { id: AnswerId, listener: String },
+}
+
+#[derive(Debug)]
+enum Stage {
+    /// The leader has sent BeginQuorumEpoch to a new voter, which proves that the endpoint leads to
+    /// a controller with the right node and directory id.
+    Probing {
+        request: RequestId,
+        voter: Voter,
+        awaits_commit: bool,
+    },
+    /// The voter set is appended, and commits when the high watermark reaches this offset.
+    Committing(Offset),
 }
 
 /// The error code and message of a rejected voter change.
@@ -53,31 +59,55 @@ impl Refusal {
         let text = text.into();
         Self { code, text }
     }
+
+    fn not_leader() -> Self {
+        Self::new(
+            ErrorCode::NOT_LEADER_OR_FOLLOWER,
+            "this node is not the metadata quorum leader",
+        )
+    }
 }
 
 impl Raft {
-    pub(super) fn add_voter_request(&mut self, inbound: &Inbound, request: &AddRaftVoterRequest) {
-        let refusal = self.refuse_addition(request);
-        let response = AddRaftVoterResponse {
-            error_code: refusal.code.0,
-            error_message: Some((&*refusal.text).into()),
-            ..AddRaftVoterResponse::default()
+    pub(super) fn add_voter_request(
+        &mut self,
+        inbound: &Inbound,
+        request: &AddRaftVoterRequest,
+        now: Now,
+    ) {
+        let requester = Requester::Add(inbound.id);
+        let (voter, to) = match self.added_voter(request, now) {
+            Ok(added) => added,
+            Err(refusal) => return self.respond_to_change(requester, Err(refusal)),
         };
-        self.answer(inbound.id, Response::AddRaftVoter(response));
+        let id = self
+            .peers
+            .sent(&to, now.after(self.settings.request_timeout));
+        let probe = Send {
+            id,
+            to,
+            request: self.begin_epoch_request_to(voter.key),
+        };
+        self.outputs.push_back(Output::Send(probe));
+        let stage = Stage::Probing {
+            request: id,
+            voter,
+            awaits_commit: request.ack_when_committed,
+        };
+        self.set_change(requester, stage);
     }
 
     pub(super) fn remove_voter_request(
         &mut self,
         inbound: &Inbound,
         request: &RemoveRaftVoterRequest,
+        now: Now,
     ) {
-        let refusal = self.refuse_removal(request);
-        let response = RemoveRaftVoterResponse {
-            error_code: refusal.code.0,
-            error_message: Some((&*refusal.text).into()),
-            ..RemoveRaftVoterResponse::default()
-        };
-        self.answer(inbound.id, Response::RemoveRaftVoter(response));
+        let requester = Requester::Remove(inbound.id);
+        match self.remaining_voters(request) {
+            Ok(voters) => self.append_voters(voters, requester, true, now),
+            Err(refusal) => self.respond_to_change(requester, Err(refusal)),
+        }
     }
 
     pub(super) fn update_voter_request(
@@ -86,180 +116,240 @@ impl Raft {
         request: &UpdateRaftVoterRequest,
         now: Now,
     ) {
-        let updated = match self.updated_voter(request) {
-            Ok(updated) => updated,
-            Err(code) => return self.respond_to_update(inbound.id, &inbound.listener, code),
+        let requester = Requester::Update {
+            id: inbound.id,
+            listener: inbound.listener.clone(),
         };
-        let Some(voter) = updated else {
-            return self.respond_to_update(inbound.id, &inbound.listener, ErrorCode::NONE);
+        let voter = match self.updated_voter(request) {
+            Ok(voter) => voter,
+            Err(code) => return self.respond_to_change(requester, Err(Refusal::new(code, ""))),
         };
-        let voters = self.voters().with(voter);
-        let end = self.append_control(vec![ControlRecord::Voters(voters)], now);
-        if let Role::Leader(leader) = &mut self.role {
-            leader.updating = Some(VoterUpdate {
-                id: inbound.id,
-                listener: inbound.listener.clone(),
-                end,
-            });
+        let id = voter.key.id;
+        if !self.kraft_version().has_dynamic_voters() {
+            if let Role::Leader(leader) = &mut self.role {
+                leader.reported.insert(id, voter);
+            }
+        } else if self.voters().voter(id) != Some(&voter) {
+            // A follower does not fetch until it has the response, and the commit may need it.
+            let awaits_commit = id == self.settings.id;
+            return self.append_voters(self.voters().with(voter), requester, awaits_commit, now);
+        }
+        self.respond_to_change(requester, Ok(()));
+    }
+
+    /// The request that is probing a new voter, if any.
+    pub(super) fn probe(&self) -> Option<RequestId> {
+        let Role::Leader(leader) = &self.role else {
+            return None;
+        };
+        match leader.change.as_ref()?.stage {
+            Stage::Probing { request, .. } => Some(request),
+            Stage::Committing(_) => None,
         }
     }
 
-    /// Upgrades `kraft.version` as the leader of `epoch`, writing the voter set to the log. Returns
-    /// the log end offset. Does nothing if the level is already reached.
-    pub fn upgrade(
+    /// Fails an addition whose probe has timed out.
+    pub(super) fn expire_probe(&mut self, now: Now) {
+        if self
+            .probe()
+            .is_some_and(|id| self.peers.waiting(id).is_none())
+        {
+            self.probe_finished(Err(SendError::Unreachable), now);
+        }
+    }
+
+    /// Adds the new voter if it has accepted the probe, and returns whether it has.
+    pub(super) fn probe_finished(&mut self, result: Result<Response, SendError>, now: Now) -> bool {
+        let Role::Leader(leader) = &mut self.role else {
+            return false;
+        };
+        let Some(VoterChange {
+            requester,
+            stage:
+                Stage::Probing {
+                    voter,
+                    awaits_commit,
+                    ..
+                },
+        }) = leader.change.take()
+        else {
+            return false;
+        };
+        let (code, problem) = match result.ok().and_then(probe_error) {
+            Some(ErrorCode::NONE) => {
+                self.append_voters(self.voters().with(voter), requester, awaits_commit, now);
+                return true;
+            }
+            Some(ErrorCode::INVALID_VOTER_KEY | ErrorCode::INCONSISTENT_CLUSTER_ID) => {
+                (ErrorCode::INVALID_REQUEST, "belongs to another node".into())
+            }
+            Some(error) => (ErrorCode::REQUEST_TIMED_OUT, format!("returned {error}")),
+            None => (ErrorCode::REQUEST_TIMED_OUT, "does not respond".into()),
+        };
+        let (key, listener) = (voter.key, &self.settings.listener);
+        let text = format!("the {listener} endpoint of {key} {problem}; check its host and port");
+        self.respond_to_change(requester, Err(Refusal::new(code, text)));
+        false
+    }
+
+    fn append_voters(
         &mut self,
-        epoch: LeaderEpoch,
-        version: KRaftVersion,
+        voters: VoterSet,
+        requester: Requester,
+        awaits_commit: bool,
         now: Now,
-    ) -> Result<Offset, UpgradeError> {
-        self.check_upgrade(epoch, version)?;
-        if version <= self.kraft_version() {
-            return Ok(self.log.end());
+    ) {
+        let end = self.append_control(vec![ControlRecord::Voters(voters)], now);
+        let next_check = self.next_quorum_check(now);
+        if let Role::Leader(leader) = &mut self.role {
+            leader.check_quorum_at = next_check;
         }
-        let voters = self.voters().with(self.own_voter());
-        let records = vec![
-            ControlRecord::KRaftVersion(version),
-            ControlRecord::Voters(voters),
-        ];
-        let end = self.append_control(records, now);
-        self.advance(now);
-        Ok(end)
+        match awaits_commit {
+            true => self.set_change(requester, Stage::Committing(end)),
+            false => self.respond_to_change(requester, Ok(())),
+        }
     }
 
-    /// Checks that [`Raft::upgrade`] would succeed, without changing any state.
-    pub fn check_upgrade(
-        &self,
-        epoch: LeaderEpoch,
-        version: KRaftVersion,
-    ) -> Result<(), UpgradeError> {
-        let is_committed =
-            matches!(&self.role, Role::Leader(leader) if leader.high_watermark.is_some());
-        if epoch != self.epoch || !is_committed {
-            return Err(UpgradeError::NotLeader(epoch));
+    fn set_change(&mut self, requester: Requester, stage: Stage) {
+        if let Role::Leader(leader) = &mut self.role {
+            leader.change = Some(VoterChange { requester, stage });
         }
-        if !self.settings.kraft_versions.contains(version.0) {
-            return Err(UpgradeError::Unsupported(version));
-        }
-        let is_alone = self.voters().is_only(self.settings.replica());
-        if version > self.kraft_version() && !is_alone {
-            return Err(UpgradeError::UnknownDirectories);
-        }
-        Ok(())
     }
 
-    /// Responds to the pending voter update if it is committed.
-    pub(super) fn complete_committed_update(&mut self) {
+    /// Responds to the pending voter change if it is committed.
+    pub(super) fn complete_committed_change(&mut self) {
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
-        let committed = leader.high_watermark;
-        let is_committed =
-            |update: &mut VoterUpdate| committed.is_some_and(|committed| update.end <= committed);
-        if let Some(update) = leader.updating.take_if(is_committed) {
-            self.respond_to_update(update.id, &update.listener, ErrorCode::NONE);
+        let is_committed = |change: &mut VoterChange| match change.stage {
+            Stage::Committing(end) => Some(end) <= leader.high_watermark,
+            Stage::Probing { .. } => false,
+        };
+        if let Some(change) = leader.change.take_if(is_committed) {
+            self.respond_to_change(change.requester, Ok(()));
         }
     }
 
-    pub(super) fn respond_to_update(&mut self, id: AnswerId, listener: &str, code: ErrorCode) {
-        let mut current = CurrentLeader {
-            leader_id: self.leader_or_none(),
-            leader_epoch: self.epoch.0,
-            ..CurrentLeader::default()
-        };
-        if let Some((_, Endpoint { host, port })) = self.leader_endpoint(listener) {
-            current.host = host.into();
-            current.port = i32::from(port);
-        }
-        let response = UpdateRaftVoterResponse {
-            error_code: code.0,
-            current_leader: current,
-            ..UpdateRaftVoterResponse::default()
-        };
-        self.answer(id, Response::UpdateRaftVoter(response));
+    /// Fails the pending change of a former leader. Its record may still commit.
+    pub(super) fn abort_change(&mut self, change: VoterChange) {
+        self.respond_to_change(change.requester, Err(Refusal::not_leader()));
     }
 
-    pub(super) fn refuse_update(&mut self, update: VoterUpdate) {
-        self.respond_to_update(
-            update.id,
-            &update.listener,
-            ErrorCode::NOT_LEADER_OR_FOLLOWER,
+    fn respond_to_change(&mut self, requester: Requester, result: Result<(), Refusal>) {
+        let (error_code, error_message) = match result {
+            Ok(()) => (ErrorCode::NONE.0, None),
+            Err(Refusal { code, text }) => (code.0, Some(text.as_str().into())),
+        };
+        match requester {
+            Requester::Add(id) => {
+                let response = AddRaftVoterResponse {
+                    error_code,
+                    error_message,
+                    ..Default::default()
+                };
+                self.answer(id, Response::AddRaftVoter(response));
+            }
+            Requester::Remove(id) => {
+                let response = RemoveRaftVoterResponse {
+                    error_code,
+                    error_message,
+                    ..Default::default()
+                };
+                self.answer(id, Response::RemoveRaftVoter(response));
+            }
+            Requester::Update { id, listener } => {
+                let mut current_leader = CurrentLeader {
+                    leader_id: self.leader_or_none(),
+                    leader_epoch: self.epoch.0,
+                    ..Default::default()
+                };
+                if let Some((_, Endpoint { host, port })) = self.leader_endpoint(&listener) {
+                    current_leader.host = host.into();
+                    current_leader.port = i32::from(port);
+                }
+                let response = UpdateRaftVoterResponse {
+                    error_code,
+                    current_leader,
+                    ..Default::default()
+                };
+                self.answer(id, Response::UpdateRaftVoter(response));
+            }
+        }
+    }
+
+    /// Validates an addition, and returns the new voter's entry and address.
+    fn added_voter(
+        &self,
+        request: &AddRaftVoterRequest,
+        now: Now,
+    ) -> Result<(Voter, Node), Refusal> {
+        let leader = self.check_change(request.cluster_id.as_deref())?;
+        let key = voter_key(request.voter_id, request.voter_directory_id).ok_or_else(no_voter)?;
+        let endpoints = endpoints(
+            request
+                .listeners
+                .iter()
+                .map(|at| (&*at.name, &*at.host, at.port)),
         );
-    }
-
-    fn refuse_addition(&self, request: &AddRaftVoterRequest) -> Refusal {
-        let checked = || {
-            let leader = self.check_change(request.cluster_id.as_deref())?;
-            let Some(key) = voter_key(request.voter_id, request.voter_directory_id) else {
-                return Err(no_voter());
-            };
-            let endpoints = request.listeners.iter();
-            let endpoints = endpoints.map(|at| (&*at.name, &*at.host, at.port));
-            if self.usable(endpoints).is_none() {
-                let text = format!(
-                    "the new voter has no endpoint for the listener {}, by which controllers reach \
-                     each other",
-                    self.settings.listener
-                );
-                return Err(Refusal::new(ErrorCode::INVALID_REQUEST, text));
-            }
-            self.check_voters_may_change()?;
-            if self.voters().voter(key.id).is_some() {
-                let text = format!("node {} is already a voter", key.id);
-                return Err(Refusal::new(ErrorCode::DUPLICATE_VOTER, text));
-            }
-            let observer = leader.observers.get(&key);
-            if observer.and_then(|observer| observer.end) < Some(self.log.end()) {
-                let text = format!(
-                    "node {key} has not fetched all of the metadata log; start it as an observer, \
-                     and wait until it has"
-                );
-                return Err(Refusal::new(ErrorCode::REQUEST_TIMED_OUT, text));
-            }
-            Ok(())
+        let listener = &self.settings.listener;
+        let Some(endpoint) = endpoints.endpoint(listener).cloned() else {
+            let text = format!("the new voter must have an endpoint for the listener {listener}");
+            return Err(Refusal::new(ErrorCode::INVALID_REQUEST, text));
         };
-        match checked() {
-            Err(refusal) => refusal,
-            Ok(()) => Refusal::new(ErrorCode::INVALID_REQUEST, NO_CHANGES),
+        self.check_voters_may_change()?;
+        if self.voters().voter(key.id).is_some() {
+            let text = format!("node {} is already a voter", key.id);
+            return Err(Refusal::new(ErrorCode::DUPLICATE_VOTER, text));
         }
-    }
-
-    fn refuse_removal(&self, request: &RemoveRaftVoterRequest) -> Refusal {
-        let checked = || {
-            self.check_change(request.cluster_id.as_deref())?;
-            let Some(key) = voter_key(request.voter_id, request.voter_directory_id) else {
-                return Err(no_voter());
-            };
-            self.check_voters_may_change()?;
-            if !self.voters().contains(key) {
-                let text = format!("{key} is not among the voters");
-                return Err(Refusal::new(ErrorCode::VOTER_NOT_FOUND, text));
-            }
-            if self.voters().len() == 1 {
-                let text = format!("{key} is the only voter and cannot be removed");
-                return Err(Refusal::new(ErrorCode::INVALID_REQUEST, text));
-            }
-            Ok(())
+        let (observer, window) = (leader.observers.get(&key), self.settings.fetch_timeout);
+        if !observer.is_some_and(|observer| observer.was_caught_up_within(window, now)) {
+            let text = format!("node {key} is not a caught-up observer; start it, and try again");
+            return Err(Refusal::new(ErrorCode::REQUEST_TIMED_OUT, text));
+        }
+        // A node that replicates the log supports its level. UpdateRaftVoter corrects the range.
+        let kraft_versions = VersionRange::new(0, self.kraft_version().0);
+        let id = key.id;
+        let voter = Voter {
+            key,
+            endpoints,
+            kraft_versions,
         };
-        match checked() {
-            Err(refusal) => refusal,
-            Ok(()) => Refusal::new(ErrorCode::INVALID_REQUEST, NO_CHANGES),
-        }
+        Ok((voter, Node { id, endpoint }))
     }
 
-    /// Validates an update and returns the new voter entry, or `None` if no record is needed.
-    fn updated_voter(&self, request: &UpdateRaftVoterRequest) -> Result<Option<Voter>, ErrorCode> {
+    /// Validates a removal, and returns the new voter set.
+    fn remaining_voters(&self, request: &RemoveRaftVoterRequest) -> Result<VoterSet, Refusal> {
+        self.check_change(request.cluster_id.as_deref())?;
+        let key = voter_key(request.voter_id, request.voter_directory_id).ok_or_else(no_voter)?;
+        self.check_voters_may_change()?;
+        if !self.voters().contains(key) {
+            let text = format!("{key} is not among the voters");
+            return Err(Refusal::new(ErrorCode::VOTER_NOT_FOUND, text));
+        }
+        if self.voters().len() == 1 {
+            let text = format!("{key} is the only voter and cannot be removed");
+            return Err(Refusal::new(ErrorCode::INVALID_REQUEST, text));
+        }
+        Ok(self.voters().without(key.id))
+    }
+
+    /// Validates an update and returns the new voter entry.
+    fn updated_voter(&self, request: &UpdateRaftVoterRequest) -> Result<Voter, ErrorCode> {
         if !self.has_cluster_id(request.cluster_id.as_deref()) {
             return Err(ErrorCode::INCONSISTENT_CLUSTER_ID);
         }
         self.check_leader(LeaderEpoch(request.current_leader_epoch))?;
         let key = voter_key(request.voter_id, request.voter_directory_id);
         let key = key.ok_or(ErrorCode::INVALID_REQUEST)?;
-        let endpoints = request.listeners.iter();
-        let endpoints = endpoints.map(|at| (&*at.name, &*at.host, at.port));
-        let endpoints = self.usable(endpoints).ok_or(ErrorCode::INVALID_REQUEST)?;
+        let endpoints = endpoints(
+            request
+                .listeners
+                .iter()
+                .map(|at| (&*at.name, &*at.host, at.port)),
+        );
         let levels = &request.k_raft_version_feature;
         let (min, max) = (levels.min_supported_version, levels.max_supported_version);
-        if min < 0 || max < min {
+        if endpoints.endpoint(&self.settings.listener).is_none() || min < 0 || max < min {
             return Err(ErrorCode::INVALID_REQUEST);
         }
         self.check_committed().map_err(|refusal| refusal.code)?;
@@ -275,15 +365,11 @@ impl Raft {
         if !self.voters().contains(key) {
             return Err(ErrorCode::VOTER_NOT_FOUND);
         }
-        let voter = Voter {
+        Ok(Voter {
             key,
             endpoints,
             kraft_versions,
-        };
-        // Static voters are not written to the log.
-        let is_changed =
-            version.has_dynamic_voters() && self.voters().voter(key.id) != Some(&voter);
-        Ok(is_changed.then_some(voter))
+        })
     }
 
     /// Checks the cluster id and that this node is the leader.
@@ -294,10 +380,7 @@ impl Raft {
         }
         match &self.role {
             Role::Leader(leader) => Ok(leader),
-            _ => Err(Refusal::new(
-                ErrorCode::NOT_LEADER_OR_FOLLOWER,
-                "this node is not the metadata quorum leader",
-            )),
+            _ => Err(Refusal::not_leader()),
         }
     }
 
@@ -311,11 +394,11 @@ impl Raft {
         self.check_voters_committed()
     }
 
-    /// Checks that no voter update is pending and that the leader has committed a record in its
+    /// Checks that no voter change is pending and that the leader has committed a record in its
     /// epoch. Until it has, it cannot know whether earlier voter changes are committed.
     fn check_committed(&self) -> Result<(), Refusal> {
         match &self.role {
-            Role::Leader(leader) if leader.updating.is_some() => Err(Refusal::new(
+            Role::Leader(leader) if leader.change.is_some() => Err(Refusal::new(
                 ErrorCode::REQUEST_TIMED_OUT,
                 "another voter change is not committed yet; try again",
             )),
@@ -327,10 +410,14 @@ impl Raft {
         }
     }
 
+    pub(super) fn are_voters_committed(&self) -> bool {
+        self.voters
+            .voters_offset()
+            .is_some_and(|offset| Some(offset) < self.high_watermark)
+    }
+
     fn check_voters_committed(&self) -> Result<(), Refusal> {
-        let at = self.voters.voters_offset();
-        let is_committed = at.is_some_and(|at| self.high_watermark.is_some_and(|known| at < known));
-        match is_committed {
+        match self.are_voters_committed() {
             true => Ok(()),
             false => Err(Refusal::new(
                 ErrorCode::REQUEST_TIMED_OUT,
@@ -338,24 +425,27 @@ impl Raft {
             )),
         }
     }
-
-    /// Collects the endpoints, or returns `None` if they lack the controller listener.
-    fn usable<'a>(
-        &self,
-        endpoints: impl Iterator<Item = (&'a str, &'a str, u16)>,
-    ) -> Option<Endpoints> {
-        let endpoints: Endpoints = endpoints
-            .map(|(name, host, port)| {
-                let host = host.to_owned();
-                (name.to_owned(), Endpoint { host, port })
-            })
-            .collect();
-        let listener = &self.settings.listener;
-        endpoints.endpoint(listener).is_some().then_some(endpoints)
-    }
 }
 
-const NO_CHANGES: &str = "this release of klamm does not support adding or removing voters";
+fn endpoints<'a>(listeners: impl Iterator<Item = (&'a str, &'a str, u16)>) -> Endpoints {
+    listeners
+        .map(|(name, host, port)| {
+            let host = host.to_owned();
+            (name.to_owned(), Endpoint { host, port })
+        })
+        .collect()
+}
+
+/// The error code of a BeginQuorumEpoch response; `None` if the response is malformed.
+fn probe_error(response: Response) -> Option<ErrorCode> {
+    let Response::BeginQuorumEpoch(response) = response else {
+        return None;
+    };
+    Some(ErrorCode(match response.error_code {
+        0 => response.topics.first()?.partitions.first()?.error_code,
+        error => error,
+    }))
+}
 
 fn no_voter() -> Refusal {
     let text = "the request must specify a voter id and directory id";

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use klamm_protocol::{BrokerId, LeaderEpoch, Offset};
 
-use crate::raft::VoterUpdate;
+use crate::raft::VoterChange;
 use crate::time::Now;
-use crate::{AnswerId, Endpoints, OffsetAndEpoch, ReplicaKey, VoterSet};
+use crate::{AnswerId, Endpoints, OffsetAndEpoch, ReplicaKey, Voter, VoterSet};
 
 /// How long an observer is tracked after its last Fetch.
 const OBSERVER_SESSION: Duration = Duration::from_millis(300_000);
@@ -32,8 +32,10 @@ pub(crate) struct Leader {
     /// When to resend BeginQuorumEpoch.
     pub(crate) begin_epoch_at: Duration,
     pub(crate) parked: Vec<Parked>,
-    /// The UpdateRaftVoter request whose record is appended but not yet committed.
-    pub(crate) updating: Option<VoterUpdate>,
+    /// The voter change whose response is pending.
+    pub(crate) change: Option<VoterChange>,
+    /// The entries that static voters sent in UpdateRaftVoter, for a `kraft.version` upgrade.
+    pub(crate) reported: BTreeMap<BrokerId, Voter>,
 }
 
 /// A delayed Fetch that is waiting for data.
@@ -68,8 +70,8 @@ pub(crate) struct Replica {
     pub(crate) last_fetch: Option<Now>,
     /// The leader's log end offset at the replica's last Fetch.
     end_at_last_fetch: Offset,
-    /// When the replica was last caught up, in Unix milliseconds; -1 for never.
-    pub(crate) caught_up_ms: i64,
+    /// When the replica last had all of the leader's records.
+    pub(crate) caught_up: Option<Now>,
 }
 
 impl Replica {
@@ -80,8 +82,13 @@ impl Replica {
             end: None,
             last_fetch: None,
             end_at_last_fetch: Offset(-1),
-            caught_up_ms: -1,
+            caught_up: None,
         }
+    }
+
+    pub(crate) fn was_caught_up_within(&self, window: Duration, now: Now) -> bool {
+        self.caught_up
+            .is_some_and(|last| !now.is_past(last.after(window)))
     }
 
     fn has_fetched_lately(&self, now: Now) -> bool {
@@ -91,12 +98,11 @@ impl Replica {
 
     fn fetched(&mut self, now: Now, from: Offset, leader_end: Offset) {
         if from >= leader_end {
-            self.caught_up_ms = self.caught_up_ms.max(now.timestamp_ms);
+            self.caught_up = Some(now);
         } else if self.end_at_last_fetch > Offset(0) && from >= self.end_at_last_fetch {
             // The replica reached the leader's end offset as of its previous Fetch, so it was
             // caught up at that time.
-            let then = self.last_fetch.map_or(-1, |last| last.timestamp_ms);
-            self.caught_up_ms = self.caught_up_ms.max(then);
+            self.caught_up = self.last_fetch;
         }
         self.end_at_last_fetch = leader_end;
         self.last_fetch = Some(now);
@@ -115,7 +121,8 @@ impl Leader {
             check_quorum_at,
             begin_epoch_at: Duration::ZERO,
             parked: Vec::new(),
-            updating: None,
+            change: None,
+            reported: BTreeMap::new(),
         };
         leader.set_voters(voters);
         leader
@@ -123,6 +130,7 @@ impl Leader {
 
     /// Replaces the voter set. An observer that becomes a voter keeps its progress.
     pub(crate) fn set_voters(&mut self, voters: &VoterSet) {
+        self.fetched.clear();
         let mut old = std::mem::take(&mut self.voters);
         for voter in voters.iter() {
             let known = old

@@ -11,7 +11,7 @@ use super::support::*;
 use crate::*;
 
 /// A start state with static voters only.
-fn static_voters(voters: impl IntoIterator<Item = i32>) -> Start {
+pub(super) fn static_voters(voters: impl IntoIterator<Item = i32>) -> Start {
     let voters = voters.into_iter().map(|id| Voter {
         key: ReplicaKey::new(BrokerId(id), Uuid::ZERO),
         ..voter(id)
@@ -29,7 +29,7 @@ fn leader() -> World {
 }
 
 /// A request to add node 5 as a voter.
-fn addition() -> AddRaftVoterRequest {
+pub(super) fn addition() -> AddRaftVoterRequest {
     AddRaftVoterRequest {
         cluster_id: Some("a cluster".into()),
         voter_id: 5,
@@ -44,7 +44,7 @@ fn addition() -> AddRaftVoterRequest {
     }
 }
 
-fn removal(id: i32) -> RemoveRaftVoterRequest {
+pub(super) fn removal(id: i32) -> RemoveRaftVoterRequest {
     RemoveRaftVoterRequest {
         cluster_id: Some("a cluster".into()),
         voter_id: id,
@@ -99,7 +99,7 @@ fn updated(outputs: Vec<Output>) -> UpdateRaftVoterResponse {
 }
 
 #[test]
-fn a_voter_is_not_added() {
+fn invalid_additions_are_rejected() {
     let mut world = leader();
     let mut refused = |change: fn(&mut AddRaftVoterRequest)| {
         let mut request = addition();
@@ -114,16 +114,15 @@ fn a_voter_is_not_added() {
     assert_eq!(refused(|r| r.listeners[0].name = "ELSE".into()), invalid);
     assert_eq!(refused(|r| r.voter_id = 1), ErrorCode::DUPLICATE_VOTER);
     assert_eq!(refused(|_| {}), ErrorCode::REQUEST_TIMED_OUT);
-    // A caught-up observer gets a non-retriable error.
-    let mut observer = fetch(5, 1, (1, 3));
-    observer.topics[0].partitions[0].replica_directory_id = directory(5);
-    world.request(17, Request::Fetch(observer));
-    assert_eq!(add(&mut world, addition()), invalid);
+    // An observer that has stopped fetching is no longer caught up.
+    world.request(17, Request::Fetch(fetch(5, 1, (1, 3))));
+    world.wait(2_000);
+    assert_eq!(add(&mut world, addition()), ErrorCode::REQUEST_TIMED_OUT);
     assert_eq!(world.raft.voters().len(), 1);
 }
 
 #[test]
-fn a_voter_is_not_removed() {
+fn invalid_removals_are_rejected() {
     let mut world = leader();
     let mut stranger = removal(1);
     stranger.voter_directory_id = directory(9);

@@ -1,0 +1,147 @@
+//! A node's own place in the voter set (KIP-853): keeping its entry current, and auto-join.
+
+use klamm_protocol::messages::add_raft_voter::{self, AddRaftVoterRequest};
+use klamm_protocol::messages::remove_raft_voter::RemoveRaftVoterRequest;
+use klamm_protocol::messages::update_raft_voter::{
+    self, KRaftVersionFeature, UpdateRaftVoterRequest,
+};
+use klamm_protocol::{ApiKey, BrokerId, ErrorCode};
+
+use super::Raft;
+use crate::role::Role;
+use crate::time::Now;
+use crate::{Endpoint, ReplicaKey, Request};
+
+impl Raft {
+    /// Makes this node add itself to a dynamic quorum once it has caught up
+    /// (`controller.quorum.auto.join.enable`). It first removes a voter that has its node id but
+    /// another directory id. The node joins only once, so that an operator can remove it again.
+    pub fn enable_auto_join(&mut self) {
+        self.is_joining = true;
+    }
+
+    pub(super) fn finish_joining(&mut self) {
+        if self.is_joining
+            && self.is_voter()
+            && self.are_voters_committed()
+            && (self.is_leader() || self.is_caught_up())
+        {
+            self.is_joining = false;
+        }
+    }
+
+    /// Whether this node may start elections and lead. A removed voter may until its removal
+    /// commits: the others may still need its vote, which their shorter logs cannot win.
+    pub(super) fn may_campaign(&self) -> bool {
+        let mut possible = self
+            .voters
+            .possible(self.high_watermark.unwrap_or_default());
+        self.is_voter() || possible.any(|voters| voters.contains(self.settings.replica()))
+    }
+
+    /// The voter change that a caught-up follower must request instead of its next Fetch, if any.
+    pub(super) fn membership_request(&mut self, now: Now) -> Option<Request> {
+        let Role::Follower(role) = &self.role else {
+            return None;
+        };
+        if !self.is_caught_up() || !now.is_past(role.membership_request_at) {
+            return None;
+        }
+        let is_dynamic = self.kraft_version().has_dynamic_voters();
+        let request = if self.is_voter() {
+            // A static voter's entry has no directory id, so each leader gets an update.
+            let is_known = role.has_updated_leader
+                || self.voters().voter(self.settings.id) == Some(&self.own_voter());
+            (!is_known).then(|| self.update_self_request())
+        } else {
+            (self.is_joining && is_dynamic).then(|| match self.conflicting_voter() {
+                Some(voter) => self.removal_request(voter),
+                None => self.add_self_request(),
+            })
+        };
+        request.inspect(|_| self.delay_membership_request(now))
+    }
+
+    /// Handles the response to a membership request. Returns false if requests should back off.
+    pub(super) fn membership_response(
+        &mut self,
+        node: BrokerId,
+        api: ApiKey,
+        error: ErrorCode,
+        now: Now,
+    ) -> bool {
+        self.delay_membership_request(now);
+        if let Role::Follower(role) = &mut self.role {
+            role.has_updated_leader = api == ApiKey::UPDATE_RAFT_VOTER && error.is_ok();
+        }
+        match error {
+            // These errors are transient. The next Fetch brings the current leader and voters.
+            ErrorCode::NONE
+            | ErrorCode::REQUEST_TIMED_OUT
+            | ErrorCode::NOT_LEADER_OR_FOLLOWER
+            | ErrorCode::FENCED_LEADER_EPOCH
+            | ErrorCode::UNKNOWN_LEADER_EPOCH
+            | ErrorCode::DUPLICATE_VOTER
+            | ErrorCode::VOTER_NOT_FOUND => true,
+            error => self.unexpected(node, api, error),
+        }
+    }
+
+    fn delay_membership_request(&mut self, now: Now) {
+        if let Role::Follower(role) = &mut self.role {
+            role.membership_request_at = now.after(self.settings.fetch_max_wait);
+        }
+    }
+
+    fn update_self_request(&self) -> Request {
+        let settings = &self.settings;
+        let listener = |(name, endpoint): (&str, &Endpoint)| update_raft_voter::Listener {
+            name: name.into(),
+            host: endpoint.host.as_str().into(),
+            port: endpoint.port,
+            ..Default::default()
+        };
+        Request::UpdateRaftVoter(UpdateRaftVoterRequest {
+            cluster_id: Some(settings.cluster_id.as_str().into()),
+            current_leader_epoch: self.epoch.0,
+            voter_id: settings.id.0,
+            voter_directory_id: settings.directory,
+            listeners: settings.endpoints.iter().map(listener).collect(),
+            k_raft_version_feature: KRaftVersionFeature {
+                min_supported_version: settings.kraft_versions.min,
+                max_supported_version: settings.kraft_versions.max,
+                ..Default::default()
+            },
+            ..Default::default()
+        })
+    }
+
+    fn add_self_request(&self) -> Request {
+        let settings = &self.settings;
+        let listener = |(name, endpoint): (&str, &Endpoint)| add_raft_voter::Listener {
+            name: name.into(),
+            host: endpoint.host.as_str().into(),
+            port: endpoint.port,
+            ..Default::default()
+        };
+        Request::AddRaftVoter(AddRaftVoterRequest {
+            cluster_id: Some(settings.cluster_id.as_str().into()),
+            timeout_ms: i32::try_from(settings.request_timeout.as_millis()).unwrap_or(i32::MAX),
+            voter_id: settings.id.0,
+            voter_directory_id: settings.directory,
+            listeners: settings.endpoints.iter().map(listener).collect(),
+            // The commit may need this node's next Fetch, which waits for the response.
+            ack_when_committed: false,
+            ..Default::default()
+        })
+    }
+
+    fn removal_request(&self, voter: ReplicaKey) -> Request {
+        Request::RemoveRaftVoter(RemoveRaftVoterRequest {
+            cluster_id: Some(self.settings.cluster_id.as_str().into()),
+            voter_id: voter.id.0,
+            voter_directory_id: voter.directory_or_zero(),
+            ..Default::default()
+        })
+    }
+}

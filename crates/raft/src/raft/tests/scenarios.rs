@@ -1,0 +1,255 @@
+//! Failovers and voter changes across several nodes. KAFKA-n names the same case in Apache Kafka.
+
+use klamm_protocol::{BrokerId, ErrorCode};
+
+use super::network::Network;
+use super::support::*;
+use super::voter_changes::{addition, removal, static_voters};
+use crate::*;
+
+fn remove(id: i32) -> Request {
+    Request::RemoveRaftVoter(removal(id))
+}
+
+fn has_leader(network: &Network) -> bool {
+    network.leader().is_some()
+}
+
+fn wait_for_voters(network: &mut Network, voters: impl IntoIterator<Item = Voter>) {
+    let voters: VoterSet = voters.into_iter().collect();
+    network.until(|network| {
+        has_leader(network) && network.nodes.values().all(|raft| *raft.voters() == voters)
+    });
+}
+
+/// Asserts that a new leader commits within `limit` milliseconds, and that an observer finds it.
+#[track_caller]
+fn assert_failover(limit: u64, fail: fn(&mut Network, i32)) {
+    for (seed, count) in (0..20).zip([3, 5].into_iter().cycle()) {
+        let mut network = Network::new(count, &formatted(1..=count), seed);
+        network.start(9, settings(9), Start::default());
+        network.run(100 + seed * 23);
+        let old = network.leader().unwrap();
+        fail(&mut network, old);
+        let elapsed = network.until(has_leader);
+        assert!(elapsed <= limit, "seed {seed}: {elapsed} ms");
+        let new = network.leader().map(BrokerId);
+        let elapsed = elapsed + network.until(|network| network.nodes[&9].leader() == new);
+        assert!(elapsed <= limit + 30, "seed {seed}: observer {elapsed} ms");
+    }
+}
+
+#[test]
+fn killed_leader_is_replaced_after_one_retry() {
+    assert_failover(50, Network::kill);
+}
+
+#[test]
+fn resigned_leader_is_replaced_at_once() {
+    assert_failover(20, |network, id| {
+        let (epoch, now) = (network.node(id).epoch(), network.now);
+        network.node(id).resign(epoch, now);
+    });
+}
+
+/// KAFKA-20514: the observer must not stay with the unreachable leader.
+#[test]
+fn frozen_leader_is_replaced_after_the_fetch_timeout() {
+    assert_failover(2_050, |network, id| {
+        network.frozen.insert(id);
+    });
+}
+
+#[test]
+fn follower_that_cannot_reach_a_healthy_leader_does_not_depose_it() {
+    for count in [3, 5] {
+        let mut network = Network::dynamic(count);
+        let leader = network.leader().unwrap();
+        let (follower, epoch) = (leader % count + 1, network.node(leader).epoch());
+        network.refused.insert((follower, leader));
+        network.run(10_000);
+        network.refused.clear();
+        assert!(network.until(|network| network.nodes[&follower].is_caught_up()) < 600);
+        assert_eq!(network.node(leader).epoch(), epoch);
+    }
+}
+
+/// KAFKA-15489, and KAFKA-19605 for the busy loop.
+#[test]
+fn leader_without_a_majority_resigns_and_retries_back_off() {
+    let mut network = Network::dynamic(2);
+    network.start(9, settings(9), Start::default());
+    network.kill(3 - network.leader().unwrap());
+    assert!(network.until(|network| !has_leader(network)) <= 3_000);
+    let before = network.requests;
+    network.run(10_000);
+    // Five pairs of sender and receiver, and a backoff of 20 ms.
+    assert!(network.requests - before <= 5 * 10_000 / 20);
+}
+
+/// KAFKA-19354.
+#[test]
+fn observer_returns_to_a_leader_that_is_not_a_bootstrap_server() {
+    let mut network = Network::new(3, &static_voters(1..=3), 0);
+    let leader = network.leader().unwrap();
+    let mut observer = settings(9);
+    observer.bootstrap = vec![endpoint(leader % 3 + 1)];
+    network.start(9, observer, Start::default());
+    network.refused.insert((9, leader));
+    network.run(5_000);
+    network.refused.clear();
+    network.until(|network| network.nodes[&9].is_caught_up());
+}
+
+#[test]
+fn observer_finds_a_leader_without_its_bootstrap_servers() {
+    let mut network = Network::dynamic(3);
+    let leader = network.leader().unwrap();
+    let mut observer = settings(9);
+    observer.bootstrap = vec![endpoint(leader)];
+    network.start(9, observer, Start::default());
+    network.run(100);
+    network.kill(leader);
+    network.until(has_leader);
+    network.until(|network| network.nodes[&9].leader() == network.leader().map(BrokerId));
+}
+
+/// KAFKA-16535.
+#[test]
+fn voter_is_added_only_with_its_own_endpoint() {
+    let mut network = Network::dynamic(1);
+    for id in 5..=7 {
+        network.start(id, settings(id), Start::default());
+    }
+    network.run(100);
+    network.frozen.insert(7);
+    for (host, result) in [
+        ("host-6", ErrorCode::INVALID_REQUEST),
+        ("host-7", ErrorCode::REQUEST_TIMED_OUT),
+        ("host-8", ErrorCode::REQUEST_TIMED_OUT),
+        ("host-5", ErrorCode::NONE),
+    ] {
+        let mut request = addition();
+        request.listeners[0].host = host.into();
+        assert_eq!(network.change(Request::AddRaftVoter(request)), result);
+        // The commit needs the new voter, so it has the record before the response is sent.
+        assert_eq!(network.node(5).is_voter(), result.is_ok());
+    }
+}
+
+/// KAFKA-16530, KAFKA-16537 and KAFKA-17608.
+#[test]
+fn removed_leader_commits_its_removal_and_becomes_an_observer() {
+    let mut network = Network::dynamic(3);
+    for remaining in [2, 1] {
+        let leader = network.leader().unwrap();
+        assert_eq!(network.change(remove(leader)), ErrorCode::NONE);
+        assert!(network.until(|network| network.nodes[&leader].is_caught_up()) < 100);
+        assert_eq!(network.node(leader).state(), "observer");
+        assert_eq!(network.node(leader).voters().len(), remaining);
+    }
+    assert_eq!(network.incidents, [""; 0]);
+}
+
+#[test]
+fn leader_whose_removal_is_uncommitted_can_be_elected_again() {
+    let mut network = Network::dynamic(2);
+    let leader = network.leader().unwrap();
+    network.frozen.insert(3 - leader);
+    network.submit(leader, remove(leader));
+    network.until(|network| !network.nodes[&leader].is_leader());
+    network.frozen.clear();
+    wait_for_voters(&mut network, [voter(3 - leader)]);
+}
+
+/// KAFKA-19078, and KAFKA-19850 for the removal.
+#[test]
+fn auto_join_adds_a_node_once() {
+    let mut network = Network::dynamic(1);
+    for id in [2, 3] {
+        network
+            .start(id, settings(id), Start::default())
+            .enable_auto_join();
+    }
+    wait_for_voters(&mut network, [1, 2, 3].map(voter));
+    network.run(100);
+    assert_eq!(network.change(remove(3)), ErrorCode::NONE);
+    network.run(5_000);
+    assert!(!network.node(3).is_voter());
+}
+
+#[test]
+fn emptied_voter_does_not_vote_until_it_has_replaced_its_old_directory() {
+    let mut network = Network::dynamic(3);
+    network.kill(1);
+    network.frozen.insert(2);
+    let mut emptied = settings(1);
+    emptied.directory = directory(11);
+    let key = emptied.replica();
+    network
+        .start(1, emptied, Start::default())
+        .enable_auto_join();
+    network.run(10_000);
+    assert_eq!(network.leader(), None);
+    assert!(
+        network
+            .incidents
+            .concat()
+            .contains("if its disk was replaced")
+    );
+    network.frozen.clear();
+    wait_for_voters(
+        &mut network,
+        [Voter { key, ..voter(1) }, voter(2), voter(3)],
+    );
+}
+
+#[test]
+fn node_of_another_cluster_gets_no_records() {
+    let mut network = Network::new(2, &formatted(1..=3), 0);
+    let leader = network.leader().unwrap();
+    let mut stranger = settings(3);
+    stranger.cluster_id = "another".into();
+    network.start(3, stranger, formatted(1..=3));
+    network.run(5_000);
+    assert_eq!(network.leader(), Some(leader));
+    assert_eq!(network.node(3).log().end().0, 0);
+    assert!(
+        network
+            .incidents
+            .concat()
+            .contains("belongs to another cluster")
+    );
+    let progress = network.nodes[&leader].voter_progress(network.now);
+    let progress: Vec<_> = progress
+        .iter()
+        .map(|voter| (voter.lag, voter.is_caught_up))
+        .collect();
+    assert_eq!(progress, [(0, true), (0, true), (3, false)]);
+}
+
+/// KAFKA-17030: the leader cannot reach the voter, so the voter must find the leader.
+#[test]
+fn moved_voter_updates_its_endpoint() {
+    let mut network = Network::new(2, &formatted(1..=3), 0);
+    let endpoints = Endpoints::one(LISTENER, endpoint(7));
+    let mut moved = settings(3);
+    moved.endpoints = endpoints.clone();
+    network.start(7, moved, formatted(1..=3));
+    let moved = Voter {
+        endpoints,
+        ..voter(3)
+    };
+    wait_for_voters(&mut network, [voter(1), voter(2), moved]);
+}
+
+#[test]
+fn static_quorum_upgrades_with_the_directories_that_its_voters_reported() {
+    let mut network = Network::new(3, &static_voters(1..=3), 0);
+    let now = network.now;
+    let leader = network.node(network.leader().unwrap());
+    leader
+        .upgrade(leader.epoch(), KRaftVersion::DYNAMIC, now)
+        .unwrap();
+    wait_for_voters(&mut network, [1, 2, 3].map(voter));
+}

@@ -1,0 +1,86 @@
+//! Upgrades `kraft.version`, which moves static voters from the configuration into the log.
+
+use klamm_protocol::{LeaderEpoch, Offset};
+use thiserror::Error;
+
+use super::Raft;
+use crate::role::Role;
+use crate::time::Now;
+use crate::{ControlRecord, KRaftVersion, Voter, VoterSet};
+
+/// An error upgrading `kraft.version`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+pub enum UpgradeError {
+    /// This node does not lead the epoch, or has not committed anything in it.
+    #[error("not the leader of epoch {0}")]
+    NotLeader(LeaderEpoch),
+    /// A voter has not sent UpdateRaftVoter to this leader, so its directory id is unknown.
+    #[error("not all voters have reported their directory ids; check that all run, and retry")]
+    UnknownDirectories,
+    /// A voter does not support the requested `kraft.version` level.
+    #[error("kraft.version {0} is not supported")]
+    Unsupported(KRaftVersion),
+}
+
+impl Raft {
+    /// Upgrades `kraft.version` as the leader of `epoch`, writing the voter set to the log. Returns
+    /// the log end offset. Does nothing if the level is already reached.
+    pub fn upgrade(
+        &mut self,
+        epoch: LeaderEpoch,
+        version: KRaftVersion,
+        now: Now,
+    ) -> Result<Offset, UpgradeError> {
+        if let Some(voters) = self.upgraded_voters(epoch, version)? {
+            self.append_control(
+                vec![
+                    ControlRecord::KRaftVersion(version),
+                    ControlRecord::Voters(voters),
+                ],
+                now,
+            );
+            self.advance(now);
+        }
+        Ok(self.log.end())
+    }
+
+    /// Checks that [`Raft::upgrade`] would succeed, without changing any state.
+    pub fn check_upgrade(
+        &self,
+        epoch: LeaderEpoch,
+        version: KRaftVersion,
+    ) -> Result<(), UpgradeError> {
+        self.upgraded_voters(epoch, version).map(drop)
+    }
+
+    /// The voter set that an upgrade must write; `None` if the level is already reached.
+    fn upgraded_voters(
+        &self,
+        epoch: LeaderEpoch,
+        version: KRaftVersion,
+    ) -> Result<Option<VoterSet>, UpgradeError> {
+        let leader = match &self.role {
+            Role::Leader(leader) if epoch == self.epoch && leader.high_watermark.is_some() => {
+                leader
+            }
+            _ => return Err(UpgradeError::NotLeader(epoch)),
+        };
+        if !self.settings.kraft_versions.contains(version.0) {
+            return Err(UpgradeError::Unsupported(version));
+        }
+        if version <= self.kraft_version() {
+            return Ok(None);
+        }
+        let entry = |voter: &Voter| match leader.reported.get(&voter.key.id) {
+            _ if voter.key.id == self.settings.id => Ok(self.own_voter()),
+            Some(voter) if voter.kraft_versions.contains(version.0) => Ok(voter.clone()),
+            Some(_) => Err(UpgradeError::Unsupported(version)),
+            None => Err(UpgradeError::UnknownDirectories),
+        };
+        self.voters()
+            .iter()
+            .map(entry)
+            .collect::<Result<_, _>>()
+            .map(Some)
+    }
+}
