@@ -6,8 +6,8 @@ mod truth;
 
 use std::collections::BTreeMap;
 
-use klamm_protocol::{BrokerId, LeaderEpoch, Offset};
-use klamm_raft::{ElectionState, Incident, Leadership, Request, Response, VoterSet};
+use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset};
+use klamm_raft::{ElectionState, Incident, Leadership, ReplicaKey, Request, Response, VoterSet};
 
 pub(crate) use self::answers::Answers;
 pub(crate) use self::model::{State, place};
@@ -23,6 +23,10 @@ pub(crate) struct Checker {
     committed: Vec<Entry>,
     /// The number of committed batches already verified for each node.
     seen: BTreeMap<BrokerId, usize>,
+    /// The voters that committed the latest batch. Their own record may still be uncommitted.
+    voters: VoterSet,
+    /// The node that lost its disk, if any.
+    emptied: Option<BrokerId>,
 }
 
 impl Checker {
@@ -113,7 +117,7 @@ impl Checker {
         offset: Offset,
         disk: &Disk,
         voters: &VoterSet,
-        disks: impl Fn(BrokerId) -> Option<&'a Disk>,
+        disks: impl Fn(ReplicaKey) -> Option<&'a Disk>,
     ) -> Result<(), String> {
         // Skip verified batches: only truncation changes them, and it is checked separately.
         let seen = self.seen.get(&node).copied().unwrap_or(0);
@@ -134,13 +138,13 @@ impl Checker {
             return Ok(());
         }
         let first = self.committed.len();
-        let has_all = |id| {
-            disks(id).is_some_and(|disk| {
+        let has_all = |key| {
+            disks(key).is_some_and(|disk| {
                 let has = disk.entries(first, offset);
                 disk.flushed() >= offset && has.eq(news.iter().copied())
             })
         };
-        let count = voters.iter().filter(|voter| has_all(voter.key.id)).count();
+        let count = voters.iter().filter(|voter| has_all(voter.key)).count();
         if count < voters.len() / 2 + 1 {
             return Err(format!(
                 "{node} commits {offset} with {count} of {} voters",
@@ -148,6 +152,9 @@ impl Checker {
             ));
         }
         self.committed.extend_from_slice(news);
+        if self.voters != *voters {
+            self.voters = voters.clone();
+        }
         Ok(())
     }
 
@@ -167,17 +174,17 @@ impl Checker {
     pub(crate) fn kept<'a>(
         &self,
         node: BrokerId,
-        voters: &VoterSet,
-        disks: impl Fn(BrokerId) -> Option<&'a Disk>,
+        disks: impl Fn(ReplicaKey) -> Option<&'a Disk>,
     ) -> Result<(), String> {
-        let has_all = |id| {
-            disks(id).is_some_and(|disk| {
+        let voters = &self.voters;
+        let has_all = |key| {
+            disks(key).is_some_and(|disk| {
                 let has = disk.entries(0, self.end());
                 has.eq(self.committed.iter().copied())
             })
         };
-        let count = voters.iter().filter(|voter| has_all(voter.key.id)).count();
-        match count > voters.len() / 2 {
+        let count = voters.iter().filter(|voter| has_all(voter.key)).count();
+        match count > voters.len() / 2 || self.committed.is_empty() {
             true => Ok(()),
             false => Err(format!(
                 "{node} removes records, and {count} of {} voters have the committed log",
@@ -187,9 +194,18 @@ impl Checker {
     }
 
     /// Fails if Raft reports a protocol violation that correct peers never cause.
-    pub(crate) fn incident(node: BrokerId, incident: &Incident) -> Result<(), String> {
+    pub(crate) fn incident(&self, node: BrokerId, incident: &Incident) -> Result<(), String> {
         match incident {
             Incident::QuorumLost { .. } => Ok(()),
+            // The other nodes take an emptied node for the voter or leader that it was.
+            Incident::UnexpectedError {
+                node,
+                error: ErrorCode::INVALID_VOTER_KEY,
+                ..
+            }
+            | Incident::InconsistentLeader {
+                said: Some(node), ..
+            } if self.emptied == Some(*node) => Ok(()),
             incident => Err(format!("{node}: {incident}")),
         }
     }
@@ -198,6 +214,12 @@ impl Checker {
     /// high watermark again.
     pub(crate) fn restarted(&mut self, node: BrokerId) {
         self.seen.remove(&node);
+    }
+
+    /// Forgets the votes of a node that lost its disk. It returns as a different replica.
+    pub(crate) fn emptied(&mut self, node: BrokerId) {
+        self.elections.remove(&node);
+        self.emptied = Some(node);
     }
 
     /// The highest committed offset that any node has reported.

@@ -12,6 +12,7 @@ mod producers;
 mod recovery;
 mod setup;
 mod storage;
+mod voters;
 mod workload;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -20,7 +21,7 @@ use std::time::Duration;
 use fastrand::Rng;
 use klamm_controller::runtime::{self, Output};
 use klamm_protocol::{BrokerId, Offset};
-use klamm_raft::{DurableRaft, Effect, Now};
+use klamm_raft::{DurableRaft, Effect, Now, ReplicaKey};
 
 use self::clients::Client;
 use self::controllers::{Controller, PendingResponse};
@@ -157,6 +158,7 @@ impl Cluster {
             (self.plan.crash_every, Event::Crash),
             (self.plan.partition_every, Event::Partition),
             (self.plan.resign_every, Event::Resign),
+            (self.plan.change_voters_every(), Event::ChangeVoters),
             (self.plan.snapshot_every, Event::Snapshot),
             (
                 brokers.is_none().then_some(self.plan.append_every),
@@ -216,6 +218,7 @@ impl Cluster {
             Event::Crash => self.crash_one(),
             Event::Partition => self.partition(),
             Event::Resign => self.resign_one(),
+            Event::ChangeVoters => self.change_voters(),
             Event::Snapshot => self.snapshot_one(),
             Event::Client => self.client_asks(),
             Event::Produce => self.producer_writes(),
@@ -360,7 +363,7 @@ impl Cluster {
             Effect::Send(send) => self.send(id, &send),
             Effect::Respond(response) => self.reply(id, response)?,
             Effect::HighWatermark(offset) => {
-                let disks = |id| self.nodes.get(&id).map(|node| &node.disk);
+                let disks = |key: ReplicaKey| self.nodes[&key.id].disk_of(key);
                 self.checker
                     .committed(id, offset, disk, disk.voters(), disks)?;
                 self.commits.push_back((id, offset));
@@ -371,7 +374,7 @@ impl Cluster {
                 self.checker.leadership(id, leadership, disk)?;
             }
             Effect::SnapshotInstalled(_) => {}
-            Effect::Incident(incident) => Checker::incident(id, &incident)?,
+            Effect::Incident(incident) => self.checker.incident(id, &incident)?,
             effect => return Err(format!("{id}: unexpected {effect:?}")),
         }
         Ok(())

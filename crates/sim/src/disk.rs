@@ -30,6 +30,8 @@ pub(crate) struct Disk {
     /// The voters in the configuration, or in the bootstrap snapshot.
     voters: VoterSet,
     dynamic: bool,
+    /// The voter sets that were appended, by offset. Those beyond the log end were truncated.
+    voter_sets: BTreeMap<Offset, VoterSet>,
 }
 
 impl Disk {
@@ -45,6 +47,7 @@ impl Disk {
             durable: 0,
             voters,
             dynamic,
+            voter_sets: BTreeMap::new(),
         }
     }
 
@@ -83,8 +86,28 @@ impl Disk {
         }
     }
 
+    /// The latest voter set, committed or not.
     pub(crate) fn voters(&self) -> &VoterSet {
-        &self.voters
+        self.logged_voters()
+            .map_or(&self.voters, |(_, voters)| voters)
+    }
+
+    /// The latest voter set in the log, and its offset.
+    pub(crate) fn logged_voters(&self) -> Option<(&Offset, &VoterSet)> {
+        self.voter_sets.range(..self.end()).next_back()
+    }
+
+    fn push(&mut self, batch: RecordBatch) {
+        let end = self.end();
+        self.voter_sets.retain(|offset, _| *offset < end);
+        if batch.header().attributes.is_control() {
+            for (offset, record) in ControlRecord::read(&batch).expect("valid control records") {
+                if let ControlRecord::Voters(voters) = record {
+                    self.voter_sets.insert(offset, voters);
+                }
+            }
+        }
+        self.batches.push(batch);
     }
 
     pub(crate) fn election(&self) -> Option<ElectionState> {
@@ -103,7 +126,7 @@ impl Disk {
         for batch in Batches::new(append.batches.clone()) {
             match batch {
                 Ok(Batch::V2(batch)) if batch.header().base_offset == self.end() => {
-                    self.batches.push(batch);
+                    self.push(batch);
                 }
                 other => return Err(format!("append of {other:?}")),
             }
@@ -252,7 +275,7 @@ impl Disk {
         self.batches.clear();
         for batch in Batches::new(bytes.clone()) {
             match batch {
-                Ok(Batch::V2(batch)) => self.batches.push(batch),
+                Ok(Batch::V2(batch)) => self.push(batch),
                 other => return Err(format!("snapshot {id} has {other:?}")),
             }
         }

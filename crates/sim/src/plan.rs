@@ -90,6 +90,15 @@ impl Plan {
         }
     }
 
+    /// The average time between voter changes. Half of the runs with several voters and forced
+    /// resignations have them.
+    pub(crate) fn change_voters_every(&self) -> Option<Duration> {
+        let has_changes = self.voters > 1 && self.seed % 2 == 1;
+        self.resign_every
+            .filter(|_| has_changes)
+            .map(|every| every / 16)
+    }
+
     /// Creates the parameters of a simulation without faults, for liveness tests.
     pub fn calm(seed: u64, voters: usize, observers: usize) -> Self {
         Self {

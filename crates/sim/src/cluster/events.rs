@@ -31,6 +31,7 @@ pub(super) enum Event {
     Crash,
     Partition,
     Resign,
+    ChangeVoters,
     Snapshot,
     /// The admin client sends a request.
     Client,

@@ -25,6 +25,12 @@ impl Cluster {
         self.report.crashes += 1;
         self.broker_crashes(id);
         self.commits.retain(|(node, _)| *node != id);
+        // A killed process closes its connections; a machine that loses power does not.
+        if self.rng.bool() {
+            for request in std::mem::take(&mut self.node(id).open).into_values() {
+                self.refuse(id, &request);
+            }
+        }
         let mut rng = self.rng.fork();
         let forgetful = self.plan.forgetful;
         let node = self.node(id);
@@ -55,6 +61,8 @@ impl Cluster {
         if !self.healed {
             let ids: Vec<BrokerId> = self.nodes.keys().copied().collect();
             self.network.part(&ids, &mut self.rng);
+            self.network
+                .break_links(&ids[..self.plan.voters], &mut self.rng);
             let what = format!("--- {:?}", self.network);
             self.log(None, &what);
         }

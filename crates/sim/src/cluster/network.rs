@@ -16,6 +16,15 @@ use crate::wire::{Frame, decode_request, decode_response, encode_request, encode
 pub(super) struct Network {
     /// Each node's side of the network partition; empty if fully connected.
     parts: BTreeMap<BrokerId, u8>,
+    /// The faults of Raft requests from one voter to another.
+    links: BTreeMap<(BrokerId, BrokerId), LinkFault>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LinkFault {
+    DropRequests,
+    DropResponses,
+    Refuse,
 }
 
 /// A Raft message in transit on the simulated network.
@@ -46,7 +55,23 @@ impl Network {
         }
     }
 
+    /// Replaces the one-way faults between voters with new ones, or with none.
+    pub(super) fn break_links(&mut self, voters: &[BrokerId], rng: &mut Rng) {
+        const FAULTS: [LinkFault; 3] = [
+            LinkFault::DropRequests,
+            LinkFault::DropResponses,
+            LinkFault::Refuse,
+        ];
+        self.links.clear();
+        for _ in 0..rng.usize(..3) * voters.len() / 2 {
+            let [from, to] = [(); 2].map(|()| voters[rng.usize(..voters.len())]);
+            self.links
+                .insert((from, to), FAULTS[rng.usize(..FAULTS.len())]);
+        }
+    }
+
     pub(super) fn heal(&mut self) {
+        self.links.clear();
         self.parts.clear();
     }
 
@@ -134,8 +159,21 @@ impl Cluster {
             request: asked.request,
             result: Ok(frame),
         };
-        self.transmit(from, asked.by, Event::Deliver(delivery));
+        if self.network.links.get(&(asked.by, from)) != Some(&LinkFault::DropResponses) {
+            self.transmit(from, asked.by, Event::Deliver(delivery));
+        }
         Ok(())
+    }
+
+    /// Fails a request to node `at` with a refused or closed connection.
+    pub(super) fn refuse(&mut self, at: BrokerId, request: &RaftRequest) {
+        let delivery = Delivery::Response {
+            to: request.by,
+            generation: request.generation,
+            request: request.request,
+            result: Err(SendError::Unreachable),
+        };
+        self.transmit(at, request.by, Event::Deliver(delivery));
     }
 
     /// Transmits a message, which may be dropped, duplicated or delayed.
@@ -163,18 +201,12 @@ impl Cluster {
     pub(super) fn deliver(&mut self, delivery: Delivery) {
         match delivery {
             Delivery::Request { to, asked } => {
-                if !self.network.connects(asked.by, to) {
+                let fault = self.network.links.get(&(asked.by, to)).copied();
+                if !self.network.connects(asked.by, to) || fault == Some(LinkFault::DropRequests) {
                     return;
                 }
-                if self.nodes[&to].raft.is_none() {
-                    // The connection is refused.
-                    let delivery = Delivery::Response {
-                        to: asked.by,
-                        generation: asked.generation,
-                        request: asked.request,
-                        result: Err(SendError::Unreachable),
-                    };
-                    return self.transmit(to, asked.by, Event::Deliver(delivery));
+                if self.nodes[&to].raft.is_none() || fault == Some(LinkFault::Refuse) {
+                    return self.refuse(to, &asked);
                 }
                 let request = decode_request(&asked.frame);
                 let version = asked.frame.version;

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use klamm_controller::runtime::{Active, Runtime};
 use klamm_protocol::BrokerId;
-use klamm_raft::{AnswerId, DurableRaft, Now, Raft, RequestId, Settings};
+use klamm_raft::{AnswerId, DurableRaft, Now, Raft, ReplicaKey, RequestId, Settings};
 
 use super::controllers::PendingResponse;
 use super::storage::Halt;
@@ -13,9 +13,11 @@ use crate::wire::{Frame, Offers};
 /// A node's disk, and its state machines while it is running.
 #[derive(Debug)]
 pub(super) struct Node {
-    settings: Settings,
+    pub(super) settings: Settings,
     pub(super) offers: Offers,
     pub(super) disk: Disk,
+    /// The disk that this node has lost. Its acknowledgements remain valid.
+    pub(super) lost_disk: Option<Disk>,
     pub(super) raft: Option<Box<DurableRaft>>,
     pub(super) runtime: Option<Box<Runtime<Box<PendingResponse>>>>,
     /// The number of writes and outputs that remain before a planned crash.
@@ -47,6 +49,7 @@ impl Node {
             settings,
             offers,
             disk,
+            lost_disk: None,
             raft: None,
             runtime: None,
             crash_after: None,
@@ -65,11 +68,19 @@ impl Node {
             seed: self.settings.seed.wrapping_add(self.generation),
             ..self.settings.clone()
         };
-        self.raft = Some(Box::new(DurableRaft::new(Raft::new(
-            settings,
-            self.disk.start(),
-            now,
-        ))));
+        let mut raft = Raft::new(settings, self.disk.start(), now);
+        if self.lost_disk.is_some() {
+            raft.enable_auto_join();
+        }
+        self.raft = Some(Box::new(DurableRaft::new(raft)));
+    }
+
+    /// The current or the lost disk, whichever has the directory id of `key`.
+    pub(super) fn disk_of(&self, key: ReplicaKey) -> Option<&Disk> {
+        match key.stands_for(self.settings.replica()) {
+            true => Some(&self.disk),
+            false => self.lost_disk.as_ref(),
+        }
     }
 
     pub(super) fn crash(&mut self) {

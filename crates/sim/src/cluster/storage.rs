@@ -49,15 +49,15 @@ impl NodeStorage<'_> {
 
     fn check_committed_records_remain(&self) -> Result<(), String> {
         let Cluster { nodes, checker, .. } = &*self.cluster;
-        let disks = |id| nodes.get(&id).map(|node| &node.disk);
-        checker.kept(self.id, nodes[&self.id].disk.voters(), disks)
+        checker.kept(self.id, |key| nodes[&key.id].disk_of(key))
     }
 
-    /// Fails if a controller in a multi-voter quorum rereads records that it already applied as a
-    /// standby.
+    /// Fails if a controller rereads records that it already applied as a standby. Only a node
+    /// that has been the sole voter may, because it keeps no checkpoint.
     fn check_incremental(&self, from: Offset) -> Result<(), String> {
         let (id, applied) = (self.id, self.cluster.controllers[&self.id].applied);
-        if self.cluster.plan.voters > 1 && from < applied {
+        let plan = &self.cluster.plan;
+        if plan.voters > 1 && plan.change_voters_every().is_none() && from < applied {
             return Err(format!("{id} reloads from {from} after applying {applied}"));
         }
         Ok(())
@@ -77,12 +77,18 @@ impl Storage for NodeStorage<'_> {
     fn append(&mut self, append: Append, now: Now) -> Result<(), Halt> {
         self.begin(format_args!("Append({}..{})", append.base, append.end))?;
         let node = self.cluster.node(self.id);
+        let voters_before = node.disk.voters().len();
         node.disk.append(&append)?;
+        let voters = node.disk.voters().len();
         let flushed = Event::Flushed {
             node: self.id,
             generation: node.generation,
             append: append.id,
         };
+        if voters != voters_before {
+            let change = format!("goes from {voters_before} to {voters} voters");
+            self.cluster.log(Some(self.id), &change);
+        }
         let at = now.elapsed + self.cluster.up_to(self.cluster.plan.flush);
         self.cluster.queue.push(at, flushed);
         Ok(self

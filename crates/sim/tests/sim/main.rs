@@ -5,7 +5,7 @@ mod controller;
 use std::ops::Range;
 use std::time::Duration;
 
-use klamm_sim::{Plan, run};
+use klamm_sim::{Plan, run, trace};
 
 /// Runs one shard of the seeds, so that tests run in parallel.
 fn hold(plan: fn(u64) -> Plan, share: Range<u64>) {
@@ -75,6 +75,30 @@ fn seeds_exercise_quorum_faults() {
     assert!(reports.iter().map(|report| report.crashes).sum::<u64>() > 80);
     assert!(reports.iter().map(|report| report.truncations).sum::<u64>() > 5);
     assert!(reports.iter().map(|report| report.installs).sum::<u64>() > 5);
+}
+
+#[test]
+fn seeds_exercise_voter_changes_and_one_way_faults() {
+    for plan in [Plan::new, Plan::controller] {
+        let mut missing = vec![
+            "from 3 to 2 voters",
+            "from 2 to 1 voters",
+            "from 1 to 2 voters",
+            "from 2 to 3 voters",
+            "loses its disk",
+            "DropResponses",
+        ];
+        let mut plans = (1..1_000)
+            .step_by(2)
+            .map(plan)
+            .filter(|plan| plan.voters > 1);
+        let is_covered = plans.any(|plan| {
+            let events = trace(plan).1.concat();
+            missing.retain(|event| !events.contains(event));
+            missing.is_empty()
+        });
+        assert!(is_covered, "{missing:?}");
+    }
 }
 
 /// The checkers verify durability independently of the state machine.
