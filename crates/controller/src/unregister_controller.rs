@@ -24,11 +24,17 @@ pub fn unregister_controller(
             ..Default::default()
         })
     };
+    let id = BrokerId(request.controller_id);
+    if id == view.config().node_id {
+        return refuse(
+            ErrorCode::INVALID_REQUEST,
+            "the active controller cannot be unregistered",
+        );
+    }
     if !view.metadata_version().allows_controller_unregistration() {
         let text = "The current MetadataVersion is too old to support controller unregistration.";
         return refuse(ErrorCode::UNSUPPORTED_VERSION, text);
     }
-    let id = BrokerId(request.controller_id);
     if view.image().cluster().controller(id).is_none() {
         let text = format!("Controller ID {id} is not currently registered.");
         return refuse(ErrorCode::CONTROLLER_ID_NOT_REGISTERED, &text);

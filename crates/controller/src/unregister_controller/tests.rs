@@ -39,3 +39,14 @@ fn controller_can_be_unregistered_only_once() {
     assert_eq!(ErrorCode(again.response.error_code), unknown);
     assert_eq!(again.records, []);
 }
+
+#[test]
+fn active_controller_cannot_be_unregistered() {
+    let fixture = Fixture::new(1);
+    let request = UnregisterControllerRequest {
+        controller_id: fixture.config.node_id.0,
+        ..Default::default()
+    };
+    let decision = unregister_controller(&fixture.view(), &request);
+    assert_eq!(decision.response.error_code, ErrorCode::INVALID_REQUEST.0);
+}
