@@ -19,6 +19,7 @@ use std::time::Duration;
 use klamm_controller::runtime::Runtime;
 use klamm_metadata::{Features, Image};
 use klamm_protocol::{BrokerId, ErrorCode, Offset, Uuid};
+use klamm_raft::VoterSet;
 use tokio::sync::oneshot;
 use tokio::time::sleep_until;
 
@@ -61,6 +62,8 @@ pub(crate) struct Controller {
     runtime: Runtime<Responder>,
     quorum: Quorum,
     transport: Transport,
+    /// The voter set that was last logged.
+    logged_voters: VoterSet,
     /// Publishes the metadata log's committed offset to the broker of a combined node.
     local_log: Option<LocalLogPublisher>,
     metrics: MetricsRecorder,
@@ -84,6 +87,7 @@ impl Controller {
             node,
             quorum,
             transport,
+            logged_voters: VoterSet::default(),
             local_log,
             metrics: MetricsRecorder::new(clock.elapsed()),
             rejected_registrations: LogLimiter::new(MAX_REJECTED_BROKERS),

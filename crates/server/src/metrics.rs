@@ -38,6 +38,8 @@ pub(crate) struct ControllerMetrics {
     pub(crate) log_end_epoch: i32,
     pub(crate) high_watermark: Option<i64>,
     pub(crate) voters: usize,
+    /// Empty unless this node is the leader.
+    pub(crate) voter_progress: Vec<klamm_raft::VoterProgress>,
     pub(crate) observers: usize,
     /// Whether the voters in the log override configured static voters.
     pub(crate) ignores_static_voters: bool,

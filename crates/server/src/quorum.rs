@@ -6,6 +6,7 @@
 //! An error on the log stops the node, because the contents of the disk are then unknown.
 
 mod disk;
+mod identity;
 mod last_errors;
 mod replay;
 pub(crate) mod shared;
@@ -33,6 +34,7 @@ use storage::LogStorage;
 use store::offset_and_epoch;
 
 pub(crate) use disk::{DiskEvent, Durability};
+pub(crate) use identity::check_identity;
 pub(crate) use last_errors::LastErrors;
 pub use replay::ReplayError;
 pub(crate) use replay::records;

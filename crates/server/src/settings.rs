@@ -186,10 +186,6 @@ fn refuse_plugins(reading: &mut Reading<'_>) {
             reading.wrong(key, what);
         }
     }
-    if flag(reading.values(), "controller.quorum.auto.join.enable") {
-        let what = "must be false: klamm's controllers do not support auto-join";
-        reading.wrong("controller.quorum.auto.join.enable", what);
-    }
 }
 
 fn http_listener(reading: &mut Reading<'_>) -> Option<ServerAddress> {

@@ -7,6 +7,7 @@ mod brokers;
 mod call;
 mod cluster;
 mod configs;
+mod deadline;
 mod forwarded;
 mod partitions;
 mod raft;
@@ -21,6 +22,7 @@ use super::Handle;
 use crate::rpc::Authorization::{Cluster, InHandler, Open};
 use crate::rpc::{Origin, RequestResult, Route, Service, dispatch, reject_sasl};
 use call::{Call, active, read};
+use deadline::timed;
 use raft::raft;
 
 /// Every API of a controller listener, sorted by key.
@@ -28,22 +30,22 @@ const ROUTES: &[Route<Call>] = &[
     raft::<fetch::FetchRequest>(Cluster(ClusterAction)),
     reject_sasl::<sasl_handshake::SaslHandshakeRequest, _>(),
     read::<api_versions::ApiVersionsRequest>(Open),
-    active::<create_topics::CreateTopicsRequest>(InHandler),
-    active::<delete_topics::DeleteTopicsRequest>(InHandler),
+    timed::<create_topics::CreateTopicsRequest>(InHandler),
+    timed::<delete_topics::DeleteTopicsRequest>(InHandler),
     active::<describe_acls::DescribeAclsRequest>(Cluster(Describe)),
     active::<create_acls::CreateAclsRequest>(Cluster(Alter)),
     active::<delete_acls::DeleteAclsRequest>(Cluster(Alter)),
     active::<describe_configs::DescribeConfigsRequest>(InHandler),
     active::<alter_configs::AlterConfigsRequest>(InHandler),
     reject_sasl::<sasl_authenticate::SaslAuthenticateRequest, _>(),
-    active::<create_partitions::CreatePartitionsRequest>(InHandler),
+    timed::<create_partitions::CreatePartitionsRequest>(InHandler),
     active::<create_delegation_token::CreateDelegationTokenRequest>(InHandler),
     active::<renew_delegation_token::RenewDelegationTokenRequest>(InHandler),
     active::<expire_delegation_token::ExpireDelegationTokenRequest>(InHandler),
-    active::<elect_leaders::ElectLeadersRequest>(InHandler),
+    timed::<elect_leaders::ElectLeadersRequest>(InHandler),
     active::<incremental_alter_configs::IncrementalAlterConfigsRequest>(InHandler),
-    active::<alter_partition_reassignments::AlterPartitionReassignmentsRequest>(Cluster(Alter)),
-    active::<list_partition_reassignments::ListPartitionReassignmentsRequest>(Cluster(Describe)),
+    timed::<alter_partition_reassignments::AlterPartitionReassignmentsRequest>(Cluster(Alter)),
+    timed::<list_partition_reassignments::ListPartitionReassignmentsRequest>(Cluster(Describe)),
     active::<alter_client_quotas::AlterClientQuotasRequest>(Cluster(AlterConfigs)),
     active::<alter_user_scram_credentials::AlterUserScramCredentialsRequest>(Cluster(Alter)),
     raft::<vote::VoteRequest>(Cluster(ClusterAction)),
@@ -51,7 +53,7 @@ const ROUTES: &[Route<Call>] = &[
     raft::<end_quorum_epoch::EndQuorumEpochRequest>(Cluster(ClusterAction)),
     raft::<describe_quorum::DescribeQuorumRequest>(Cluster(Describe)),
     active::<alter_partition::AlterPartitionRequest>(Cluster(ClusterAction)),
-    active::<update_features::UpdateFeaturesRequest>(Cluster(Alter)),
+    timed::<update_features::UpdateFeaturesRequest>(Cluster(Alter)),
     Route::new::<envelope::EnvelopeRequest>(Cluster(ClusterAction), forwarded::serve),
     raft::<fetch_snapshot::FetchSnapshotRequest>(Cluster(ClusterAction)),
     read::<describe_cluster::DescribeClusterRequest>(Cluster(Alter)),

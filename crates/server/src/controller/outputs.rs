@@ -67,6 +67,30 @@ impl Controller {
         }
     }
 
+    /// Logs the voter set when it changes, but not the earlier sets that a node catches up on.
+    fn log_voters(&mut self) {
+        let raft = self.quorum.raft();
+        if *raft.voters() == self.logged_voters || !(raft.is_leader() || raft.is_caught_up()) {
+            return;
+        }
+        self.logged_voters = raft.voters().clone();
+        let voters: Vec<_> = raft
+            .voters()
+            .iter()
+            .map(|voter| voter.key.to_string())
+            .collect();
+        let (voters, is_voter) = (voters.join(","), raft.is_voter());
+        tracing::info!(voters, is_voter, "metadata quorum voters");
+        if let Some(voter) = raft.conflicting_voter() {
+            tracing::warn!(
+                %voter,
+                "this controller is an observer, because the voter with its node.id has another \
+                 directory.id: if the disk was replaced, remove that voter and add this node; \
+                 otherwise give each controller a unique node.id"
+            );
+        }
+    }
+
     fn register(&self, leader: &Node, request: ControllerRegistrationRequest) {
         let response = self.transport.call_once(&leader.endpoint, request);
         let leader = leader.id.0;
@@ -89,7 +113,10 @@ impl Controller {
                 self.metrics.new_active_controllers += u64::from(leadership.leader.is_some());
                 self.metrics.stepped_down();
             }
-            Some(Effect::HighWatermark(offset)) => self.metrics.committed(offset, now.elapsed),
+            Some(Effect::HighWatermark(offset)) => {
+                self.metrics.committed(offset, now.elapsed);
+                self.log_voters();
+            }
             Some(Effect::Send(send)) => self.transport.send(send),
             _ => {}
         }

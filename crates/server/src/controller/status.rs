@@ -60,6 +60,7 @@ impl Controller {
             log_end_epoch: raft.log().last_epoch().0,
             high_watermark: raft.high_watermark().map(|offset| offset.0),
             voters: raft.voters().iter().count(),
+            voter_progress: raft.voter_progress(now.into()),
             observers: raft.observer_count(now.into()),
             ignores_static_voters: !static_voters.is_empty()
                 && raft.kraft_version().has_dynamic_voters(),

@@ -240,6 +240,28 @@ pub(super) const METRICS: &[Metric] = &[
         |scrape, out| out.value(scrape.controller.commit_latency.max_ms),
     ),
     labelled(
+        "klamm_quorum_voter_lag",
+        Kind::Gauge,
+        "voter",
+        "Metadata records that the voter has not acknowledged. Reported by the leader only.",
+        |scrape, out| {
+            for voter in &scrape.controller.voter_progress {
+                out.labelled(voter.id.0, voter.lag);
+            }
+        },
+    ),
+    labelled(
+        "klamm_quorum_voter_caught_up",
+        Kind::Gauge,
+        "voter",
+        "1 if the voter was caught up within the fetch timeout. Reported by the leader only.",
+        |scrape, out| {
+            for voter in &scrape.controller.voter_progress {
+                out.labelled(voter.id.0, i32::from(voter.is_caught_up));
+            }
+        },
+    ),
+    labelled(
         "klamm_leader_changes_total",
         Kind::Counter,
         "why",

@@ -21,7 +21,7 @@ use crate::controller::{
 };
 use crate::os::{Clock, random_id};
 use crate::quorum::shared::{LocalLog, share};
-use crate::quorum::{Durability, LastErrors, Quorum, Transport};
+use crate::quorum::{Durability, LastErrors, Quorum, StoreError, Transport, check_identity};
 use crate::rpc::{Authorizer, BoundListener, ListenerRegistry, listen};
 use crate::settings::{ControllerSettings, max_request_memory, supported_features};
 
@@ -88,15 +88,21 @@ impl ControllerNode {
         let transport =
             Transport::new(connector, options, timeout, outcomes, LastErrors::default());
         let listeners = &settings.node.controller_listeners;
+        let mut raft = raft_settings(&settings.node, &locked);
+        raft.listener = listeners
+            .first()
+            .ok_or(StartError::NoListener)?
+            .name
+            .clone();
+        start.static_voters = static_voters(&settings.node, &raft.listener);
+        if let Err(error) = check_identity(&raft, &start, &transport).await {
+            let (path, source) = (locked.path.clone(), std::io::Error::other(error));
+            return Err(StoreError::Io { path, source }.into());
+        }
         let bound = bind(listeners, settings.connections.listen_backlog).await?;
         let http = HttpEndpoint::bind(&settings).await?;
         let endpoints = endpoints(listeners, &bound);
-        start.static_voters = static_voters(&settings.node, &endpoints[0].0);
-        let raft = klamm_raft::Settings {
-            listener: endpoints[0].0.clone(),
-            endpoints: endpoints.iter().cloned().collect(),
-            ..raft_settings(&settings.node, &locked)
-        };
+        raft.endpoints = endpoints.iter().cloned().collect();
         let clock = Clock::start();
         let (disk_events, disk) = mpsc::unbounded_channel();
         let now = clock.now();
@@ -106,7 +112,10 @@ impl ControllerNode {
         let (sharing, shared) = broker.as_ref().map(|_| shares()).unzip();
         let durability = Durability::Flushed;
         let quorum = Quorum::start(raft, start, store, durability, disk_events, now.into());
-        let quorum = quorum.map_err(StartError::Thread)?;
+        let mut quorum = quorum.map_err(StartError::Thread)?;
+        if settings.auto_join() {
+            quorum.raft.enable_auto_join();
+        }
 
         let node = Arc::new(NodeInfo {
             authorizer: settings.authorizer.clone().map(Authorizer::new),

@@ -40,6 +40,7 @@ pub(super) const TOPIC_DEFAULTS: &[&str] = &[
 /// Keys that every node parses and only controllers apply.
 const CONTROLLER_KEYS: &[&str] = &[
     "auto.leader.rebalance.enable",
+    "controller.quorum.auto.join.enable",
     "delegation.token.expiry.check.interval.ms",
     "delegation.token.expiry.time.ms",
     "delegation.token.max.lifetime.ms",

@@ -2,7 +2,14 @@
 
 pub(crate) mod fixture;
 
+use klamm_protocol::ErrorCode;
+use klamm_protocol::messages::add_raft_voter::{AddRaftVoterRequest, Listener};
+use klamm_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use klamm_protocol::messages::describe_cluster::DescribeClusterRequest;
+use klamm_protocol::messages::metadata::MetadataRequest;
+use klamm_protocol::messages::remove_raft_voter::RemoveRaftVoterRequest;
+use klamm_protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
+use klamm_server::ServerNode;
 use klamm_server::format::InitialQuorum;
 
 use fixture::{Quorum, call, describe_quorum, set_config};
@@ -87,4 +94,139 @@ async fn combined_and_dedicated_brokers_follow_a_failover() {
         let response = call(&broker, &set_config("min.insync.replicas")).await;
         assert_eq!(response.responses[0].error_code, 0);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn static_voter_is_upgraded_joined_by_two_others_and_removed() {
+    let mut quorum = Quorum::new(3);
+    quorum.roles = "broker,controller";
+    quorum.start_static(1).await;
+    quorum.ready().await;
+    quorum.write().await;
+    let upgrade = UpdateFeaturesRequest {
+        feature_updates: vec![FeatureUpdateKey {
+            feature: "kraft.version".into(),
+            max_version_level: 1,
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let broker = quorum.broker_address(1);
+    assert_eq!(call(&broker, &upgrade).await.error_code, 0);
+
+    quorum.roles = "controller";
+    quorum.set("controller.quorum.voters", "");
+    for id in [2, 3] {
+        quorum.start_observer(id).await;
+        let status = quorum.status(|status| !status.observers.is_empty()).await;
+        let addition = AddRaftVoterRequest {
+            cluster_id: None,
+            voter_id: id,
+            voter_directory_id: status.observers[0].replica_directory_id,
+            listeners: vec![Listener {
+                name: "CONTROLLER".into(),
+                host: "127.0.0.1".into(),
+                port: quorum.address(id).port(),
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        quorum
+            .until(&addition, |response| response.error_code == 0)
+            .await;
+    }
+
+    let status = quorum.caught_up(3).await;
+    let removal = RemoveRaftVoterRequest {
+        cluster_id: None,
+        voter_id: 1,
+        voter_directory_id: status.current_voters[0].replica_directory_id,
+        ..Default::default()
+    };
+    assert_eq!(call(&broker, &removal).await.error_code, 0);
+    let response = call(&broker, &describe_quorum()).await;
+    assert_eq!(response.topics[0].partitions[0].current_voters.len(), 2);
+    quorum.kill(1).await;
+    quorum.write().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn emptied_leader_rejoins_but_cannot_start_a_second_quorum() {
+    let mut quorum = Quorum::new(3);
+    quorum.start_dynamic(3).await;
+    quorum.write().await;
+    let before = quorum.caught_up(3).await;
+    let id = before.leader_id;
+    quorum.kill(id).await;
+    std::fs::remove_dir_all(quorum.path(id)).unwrap();
+    quorum.format(id, InitialQuorum::Standalone);
+    let error = ServerNode::start(quorum.settings(id)).await.unwrap_err();
+    assert!(
+        error.to_string().contains("--no-initial-controllers"),
+        "{error}"
+    );
+
+    std::fs::remove_dir_all(quorum.path(id)).unwrap();
+    quorum.set("controller.quorum.auto.join.enable", "true");
+    quorum.start_observer(id).await;
+    let lost = before.current_voters[id as usize - 1].replica_directory_id;
+    quorum
+        .status(|status| {
+            status
+                .current_voters
+                .iter()
+                .all(|voter| voter.replica_directory_id != lost)
+        })
+        .await;
+    quorum.caught_up(3).await;
+    quorum.kill(id % 3 + 1).await;
+    quorum.write().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn second_process_with_a_voters_id_does_not_start() {
+    let mut quorum = Quorum::new(3);
+    quorum.start_static(2).await;
+    quorum.write().await;
+    quorum.set("node.id", "2");
+    quorum.format(3, InitialQuorum::Unsaid);
+    let error = ServerNode::start(quorum.settings(3)).await.unwrap_err();
+    assert!(
+        error.to_string().contains("voter 2 is already running"),
+        "{error}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_a_majority_writes_time_out_and_brokers_keep_serving() {
+    let mut quorum = Quorum::new(2);
+    quorum.roles = "broker,controller";
+    // The leader must not resign before the request times out.
+    quorum.set("controller.quorum.fetch.timeout.ms", "3600000");
+    quorum.start_dynamic(2).await;
+    quorum.ready().await;
+    let leader = quorum.leader().await;
+    quorum.kill(3 - leader).await;
+    let request = CreateTopicsRequest {
+        topics: vec![CreatableTopic {
+            name: "orders".into(),
+            num_partitions: 1,
+            replication_factor: 1,
+            ..Default::default()
+        }],
+        timeout_ms: 50,
+        ..Default::default()
+    };
+    let broker = quorum.broker_address(leader);
+    let response = call(&broker, &request).await;
+    assert_eq!(
+        response.topics[0].error_code,
+        ErrorCode::REQUEST_TIMED_OUT.0
+    );
+    let all_topics = MetadataRequest {
+        topics: None,
+        ..Default::default()
+    };
+    let metadata = call(&broker, &all_topics).await;
+    assert!(metadata.topics.is_empty() && !metadata.brokers.is_empty());
 }

@@ -17,6 +17,7 @@ use klamm_server::settings::ServerSettings;
 use klamm_server::{EmbeddedCluster, ServerNode};
 use tempfile::TempDir;
 
+use crate::quorum::fixture::Quorum;
 use crate::{PATIENCE, TOPIC};
 
 const STORED_RECORDS: usize = 50;
@@ -48,6 +49,26 @@ async fn crashed_node_directory_of_format_1_opens() {
     node.ready().await.unwrap();
     assert_complete_and_writable(&node.broker_addresses()[0].to_string()).await;
     node.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn single_voter_directory_of_format_1_grows_to_three_voters() {
+    let mut quorum = Quorum::new(3);
+    copy_tree(copy_fixture("node").path(), &quorum.path(1));
+    quorum.cluster_id = "2vo5BUS9RxGrg0WrfKXlSw".into();
+    quorum.set("controller.quorum.auto.join.enable", "true");
+    quorum.start_observer(2).await;
+    quorum.start_observer(3).await;
+    quorum.roles = "broker,controller";
+    quorum.start(1).await;
+    quorum.write().await;
+    quorum.caught_up(3).await;
+
+    quorum.kill(1).await;
+    quorum.write().await;
+    quorum.start(1).await;
+    quorum.ready().await;
+    assert_complete_and_writable(&quorum.broker_address(1).to_string()).await;
 }
 
 /// Appends one record to each partition and expects it right after the stored ones.

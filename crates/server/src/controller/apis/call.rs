@@ -131,7 +131,7 @@ pub(super) const fn read<R: ReadHandler>(authorization: Authorization) -> Route<
     })
 }
 
-fn run_active<R: ActiveHandler>(
+pub(super) fn run_active<R: ActiveHandler>(
     controller: &mut Controller,
     request: R,
     call: Call,

@@ -138,7 +138,6 @@ fn settings_unsupported_by_either_role_are_rejected() {
         ),
         &expect![[r#"
             server.properties:7: authorizer.class.name=com.example.Authorizer: klamm cannot load a Java authorizer; use the built-in org.apache.kafka.metadata.authorizer.StandardAuthorizer, or remove the key
-            server.properties:8: controller.quorum.auto.join.enable=true: must be false: klamm's controllers do not support auto-join
             server.properties:9: klamm.http.listener=9101: "9101" is not a server address: the port is missing; write host:port, such as localhost:9092 or [::1]:9092; give HOST:PORT, such as 127.0.0.1:9101
         "#]],
     );

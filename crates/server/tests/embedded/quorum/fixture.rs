@@ -147,6 +147,12 @@ impl Quorum {
         self.nodes.insert(id, node);
     }
 
+    /// Starts a node on an empty directory, without initial voters.
+    pub(crate) async fn start_observer(&mut self, id: i32) {
+        self.format(id, InitialQuorum::Elsewhere);
+        self.start(id).await;
+    }
+
     pub(crate) async fn ready(&mut self) {
         for node in self.nodes.values_mut() {
             node.ready().await.unwrap();

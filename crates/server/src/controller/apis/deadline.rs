@@ -1,0 +1,79 @@
+//! Fails a request at its timeout while it waits for other voters. Its records may still commit.
+//!
+//! A request without a timeout fails when the leader resigns for lack of a majority. A sole voter
+//! waits only for its disk, and always returns the actual result.
+
+use std::future::pending;
+use std::time::Duration;
+
+use bytes::Bytes;
+use klamm_protocol::ErrorCode;
+use klamm_protocol::messages::*;
+use tokio::sync::oneshot;
+
+use super::call::{ActiveHandler, Call, run_active};
+use crate::controller::Handle;
+use crate::rpc::{Authorization, RequestResult, Route, decode, respond};
+
+const MESSAGE: &str =
+    "a majority of controllers did not respond; the request may still take effect";
+
+/// A request that has a timeout field.
+pub(super) trait Timed: ActiveHandler {
+    fn timeout_ms(&self) -> i32;
+}
+
+macro_rules! timed {
+    ($($request:ty,)*) => {$(
+        impl Timed for $request {
+            fn timeout_ms(&self) -> i32 {
+                self.timeout_ms
+            }
+        }
+    )*};
+}
+
+timed! {
+    alter_partition_reassignments::AlterPartitionReassignmentsRequest,
+    create_partitions::CreatePartitionsRequest,
+    create_topics::CreateTopicsRequest,
+    delete_topics::DeleteTopicsRequest,
+    elect_leaders::ElectLeadersRequest,
+    list_partition_reassignments::ListPartitionReassignmentsRequest,
+    update_features::UpdateFeaturesRequest,
+}
+
+pub(super) const fn timed<R: Timed>(authorization: Authorization) -> Route<Call> {
+    Route::new::<R>(authorization, |call, frame| {
+        Box::pin(serve::<R>(call, frame))
+    })
+}
+
+async fn serve<R: Timed>(call: Call, frame: Bytes) -> RequestResult {
+    let (header, request) = decode::<R>(&frame)?;
+    let expired = expired(call.controller.clone(), request.timeout_ms());
+    let response = tokio::select! {
+        biased;
+        response = call.submit(request, std::convert::identity, run_active::<R>) => response?,
+        () = expired => {
+            let (version, error) = (header.request_api_version, ErrorCode::REQUEST_TIMED_OUT);
+            decode::<R>(&frame)?.1.error_response(version, error, Some(MESSAGE))
+        }
+    };
+    respond::<R>(&header, &response)
+}
+
+/// Completes after a positive timeout, unless the controller is the sole voter.
+async fn expired(controller: Handle, timeout_ms: i32) {
+    if let Ok(millis @ 1..) = u64::try_from(timeout_ms) {
+        tokio::time::sleep(Duration::from_millis(millis)).await;
+        let (sender, voters) = oneshot::channel();
+        let queued = controller.run(|controller| {
+            let _ = sender.send(controller.quorum().raft().voters().len());
+        });
+        if queued.await.is_ok() && voters.await.is_ok_and(|voters| voters > 1) {
+            return;
+        }
+    }
+    pending().await
+}
