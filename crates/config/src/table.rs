@@ -128,7 +128,7 @@ pub fn is_secret(key: &str) -> bool {
     ];
     const NAMES: [&str; 2] = ["ssl.keystore.key", "ssl.keystore.certificate.chain"];
     let key = key.to_ascii_lowercase();
-    PARTS.iter().any(|part| key.contains(part)) || NAMES.contains(&key.as_str())
+    PARTS.iter().any(|part| key.contains(part)) || NAMES.iter().any(|name| key.ends_with(name))
 }
 
 /// Detects a secret property that a stray backslash or a missing line break has joined to `value`.

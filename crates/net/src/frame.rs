@@ -116,6 +116,11 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
     }
 
+    /// Changes the size limit for the frames that have not been returned yet.
+    pub fn set_max_frame_bytes(&mut self, max_frame_bytes: usize) {
+        self.max_frame_bytes = max_frame_bytes;
+    }
+
     /// Returns the next frame without its length prefix, or `None` if the stream ends between frames.
     ///
     /// Cancel safe, like all methods of this type: the next call resumes an interrupted read.

@@ -8,6 +8,7 @@
 //! - [`FrameReader`] and [`write_segments`]: framing for clients and servers.
 //! - [`NetError`]: the server, the cause, and whether the request may have been sent.
 
+mod accept;
 mod address;
 mod connection;
 mod connector;
@@ -18,6 +19,8 @@ mod secure;
 pub mod testing;
 mod versions;
 
+#[doc(hidden)]
+pub use accept::accept_tls;
 pub use address::{ParseAddressError, ServerAddress};
 pub use connection::{Connection, ConnectionOptions, MAX_IN_FLIGHT_REQUESTS};
 pub use connector::{Connector, TcpConnector, Transport};

@@ -14,8 +14,8 @@ const PROTOCOL: &str = "security.protocol";
 /// Clones share the TLS context and cached tokens. `Debug` output contains no secrets.
 #[derive(Clone, Debug, Default)]
 pub struct ClientSecurity {
-    tls: Option<TlsClient>,
-    sasl: Option<SaslClient>,
+    pub(crate) tls: Option<TlsClient>,
+    pub(crate) sasl: Option<SaslClient>,
 }
 
 impl ClientSecurity {
@@ -63,16 +63,7 @@ impl ClientSecurity {
             .map(|entry| (&entry.key, entry.value.trim()))
             .collect();
         let built = Self::build(&options, env);
-        // An unresolved reference is the real cause of whatever its literal text led to.
-        for entry in entries().filter(|entry| options.is_used(&entry.key)) {
-            if let Some(cause) = properties.resolution_error(&entry.key) {
-                return Err(config_error(
-                    properties,
-                    &entry.key,
-                    format!("cannot be resolved: {cause}"),
-                ));
-            }
-        }
+        check_resolved(properties, &options)?;
         let (security, unused_jaas_options) =
             built.map_err(|invalid| config_error(properties, invalid.key, invalid.message))?;
 
@@ -107,15 +98,8 @@ impl ClientSecurity {
             .ends_with("SSL")
             .then(|| TlsClient::new(options, env))
             .transpose()?;
-        // As in Kafka. Otherwise a misspelled location key would select the system's roots.
-        if tls.is_some()
-            && options.get("ssl.truststore.location").is_none()
-            && options.get("ssl.truststore.certificates").is_none()
-        {
-            options.reject(
-                &["ssl.truststore.password"],
-                "ssl.truststore.location must be set too",
-            )?;
+        if tls.is_some() {
+            check_trust_store(options)?;
         }
         if !protocol.starts_with("SASL") {
             return Ok((Self { tls, sasl: None }, Vec::new()));
@@ -142,7 +126,47 @@ impl ClientSecurity {
     }
 }
 
-fn config_error(properties: &Properties, key: &str, what: String) -> ConfigError {
+/// Fails if an option that was read has an unresolved config provider reference, which is the real
+/// cause of whatever its literal text led to.
+pub(crate) fn check_resolved(
+    properties: &Properties,
+    options: &Options,
+) -> Result<(), ConfigError> {
+    for entry in properties
+        .effective()
+        .filter(|entry| options.is_used(&entry.key))
+    {
+        if let Some(cause) = properties.resolution_error(&entry.key) {
+            return Err(config_error(
+                properties,
+                &entry.key,
+                format!("cannot be resolved: {cause}"),
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Rejects an incomplete trust store configuration, as Kafka does. Otherwise a misspelled key or an
+/// unset template variable would select the system's roots.
+pub(crate) fn check_trust_store(options: &Options) -> Result<(), Invalid> {
+    const SOURCES: [&str; 2] = ["ssl.truststore.location", "ssl.truststore.certificates"];
+    if SOURCES.iter().any(|key| options.get(key).is_some()) {
+        return Ok(());
+    }
+    if let Some(key) = SOURCES.iter().find(|key| options.raw(key).is_some()) {
+        return Err(Invalid::new(
+            key,
+            "the value must not be empty; remove the key to use the system's root certificates",
+        ));
+    }
+    options.reject(
+        &["ssl.truststore.password"],
+        "ssl.truststore.location must be set too",
+    )
+}
+
+pub(crate) fn config_error(properties: &Properties, key: &str, what: String) -> ConfigError {
     let entry = properties.get(key);
     // Inline PEM is too long to show, and may contain a private key. A value with '=' may have
     // absorbed a secret property through a stray backslash or a missing line break.

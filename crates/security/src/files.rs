@@ -4,14 +4,16 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-/// The maximum size of a key store, JAAS file, token file or HTTP response, in bytes.
+/// The maximum size of a key store, JAAS file, token file, HTTP response or process output.
 pub(crate) const MAX_BYTES: usize = 8 << 20;
 
 pub(crate) fn read(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
+    read_to_end(File::open(path)?)
+}
+
+pub(crate) fn read_to_end(source: impl Read) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    File::open(path)?
-        .take(MAX_BYTES as u64 + 1)
-        .read_to_end(&mut bytes)?;
+    source.take(MAX_BYTES as u64 + 1).read_to_end(&mut bytes)?;
     if bytes.len() > MAX_BYTES {
         return Err(io::Error::other(format!(
             "larger than {} MiB",

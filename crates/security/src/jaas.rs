@@ -13,7 +13,7 @@ use crate::files;
 use crate::options::Options;
 
 pub(crate) const KEY: &str = "sasl.jaas.config";
-const FILE_PROPERTY: &str = "java.security.auth.login.config";
+pub(crate) const FILE_PROPERTY: &str = "java.security.auth.login.config";
 
 /// A JAAS login module entry: a class name and its options.
 pub struct LoginModule {
@@ -52,19 +52,40 @@ pub(crate) fn load(
         let message = format!("SASL requires this property, or KAFKA_OPTS=-D{FILE_PROPERTY}=FILE");
         return Err(Invalid::new(KEY, message));
     };
+    read_file(path, |text| {
+        parse_file(text, section, |name| system_property(env, name))
+    })
+}
+
+/// Loads a listener's login modules from the JAAS file named in `KAFKA_OPTS`, if there is one.
+pub(crate) fn load_server(env: &Environment, listener: &str) -> Result<Vec<LoginModule>, Invalid> {
+    let Some(path) = env.java_property(FILE_PROPERTY) else {
+        return Ok(Vec::new());
+    };
+    read_file(path, |text| {
+        let section = |name: &str| parse_section(text, name, |name| system_property(env, name));
+        match section(&format!("{}.KafkaServer", listener.to_lowercase()))? {
+            modules if modules.is_empty() => section("KafkaServer"),
+            modules => Ok(modules),
+        }
+    })
+}
+
+fn read_file<T>(path: &str, parse: impl FnOnce(&str) -> Result<T, String>) -> Result<T, Invalid> {
     // Java accepts a URL, and a second '=' that overrides the JVM's other login files.
     let path = path.trim_start_matches('=').trim_start_matches("file:");
-    let property = |name: &str| match name {
+    files::read_text(path)
+        .and_then(|text| parse(&text).map_err(|error| format!("{path}: {error}")))
+        .map_err(|message| Invalid::new(FILE_PROPERTY, message))
+}
+
+fn system_property<'a>(env: &'a Environment, name: &str) -> Option<&'a str> {
+    match name {
         "/" => Some("/"),
         "user.home" => env.java_property(name).or(env.variable("HOME")),
         "user.name" => env.java_property(name).or(env.variable("USER")),
         _ => env.java_property(name),
-    };
-    files::read_text(path)
-        .and_then(|text| {
-            parse_file(&text, section, property).map_err(|error| format!("{path}: {error}"))
-        })
-        .map_err(|message| Invalid::new(FILE_PROPERTY, message))
+    }
 }
 
 /// Parses the value of `sasl.jaas.config`.
@@ -87,34 +108,43 @@ pub fn parse_file<'a>(
     section: &str,
     property: impl Fn(&str) -> Option<&'a str>,
 ) -> Result<LoginModule, String> {
+    match <[_; 1]>::try_from(parse_section(text, section, property)?) {
+        Ok([module]) => Ok(module),
+        Err(_) => Err(format!(
+            "a {section} section with exactly one login module is required"
+        )),
+    }
+}
+
+fn parse_section<'a>(
+    text: &str,
+    section: &str,
+    property: impl Fn(&str) -> Option<&'a str>,
+) -> Result<Vec<LoginModule>, String> {
     let mut parser = Parser { text, rest: text };
     let mut modules = Vec::new();
     while !parser.is_at_end() {
         let name = parser.string("a section name")?;
         parser.expect('{')?;
         while !parser.accept('}') {
-            let module = parser.module()?;
-            if name == section {
-                modules.push(module);
+            let (class, mut options) = parser.module()?;
+            if name != section {
+                continue;
             }
+            for (key, value) in &mut options {
+                *value = expand(value, &property).ok_or_else(|| {
+                    format!("option {key} refers to a system property that KAFKA_OPTS does not set")
+                })?;
+            }
+            modules.push(LoginModule {
+                class,
+                options: options.into_iter().collect(),
+                origin: FILE_PROPERTY,
+            });
         }
         parser.expect(';')?;
     }
-    let Ok([(class, mut options)]) = <[_; 1]>::try_from(modules) else {
-        return Err(format!(
-            "a {section} section with exactly one login module is required"
-        ));
-    };
-    for (key, value) in &mut options {
-        *value = expand(value, &property).ok_or_else(|| {
-            format!("option {key} refers to a system property that KAFKA_OPTS does not set")
-        })?;
-    }
-    Ok(LoginModule {
-        class,
-        options: options.into_iter().collect(),
-        origin: FILE_PROPERTY,
-    })
+    Ok(modules)
 }
 
 fn expand<'a>(mut value: &str, property: impl Fn(&str) -> Option<&'a str>) -> Option<String> {

@@ -24,6 +24,8 @@ mod jks;
 mod json;
 mod options;
 mod sasl;
+#[doc(hidden)]
+pub mod server;
 #[cfg(feature = "tls")]
 mod tls;
 #[cfg(not(feature = "tls"))]

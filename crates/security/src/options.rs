@@ -2,13 +2,15 @@
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use crate::error::Invalid;
 
 /// Security properties, or the options of a JAAS login module. Holds secrets, so it is not `Debug`.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Options(BTreeMap<String, Entry>);
 
+#[derive(Clone)]
 struct Entry {
     value: String,
     used: Cell<bool>,
@@ -82,6 +84,12 @@ impl Options {
             number.ok_or_else(|| Invalid::new(key, "the value must be a positive integer"))
         };
         self.raw(key).map(parse).transpose()
+    }
+
+    pub(crate) fn millis(&self, key: &'static str) -> Result<Option<Duration>, Invalid> {
+        let parse = |value: &str| value.parse().map(Duration::from_millis);
+        let parsed = self.raw(key).map(parse).transpose();
+        parsed.map_err(|_| Invalid::new(key, "the value must be 0 or more milliseconds"))
     }
 
     /// Fails if one of `keys` is set.

@@ -13,8 +13,6 @@ use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
-use sha2::{Sha256, Sha512};
-
 use crate::SecurityError;
 use crate::environment::Environment;
 use crate::error::Invalid;
@@ -22,21 +20,18 @@ use crate::jaas::LoginModule;
 use crate::options::Options;
 
 const MECHANISM: &str = "sasl.mechanism";
-const LOGIN_HANDLER: &str = "sasl.login.callback.handler.class";
-const CLIENT_HANDLER: &str = "sasl.client.callback.handler.class";
+pub(crate) const LOGIN_HANDLER: &str = "sasl.login.callback.handler.class";
+pub(crate) const CLIENT_HANDLER: &str = "sasl.client.callback.handler.class";
 const UNKNOWN_CLASS: &str =
     "klamm cannot load Java classes, and has no built-in equivalent of this one for the mechanism";
 
+pub(crate) const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
+pub(crate) const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
+
 /// Each login module, with the mechanisms that can use its credentials.
 const LOGIN_MODULES: &[(&str, &[&str])] = &[
-    (
-        "org.apache.kafka.common.security.plain.PlainLoginModule",
-        PASSWORD_MECHANISMS,
-    ),
-    (
-        "org.apache.kafka.common.security.scram.ScramLoginModule",
-        PASSWORD_MECHANISMS,
-    ),
+    (PLAIN_MODULE, PASSWORD_MECHANISMS),
+    (SCRAM_MODULE, PASSWORD_MECHANISMS),
     (
         "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule",
         &["OAUTHBEARER"],
@@ -47,7 +42,7 @@ const LOGIN_MODULES: &[(&str, &[&str])] = &[
         &["AWS_MSK_IAM"],
     ),
 ];
-const PASSWORD_MECHANISMS: &[&str] = &["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"];
+pub(crate) const PASSWORD_MECHANISMS: &[&str] = &["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"];
 
 /// The client side of one SASL authentication: a sequence of challenges and responses.
 pub trait SaslExchange: Send {
@@ -81,9 +76,9 @@ impl SaslClient {
     ) -> Result<Self, Invalid> {
         let name = mechanism_name(options, module)?;
         let mechanism: Arc<dyn Mechanism> = match name {
-            "PLAIN" => Arc::new(module.read(plain::Plain::new)?),
-            "SCRAM-SHA-256" => Arc::new(module.read(scram::Scram::new::<Sha256>)?),
-            "SCRAM-SHA-512" => Arc::new(module.read(scram::Scram::new::<Sha512>)?),
+            _ if PASSWORD_MECHANISMS.contains(&name) => {
+                Self::with_password(name, module)?.mechanism
+            }
             "GSSAPI" => Arc::new(gssapi::Kerberos::new(options, module, env)?),
             "OAUTHBEARER" if options.get(LOGIN_HANDLER) != Some(iam::OAUTH_HANDLER) => {
                 Arc::new(oauth::OAuth::new(options, module, env)?)
@@ -96,6 +91,15 @@ impl SaslClient {
                 options.reject(&[key], UNKNOWN_CLASS)?;
             }
         }
+        Ok(Self { name, mechanism })
+    }
+
+    /// Creates a client for one of [`PASSWORD_MECHANISMS`].
+    pub(crate) fn with_password(name: &'static str, module: &LoginModule) -> Result<Self, Invalid> {
+        let mechanism: Arc<dyn Mechanism> = match scram::ScramHash::of_mechanism(name) {
+            Some(hash) => Arc::new(module.read(|jaas| scram::Scram::new(hash, jaas))?),
+            None => Arc::new(module.read(plain::Plain::new)?),
+        };
         Ok(Self { name, mechanism })
     }
 

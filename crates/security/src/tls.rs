@@ -3,11 +3,16 @@
 
 mod client;
 mod context;
+mod generate;
+mod reload;
+mod server;
 mod stores;
 
 use openssl::error::ErrorStack;
 
 pub use client::TlsClient;
+pub use generate::LoopbackCertificates;
+pub use server::TlsServer;
 
 /// OpenSSL's description of an error, without codes and source locations.
 fn reason(stack: &ErrorStack) -> &'static str {

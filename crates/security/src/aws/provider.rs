@@ -4,7 +4,7 @@
 //! falling through to the next one would run the command under another identity.
 
 use std::net::IpAddr;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use super::{Credentials, Signer, profiles};
@@ -398,17 +398,25 @@ impl Provider {
     }
 }
 
-fn run_process(command: &str) -> Result<Credentials, String> {
-    let output = Command::new("sh").args(["-c", command]).output();
-    let output = output.map_err(|error| format!("failed to run credential_process: {error}"))?;
-    from_json(&output.stdout, SESSION_FIELDS)
-        .filter(|_| output.status.success())
-        .ok_or_else(|| {
-            format!(
-                "credential_process returned no credentials ({})",
-                output.status
-            )
-        })
+pub(super) fn run_process(command: &str) -> Result<Credentials, String> {
+    let failed = |error| format!("failed to run credential_process: {error}");
+    let mut child = Command::new("sh")
+        .args(["-c", command])
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null())
+        .spawn()
+        .map_err(failed)?;
+    let output = files::read_to_end(child.stdout.take().expect("stdout is piped"));
+    if output.is_err() {
+        let _ = child.kill();
+    }
+    let status = child.wait().map_err(failed)?;
+    let output = output
+        .map_err(|error| format!("failed to read the output of credential_process: {error}"))?;
+    from_json(&output, SESSION_FIELDS)
+        .filter(|_| status.success())
+        .ok_or_else(|| format!("credential_process returned no credentials ({status})"))
 }
 
 fn from_json(bytes: &[u8], fields: [&str; 3]) -> Option<Credentials> {

@@ -162,3 +162,9 @@ fn timestamps_follow_the_gregorian_calendar() {
     assert_eq!(signer::timestamp(1_709_251_199), "20240229T235959Z");
     assert_eq!(signer::timestamp(4_107_542_400), "21000301T000000Z");
 }
+
+#[test]
+fn endless_credential_process_output_is_an_error() {
+    let error = super::provider::run_process("yes").err().expect("an error");
+    assert!(error.contains("larger than 8 MiB"), "{error}");
+}

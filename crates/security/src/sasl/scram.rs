@@ -2,10 +2,12 @@
 //! for delegation tokens.
 
 use std::ops::RangeInclusive;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use hmac::{EagerHash, Hmac, KeyInit, Mac};
-use sha2::Digest;
+use pbkdf2::pbkdf2_hmac_array;
+use sha2::{Digest, Sha256, Sha512};
 
 use super::{Mechanism, SaslExchange};
 use crate::SecurityError;
@@ -14,24 +16,44 @@ use crate::options::Options;
 
 /// The SCRAM iteration counts that the client accepts. Fewer would make the proof cheap to crack,
 /// and more would let a server stall the client. Kafka stores 4,096 to 16,384.
-const ITERATIONS: RangeInclusive<u32> = 4096..=1_000_000;
+pub(crate) const ITERATIONS: RangeInclusive<u32> = 4096..=1_000_000;
 
 #[derive(Clone)]
 pub(super) struct Scram {
     username: String,
     password: String,
     is_delegation_token: bool,
-    prove: fn(&str, &ServerFirst<'_>, &str) -> Proofs,
+    hash: ScramHash,
+    /// The keys of the last login. All nodes of a cluster send the same salt, so a reconnect after
+    /// a failover does not wait for PBKDF2.
+    keys: Arc<Mutex<Option<Keys>>>,
 }
 
 impl Scram {
-    pub(super) fn new<H: EagerHash + Digest>(jaas: &Options) -> Result<Self, Invalid> {
+    pub(super) fn new(hash: ScramHash, jaas: &Options) -> Result<Self, Invalid> {
         Ok(Self {
             username: jaas.require("username")?.to_owned(),
             password: jaas.require("password")?.to_owned(),
             is_delegation_token: jaas.flag("tokenauth", false)?,
-            prove: prove::<H>,
+            hash,
+            keys: Arc::default(),
         })
+    }
+
+    fn prove(&self, server: &ServerFirst<'_>, transcript: &str) -> Proofs {
+        let hash = self.hash;
+        let mut cached = self.keys.lock().unwrap_or_else(PoisonError::into_inner);
+        cached.take_if(|keys| keys.salt != server.salt || keys.iterations != server.iterations);
+        let keys = cached.get_or_insert_with(|| {
+            hash.derive_keys(&self.password, &server.salt, server.iterations)
+        });
+        Proofs {
+            client: xor(
+                &keys.client,
+                &hash.hmac(&hash.digest(&keys.client), transcript),
+            ),
+            server: hash.hmac(&keys.server, transcript),
+        }
     }
 
     fn exchange(&self, nonce: String) -> Exchange {
@@ -90,7 +112,7 @@ impl SaslExchange for Exchange {
                 let server_first = ServerFirst::parse(challenge, nonce)?;
                 let client_final = format!("c=biws,r={}", server_first.nonce);
                 let transcript = format!("{client_first},{challenge},{client_final}");
-                let proofs = (scram.prove)(&scram.password, &server_first, &transcript);
+                let proofs = scram.prove(&server_first, &transcript);
                 message = format!("{client_final},p={}", BASE64_STANDARD.encode(proofs.client));
                 State::SentFinal {
                     server_signature: proofs.server,
@@ -170,28 +192,63 @@ struct Proofs {
     server: Vec<u8>,
 }
 
-fn prove<H: EagerHash + Digest>(
-    password: &str,
-    server: &ServerFirst<'_>,
-    transcript: &str,
-) -> Proofs {
-    let mut salted = vec![0; <H as Digest>::output_size()];
-    pbkdf2::pbkdf2_hmac::<H>(
-        password.as_bytes(),
-        &server.salt,
-        server.iterations,
-        &mut salted,
-    );
-    let client_key = hmac::<H>(&salted, "Client Key");
-    let signature = hmac::<H>(&H::digest(&client_key), transcript);
-    Proofs {
-        client: client_key
-            .iter()
-            .zip(signature)
-            .map(|(a, b)| a ^ b)
-            .collect(),
-        server: hmac::<H>(&hmac::<H>(&salted, "Server Key"), transcript),
+/// The keys that a password yields for one salt and iteration count.
+pub(crate) struct Keys {
+    pub(crate) salt: Vec<u8>,
+    iterations: u32,
+    pub(crate) client: Vec<u8>,
+    pub(crate) server: Vec<u8>,
+}
+
+/// The hash function of a SCRAM mechanism.
+#[derive(Clone, Copy, Debug)]
+pub enum ScramHash {
+    /// SCRAM-SHA-256.
+    Sha256,
+    /// SCRAM-SHA-512.
+    Sha512,
+}
+
+impl ScramHash {
+    pub(crate) fn of_mechanism(name: &str) -> Option<Self> {
+        match name {
+            "SCRAM-SHA-256" => Some(Self::Sha256),
+            "SCRAM-SHA-512" => Some(Self::Sha512),
+            _ => None,
+        }
     }
+
+    pub(crate) fn digest(self, bytes: &[u8]) -> Vec<u8> {
+        match self {
+            Self::Sha256 => Sha256::digest(bytes).to_vec(),
+            Self::Sha512 => Sha512::digest(bytes).to_vec(),
+        }
+    }
+
+    pub(crate) fn hmac(self, key: &[u8], message: &str) -> Vec<u8> {
+        match self {
+            Self::Sha256 => hmac::<Sha256>(key, message),
+            Self::Sha512 => hmac::<Sha512>(key, message),
+        }
+    }
+
+    pub(crate) fn derive_keys(self, password: &str, salt: &[u8], iterations: u32) -> Keys {
+        let password = password.as_bytes();
+        let salted = match self {
+            Self::Sha256 => pbkdf2_hmac_array::<Sha256, 32>(password, salt, iterations).to_vec(),
+            Self::Sha512 => pbkdf2_hmac_array::<Sha512, 64>(password, salt, iterations).to_vec(),
+        };
+        Keys {
+            salt: salt.to_vec(),
+            iterations,
+            client: self.hmac(&salted, "Client Key"),
+            server: self.hmac(&salted, "Server Key"),
+        }
+    }
+}
+
+pub(crate) fn xor(a: &[u8], b: &[u8]) -> Vec<u8> {
+    a.iter().zip(b).map(|(a, b)| a ^ b).collect()
 }
 
 pub(crate) fn hmac<H: EagerHash>(key: &[u8], message: &str) -> Vec<u8> {
@@ -210,7 +267,7 @@ mod tests {
 
     fn started() -> Exchange {
         let jaas = Options::from_iter([("username", "user"), ("password", "pencil")]);
-        let scram = Scram::new::<sha2::Sha256>(&jaas).expect("valid");
+        let scram = Scram::new(ScramHash::Sha256, &jaas).expect("valid");
         let mut exchange = scram.exchange("rOprNGfwEbeRWgbNEkqO".into());
         assert_eq!(
             exchange.step(b""),

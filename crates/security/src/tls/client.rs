@@ -9,6 +9,7 @@ use openssl::ssl::{self, Ssl, SslContext, SslMethod, SslRef, SslStream, SslVerif
 use openssl::x509::verify::X509CheckFlags;
 use openssl::x509::{X509Ref, X509VerifyResult};
 
+use super::reload::ContextSource;
 use super::{context, reason};
 use crate::SecurityError;
 use crate::environment::Environment;
@@ -20,12 +21,21 @@ const IDENTIFICATION: &str = "ssl.endpoint.identification.algorithm";
 /// A client's TLS settings, with its stores loaded.
 #[derive(Clone, Debug)]
 pub struct TlsClient {
-    context: SslContext,
+    context: ContextSource,
     verify_host: bool,
 }
 
 impl TlsClient {
     pub(crate) fn new(options: &Options, env: &Environment) -> Result<Self, Invalid> {
+        Self::with_context(options, ContextSource::Fixed(build(options, env)?))
+    }
+
+    /// Like [`TlsClient::new`], but reloads the stores when their files change.
+    pub(crate) fn reloading(options: &Options, env: &Environment) -> Result<Self, Invalid> {
+        Self::with_context(options, ContextSource::reloading(options, env, build)?)
+    }
+
+    fn with_context(options: &Options, context: ContextSource) -> Result<Self, Invalid> {
         let algorithm = options
             .one_of(IDENTIFICATION, &["https", ""])
             .map_err(|_| {
@@ -34,10 +44,8 @@ impl TlsClient {
                     "the value must be https, or empty to skip the host name check",
                 )
             })?;
-        let mut context = context::builder(SslMethod::tls_client(), options, env)?;
-        context.set_verify(SslVerifyMode::PEER);
         Ok(Self {
-            context: context.build(),
+            context,
             verify_host: algorithm != Some(""),
         })
     }
@@ -56,7 +64,7 @@ impl TlsClient {
     }
 
     fn configure(&self, host: &str) -> Result<Ssl, ErrorStack> {
-        let mut ssl = Ssl::new(&self.context)?;
+        let mut ssl = Ssl::new(&self.context.current())?;
         if let Ok(address) = host.parse::<IpAddr>() {
             if self.verify_host {
                 ssl.param_mut().set_ip(address)?;
@@ -146,7 +154,7 @@ impl TlsClient {
     }
 
     fn client_certificate_failure(&self, alert: &str) -> String {
-        match self.context.certificate().map(X509Ref::not_after) {
+        match self.context.current().certificate().map(X509Ref::not_after) {
             None => "the server requires a client certificate; set ssl.keystore.location to a store with a private key".to_owned(),
             Some(expiry) if Asn1Time::days_from_now(0).is_ok_and(|now| expiry < now) => {
                 format!("the client certificate expired on {expiry}; renew the one in ssl.keystore.location")
@@ -156,6 +164,13 @@ impl TlsClient {
             ),
         }
     }
+}
+
+fn build(options: &Options, env: &Environment) -> Result<SslContext, Invalid> {
+    let trusted = context::trust_store(options, env)?;
+    let mut context = context::builder(SslMethod::tls_client(), options, trusted)?;
+    context.set_verify(SslVerifyMode::PEER);
+    Ok(context.build())
 }
 
 fn verification_failure(host: &str, result: X509VerifyResult) -> String {

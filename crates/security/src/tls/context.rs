@@ -14,12 +14,12 @@ use crate::options::Options;
 const PROTOCOLS: &str = "ssl.enabled.protocols";
 const CIPHER_SUITES: &str = "ssl.cipher.suites";
 
-/// Builds an OpenSSL context with the configured protocol versions, cipher suites, trust store and
-/// key store.
+/// Builds an OpenSSL context with the configured protocol versions, cipher suites and key store.
+/// It trusts the system's roots if `trusted` is `None`.
 pub(super) fn builder(
     method: SslMethod,
     options: &Options,
-    env: &Environment,
+    trusted: Option<Vec<X509>>,
 ) -> Result<SslContextBuilder, Invalid> {
     options.reject(
         &["ssl.engine.factory.class"],
@@ -32,10 +32,6 @@ pub(super) fn builder(
     context.set_security_level(1);
     set_protocols(&mut context, options)?;
 
-    let trusted = match stores::trusted(options)? {
-        None => jvm_trust_store(env)?,
-        configured => configured,
-    };
     set_trust(&mut context, trusted).map_err(rejected("ssl.truststore.location"))?;
     if let Some(identity) = stores::identity(options)? {
         set_identity(&mut context, &identity).map_err(rejected(identity.origin))?;
@@ -110,6 +106,17 @@ fn set_protocols(context: &mut SslContextBuilder, options: &Options) -> Result<(
         .map_err(rejected(PROTOCOLS))
 }
 
+/// Loads the trust store that the options or `KAFKA_OPTS` name, if any.
+pub(super) fn trust_store(
+    options: &Options,
+    env: &Environment,
+) -> Result<Option<Vec<X509>>, Invalid> {
+    match stores::trusted(options)? {
+        None => jvm_trust_store(env),
+        configured => Ok(configured),
+    }
+}
+
 /// The JVM-wide trust store, if `KAFKA_OPTS` names one.
 fn jvm_trust_store(env: &Environment) -> Result<Option<Vec<X509>>, Invalid> {
     const PROPERTY: &str = "javax.net.ssl.trustStore";
@@ -165,6 +172,6 @@ fn list(value: &str) -> impl Iterator<Item = &str> {
         .filter(|item| !item.is_empty())
 }
 
-fn rejected(key: &'static str) -> impl Fn(ErrorStack) -> Invalid {
+pub(super) fn rejected(key: &'static str) -> impl Fn(ErrorStack) -> Invalid {
     move |error| Invalid::new(key, format!("rejected by OpenSSL: {}", reason(&error)))
 }

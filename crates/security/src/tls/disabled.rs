@@ -4,6 +4,10 @@ use crate::SecurityError;
 use crate::environment::Environment;
 use crate::error::Invalid;
 use crate::options::Options;
+use crate::server::PrincipalRules;
+
+const NO_TLS: &str =
+    "this build has no TLS support; rebuild with the cargo feature tls or tls-vendored";
 
 /// A client's TLS settings. Without the `tls` feature, no value of this type exists.
 #[derive(Clone, Debug)]
@@ -11,9 +15,11 @@ pub struct TlsClient(std::convert::Infallible);
 
 impl TlsClient {
     pub(crate) fn new(_: &Options, _: &Environment) -> Result<Self, Invalid> {
-        let message =
-            "this build has no TLS support; rebuild with the cargo feature tls or tls-vendored";
-        Err(Invalid::new("security.protocol", message))
+        Err(Invalid::new("security.protocol", NO_TLS))
+    }
+
+    pub(crate) fn reloading(_: &Options, _: &Environment) -> Result<Self, Invalid> {
+        Err(Invalid::new("listener.security.protocol.map", NO_TLS))
     }
 
     #[doc(hidden)]
@@ -23,5 +29,35 @@ impl TlsClient {
 
     pub(crate) fn connect_blocking<S>(&self, _: &str, _: S) -> Result<S, SecurityError> {
         match self.0 {}
+    }
+}
+
+/// A listener's TLS settings. Without the `tls` feature, no value of this type exists.
+#[derive(Debug)]
+pub enum TlsServer {}
+
+impl TlsServer {
+    pub(crate) fn new(
+        _: &Options,
+        _: &Environment,
+        _: &str,
+        _: Option<PrincipalRules>,
+    ) -> Result<Self, Invalid> {
+        Err(Invalid::new("listener.security.protocol.map", NO_TLS))
+    }
+}
+
+/// Certificates for a development cluster.
+pub struct LoopbackCertificates {
+    /// The CA's certificate, in PEM.
+    pub trust_store: Vec<u8>,
+    /// The private key and its certificate, in PEM.
+    pub key_store: Vec<u8>,
+}
+
+impl LoopbackCertificates {
+    /// Fails without the `tls` feature.
+    pub fn generate(_: &str, _: i32) -> std::io::Result<Self> {
+        Err(std::io::Error::other(NO_TLS))
     }
 }

@@ -112,6 +112,8 @@ fn invalid_tls_settings_are_rejected_by_name() {
         ("ssl.cipher.suites", "a\\u0000b"),
         ("ssl.truststore.type", "PKCS11"),
         ("ssl.truststore.password", "hunter2"),
+        ("ssl.truststore.location", ""),
+        ("ssl.truststore.certificates", ""),
         ("ssl.truststore.location", "/dev/zero"),
         ("ssl.truststore.location", "/dev/null"),
         (
