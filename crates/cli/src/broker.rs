@@ -1,7 +1,7 @@
 //! `klamm broker`: runs a broker until a signal stops it.
 
 use clap::Args;
-use klamm_server::settings::BrokerSettings;
+use klamm_server::settings::{BrokerSettings, Secured};
 use klamm_server::{BrokerFatal, BrokerNode, LifecycleError, StartError};
 
 use crate::errors::Problem;
@@ -27,14 +27,14 @@ pub(crate) struct BrokerArgs {
 }
 
 pub(crate) fn run(args: &BrokerArgs, _: &Output) -> Result<Exit, Problem> {
-    let settings = node::settings(&args.node, "a broker", BrokerSettings::read)?;
+    let settings = node::settings(&args.node, "a broker", BrokerSettings::read_secured)?;
     node::run(serve(settings))
 }
 
-async fn serve(settings: BrokerSettings) -> Result<Exit, Problem> {
-    let id = settings.node.id;
+async fn serve(secured: Secured<BrokerSettings>) -> Result<Exit, Problem> {
+    let id = secured.settings().node.id;
     let mut interrupt = Interrupt::new();
-    let node = interrupt.race(BrokerNode::start(settings)).await;
+    let node = interrupt.race(BrokerNode::start_secured(secured)).await;
     let Ok(node) = node else {
         return Ok(Exit::Done);
     };

@@ -1,7 +1,7 @@
 //! `klamm controller`: runs a KRaft controller until a signal stops it.
 
 use clap::Args;
-use klamm_server::settings::ControllerSettings;
+use klamm_server::settings::{ControllerSettings, Secured};
 use klamm_server::{ControllerNode, Fatal, StartError};
 
 use crate::errors::Problem;
@@ -27,14 +27,14 @@ pub(crate) struct ControllerArgs {
 }
 
 pub(crate) fn run(args: &ControllerArgs, _: &Output) -> Result<Exit, Problem> {
-    let settings = node::settings(&args.node, "a controller", ControllerSettings::read)?;
+    let settings = node::settings(&args.node, "a controller", ControllerSettings::read_secured)?;
     node::run(serve(settings))
 }
 
-async fn serve(settings: ControllerSettings) -> Result<Exit, Problem> {
-    let id = settings.node.id;
+async fn serve(secured: Secured<ControllerSettings>) -> Result<Exit, Problem> {
+    let id = secured.settings().node.id;
     let mut interrupt = Interrupt::new();
-    let node = interrupt.race(ControllerNode::start(settings)).await;
+    let node = interrupt.race(ControllerNode::start_secured(secured)).await;
     let Ok(node) = node else {
         return Ok(Exit::Done);
     };

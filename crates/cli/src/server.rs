@@ -1,7 +1,7 @@
 //! `klamm server`: runs a node with any roles until a signal stops it.
 
 use clap::Args;
-use klamm_server::settings::ServerSettings;
+use klamm_server::settings::{Secured, ServerSettings};
 use klamm_server::{ServerFatal, ServerNode, StartError};
 
 use crate::errors::Problem;
@@ -28,14 +28,14 @@ pub(crate) struct ServerArgs {
 }
 
 pub(crate) fn run(args: &ServerArgs, _: &Output) -> Result<Exit, Problem> {
-    let settings = node::settings(&args.node, "a node", ServerSettings::read)?;
+    let settings = node::settings(&args.node, "a node", ServerSettings::read_secured)?;
     node::run(serve(settings))
 }
 
-async fn serve(settings: ServerSettings) -> Result<Exit, Problem> {
-    let id = settings.node().id;
+async fn serve(secured: Secured<ServerSettings>) -> Result<Exit, Problem> {
+    let id = secured.settings().node().id;
     let mut interrupt = Interrupt::new();
-    let Ok(node) = interrupt.race(ServerNode::start(settings)).await else {
+    let Ok(node) = interrupt.race(ServerNode::start_secured(secured)).await else {
         return Ok(Exit::Done);
     };
     let mut node = node.map_err(|error| start_problem(&error))?;

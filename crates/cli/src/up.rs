@@ -50,6 +50,12 @@ pub(crate) struct UpArgs {
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
 
+    /// Enable TLS, SASL and ACLs, and write a client file with generated credentials.
+    ///
+    /// A cluster in --dir keeps its credentials and stays secured.
+    #[arg(long)]
+    secure: bool,
+
     /// Set a Kafka property on all nodes. May be repeated.
     #[arg(long = "property", value_name = "KEY=VALUE", value_parser = properties::parse_entry)]
     properties: Vec<(String, String)>,
@@ -91,6 +97,9 @@ async fn serve(args: &UpArgs, out: &Output) -> Result<Exit, Problem> {
     if let Some(dir) = &args.dir {
         builder = builder.dir(dir);
     }
+    if args.secure {
+        builder = builder.secure();
+    }
     let began = Instant::now();
     let Ok(started) = interrupt.race(builder.start()).await else {
         return Ok(Exit::Done);
@@ -130,6 +139,9 @@ async fn serve(args: &UpArgs, out: &Output) -> Result<Exit, Problem> {
 fn ready(cluster: &EmbeddedCluster, took: Duration, form: Form) -> String {
     let servers = cluster.bootstrap_servers();
     let count = cluster.brokers().count();
+    let client_config = cluster
+        .client_config()
+        .map(|path| path.display().to_string());
     match form {
         Form::Text => {
             let brokers = match count {
@@ -137,7 +149,10 @@ fn ready(cluster: &EmbeddedCluster, took: Duration, form: Form) -> String {
                 count => format!("{count} brokers"),
             };
             let seconds = took.as_secs_f64();
-            format!("ready: {brokers} in {seconds:.2} s, bootstrap servers {servers}\n")
+            let file = client_config
+                .map(|path| format!("client config: {path}\n"))
+                .unwrap_or_default();
+            format!("ready: {brokers} in {seconds:.2} s, bootstrap servers {servers}\n{file}")
         }
         Form::Json => {
             let node = |(id, address): (BrokerId, Option<SocketAddr>)| {
@@ -148,6 +163,7 @@ fn ready(cluster: &EmbeddedCluster, took: Duration, form: Form) -> String {
             let ready = json!({
                 "bootstrap_servers": servers,
                 "brokers": cluster.brokers().map(node).collect::<Vec<_>>(),
+                "client_config": client_config,
                 "controller": controller.map(|address| address.to_string()),
                 "controllers": cluster.controllers().map(node).collect::<Vec<_>>(),
                 "dir": cluster.dir().display().to_string(),

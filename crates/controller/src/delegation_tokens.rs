@@ -53,7 +53,8 @@ impl DelegationTokenConfig {
         }
     }
 
-    fn hmac(&self, token_id: &str) -> Option<Bytes> {
+    /// The HMAC of a token, which is its password; `None` if tokens are disabled.
+    pub fn hmac(&self, token_id: &str) -> Option<Bytes> {
         let mac = self.mac(token_id)?.finalize();
         Some(Bytes::copy_from_slice(&mac.into_bytes()))
     }

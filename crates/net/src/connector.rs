@@ -42,6 +42,19 @@ pub trait Connector: Send + Sync + 'static {
     }
 }
 
+impl Connector for Arc<dyn Connector> {
+    fn connect<'a>(
+        &'a self,
+        server: &'a ServerAddress,
+    ) -> Pin<Box<dyn Future<Output = Result<Box<dyn Transport>, Cause>> + Send + 'a>> {
+        (**self).connect(server)
+    }
+
+    fn security(&self) -> Option<&ClientSecurity> {
+        (**self).security()
+    }
+}
+
 /// Connects over TCP with keepalive, without TLS. A host's addresses are tried in the resolver's
 /// order, except that addresses that failed to respond to this process are tried last.
 #[derive(Clone, Copy, Debug)]

@@ -5,6 +5,7 @@
 //! decides nothing: it passes inputs to the runtime, and turns its outputs into I/O, log lines and
 //! metrics.
 
+mod accounts;
 mod active;
 mod apis;
 mod fatal;
@@ -30,6 +31,7 @@ use crate::quorum::{DiskEvent, Outcome, Quorum, RaftResponse, Transport, snapsho
 use crate::rpc::{Access, Client, Peer};
 use handle::{Inputs, Work};
 
+pub(crate) use accounts::StartupUsers;
 pub(crate) use active::{Active, CommitError};
 pub(crate) use apis::ControllerService;
 pub use fatal::Fatal;

@@ -4,6 +4,7 @@ mod builder;
 mod controllers;
 mod error;
 mod links;
+mod security;
 
 use std::collections::BTreeMap;
 use std::future::{Future, pending, poll_fn};
@@ -22,6 +23,7 @@ use crate::settings::BrokerSettings;
 use crate::settings::effects::is_for_other_role;
 use controllers::Controller;
 use links::Links;
+use security::Credentials;
 
 pub use builder::EmbeddedClusterBuilder;
 pub use error::EmbeddedError;
@@ -93,6 +95,8 @@ const CONTROLLER: BrokerId = BrokerId(100);
 pub struct EmbeddedCluster {
     /// Properties appended to every node's configuration.
     properties: String,
+    /// Set if the cluster is secured.
+    credentials: Option<Credentials>,
     controllers: BTreeMap<BrokerId, Controller>,
     brokers: BTreeMap<BrokerId, Broker>,
     links: Links,
@@ -129,6 +133,12 @@ impl EmbeddedCluster {
         let running = self.brokers.values().filter_map(Broker::address);
         let running: Vec<String> = running.map(|address| address.to_string()).collect();
         running.join(",")
+    }
+
+    /// The path of a client properties file with the bootstrap servers and credentials, if the
+    /// cluster is [secured](EmbeddedClusterBuilder::secure).
+    pub fn client_config(&self) -> Option<PathBuf> {
+        self.credentials.as_ref().map(Credentials::client_file)
     }
 
     /// Every broker of the cluster, with its address if it runs.
@@ -310,7 +320,7 @@ impl EmbeddedCluster {
         if broker.node.is_some() {
             return Err(EmbeddedError::Runs(id));
         }
-        let settings = log_warnings(id, BrokerSettings::read(&properties))?;
+        let settings = log_warnings(id, BrokerSettings::read_secured(&properties))?;
         let network = Network {
             connector: self.links.connector(id, Network::TCP),
             is_paused: Some(broker.is_paused.subscribe()),
@@ -346,9 +356,13 @@ impl EmbeddedCluster {
 
     fn broker_properties(&self, id: BrokerId) -> Result<Properties, EmbeddedError> {
         let port = self.brokers.get(&id).map_or(0, |broker| broker.port);
+        let protocol = self
+            .credentials
+            .as_ref()
+            .map_or("PLAINTEXT", |_| "SASL_SSL");
         let own = format!(
             "process.roles=broker\n\
-             listeners=PLAINTEXT://127.0.0.1:{port}\n"
+             listeners={protocol}://127.0.0.1:{port}\n"
         );
         self.properties(id, &own)
     }
@@ -360,15 +374,24 @@ impl EmbeddedCluster {
         let text = dir.to_str().filter(|dir| !dir.contains(','));
         let text = text.ok_or_else(|| EmbeddedError::DirName(dir.clone()))?;
         let dir = builder::escaped(text);
+        let security = self
+            .credentials
+            .as_ref()
+            .map(|it| it.node_properties(id < CONTROLLER))
+            .unwrap_or_default();
         let text = format!(
             "node.id={id}\n\
              log.dirs={dir}\n\
              controller.listener.names=CONTROLLER\n\
              {quorum}\n\
-             {own}{}",
+             {own}{security}{}",
             self.properties
         );
-        Properties::parse(&name, &text).map_err(EmbeddedError::Properties)
+        let mut properties = Properties::parse(&name, &text).map_err(EmbeddedError::Properties)?;
+        if self.credentials.is_some() {
+            security::add_super_user(&mut properties);
+        }
+        Ok(properties)
     }
 }
 

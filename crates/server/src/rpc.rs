@@ -1,9 +1,10 @@
 //! The server side of the Kafka protocol, shared by controllers and brokers.
 //!
 //! A listener accepts connections within its limits and runs each on its own task. The connection
-//! reads a frame and passes it to the node's [`Service`], which looks the API up in its route table
-//! and runs the handler. Responses are written in request order.
+//! completes TLS and SASL, then passes each frame to the node's [`Service`], which looks the API up
+//! in its route table and runs the handler. Responses are written in request order.
 
+mod accounts;
 mod authorizer;
 mod client;
 mod connection;
@@ -16,8 +17,10 @@ mod listener;
 mod memory;
 mod peer;
 mod response;
+mod sasl;
 mod write_timeout;
 
+pub(crate) use accounts::{Account, AccountQuery};
 pub(crate) use authorizer::{Access, Authorizer};
 pub(crate) use client::Client;
 pub(crate) use dispatch::{

@@ -2,12 +2,14 @@
 //!
 //! [`ControllerSettings`] configures a controller, [`BrokerSettings`] a broker and
 //! [`ServerSettings`] a node with any roles. [`NodeSettings`] is the common part, which is enough
-//! for formatting. Each parser reports all of a file's errors at once.
+//! for formatting. Each parser reports all of a file's errors at once, and then the first error
+//! in its TLS and SASL settings, which [`Secured`] holds.
 
 mod authorization;
 mod auto_creation;
 mod broker;
 mod broker_keys;
+mod compat;
 mod connections;
 pub(crate) mod effects;
 mod features;
@@ -18,6 +20,7 @@ mod node;
 mod other_keys;
 mod quorum;
 mod replicas;
+mod security;
 mod server;
 #[cfg(test)]
 mod tests;
@@ -41,6 +44,8 @@ pub use metadata_log::MetadataLogSettings;
 pub use node::{NodeSettings, Role};
 pub use quorum::{QuorumSettings, Voter};
 pub use replicas::{ReplicaFetchSettings, ReplicaSettings};
+pub(crate) use security::NodeSecurity;
+pub use security::Secured;
 pub use server::ServerSettings;
 
 /// The `server.properties` keys that a controller reads.
@@ -81,12 +86,10 @@ pub struct ControllerSettings {
 
 impl ControllerSettings {
     /// Parses the configuration of a controller-only node.
-    pub fn read(properties: &Properties) -> Result<(Self, Vec<Warning>), ConfigError> {
+    fn parse(properties: &Properties) -> Result<(Self, Vec<Warning>), ConfigError> {
         let mut reading = keys::KEYS.begin(properties);
         let node = NodeSettings::parse(&mut reading);
-        if node.check_only_role(Role::Controller, &mut reading) {
-            node.check_listeners(&mut reading);
-        }
+        node.check_only_role(Role::Controller, &mut reading);
         let connections = ConnectionSettings::parse(&mut reading);
         let authorizer = authorization::authorizer(&mut reading);
         refuse_plugins(&mut reading);

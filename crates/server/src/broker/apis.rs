@@ -21,6 +21,7 @@ mod versions;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use klamm_controller::DelegationTokenConfig;
 use klamm_metadata::Operation::{Describe, DescribeConfigs};
 use klamm_protocol::{ApiKey, BrokerId, frame, messages as api};
 use tokio::sync::watch;
@@ -29,7 +30,8 @@ use super::replicas::Replicas;
 use super::{ControllerChannel, Published};
 use crate::rpc::Authorization::{InHandler, Open};
 use crate::rpc::{
-    Authorizer, Origin, Pipelining, RequestResult, Route, Service, dispatch, reject_sasl,
+    Account, AccountQuery, Authorizer, Origin, Pipelining, RequestResult, Route, Service, dispatch,
+    reject_sasl,
 };
 use crate::settings::BrokerSettings;
 use alter_configs::validated;
@@ -58,9 +60,12 @@ const ROUTES: &[Route<Call>] = &[
     on_cluster::<api::describe_log_dirs::DescribeLogDirsRequest>(Describe),
     reject_sasl::<api::sasl_authenticate::SaslAuthenticateRequest, _>(),
     forwarded_and_awaited::<api::create_partitions::CreatePartitionsRequest>(),
-    local::<api::create_delegation_token::CreateDelegationTokenRequest>(InHandler),
-    local::<api::renew_delegation_token::RenewDelegationTokenRequest>(InHandler),
-    local::<api::expire_delegation_token::ExpireDelegationTokenRequest>(InHandler),
+    tokens::forwarded_if_authenticated::<api::create_delegation_token::CreateDelegationTokenRequest>(
+    ),
+    tokens::forwarded_if_authenticated::<api::renew_delegation_token::RenewDelegationTokenRequest>(
+    ),
+    tokens::forwarded_if_authenticated::<api::expire_delegation_token::ExpireDelegationTokenRequest>(
+    ),
     local::<api::describe_delegation_token::DescribeDelegationTokenRequest>(InHandler),
     forwarded::<api::elect_leaders::ElectLeadersRequest>(),
     validated::<api::incremental_alter_configs::IncrementalAlterConfigsRequest>(),
@@ -91,6 +96,7 @@ pub(crate) struct ApiContext {
     pub(crate) settings: BrokerSettings,
     pub(crate) authorizer: Option<Authorizer>,
     pub(crate) auto_creation: AutoCreation,
+    pub(crate) tokens: DelegationTokenConfig,
     /// The latest metadata.
     pub(crate) published: watch::Receiver<Published>,
     pub(crate) replicas: Replicas,
@@ -118,6 +124,10 @@ impl Service for BrokerService {
             broker: Arc::clone(&self.0),
         };
         dispatch(ROUTES, frame, call).await
+    }
+
+    async fn account(&self, query: AccountQuery) -> Option<Account> {
+        query.find(&self.0.published().image, &self.0.tokens)
     }
 
     /// Consecutive Produce requests are appended in order and then wait together, so that followers

@@ -20,7 +20,9 @@ use klamm_protocol::messages::*;
 
 use super::Handle;
 use crate::rpc::Authorization::{Cluster, InHandler, Open};
-use crate::rpc::{Origin, RequestResult, Route, Service, dispatch, reject_sasl};
+use crate::rpc::{
+    Account, AccountQuery, Origin, RequestResult, Route, Service, dispatch, reject_sasl,
+};
 use call::{Call, active, read};
 use deadline::timed;
 use raft::raft;
@@ -84,6 +86,19 @@ impl Service for ControllerService {
             controller: self.0.clone(),
         };
         dispatch(ROUTES, frame, call).await
+    }
+
+    async fn account(&self, query: AccountQuery) -> Option<Account> {
+        let (respond, response) = tokio::sync::oneshot::channel();
+        let submitted = self
+            .0
+            .run(move |controller| drop(respond.send(controller.account(&query))));
+        match (submitted.await, response.await) {
+            (Ok(()), Ok(account)) => account,
+            // The controller has stopped. Clients retry after the disconnect that follows, but not
+            // after a rejected login.
+            _ => std::future::pending().await,
+        }
     }
 
     fn closed(&self, origin: &Origin) {

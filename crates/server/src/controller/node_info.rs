@@ -2,6 +2,7 @@
 
 use klamm_controller::runtime::Config;
 
+use super::StartupUsers;
 use crate::rpc::Authorizer;
 use crate::settings::{ControllerSettings, Role};
 
@@ -11,6 +12,7 @@ pub(crate) struct NodeInfo {
     pub(crate) cluster_id: String,
     pub(crate) registration: klamm_metadata::Controller,
     pub(crate) settings: ControllerSettings,
+    pub(crate) startup_users: StartupUsers,
 }
 
 impl NodeInfo {

@@ -8,6 +8,7 @@ use klamm_log::{MetaProperties, OsDir};
 use klamm_protocol::BrokerId;
 
 use super::links::Links;
+use super::security::Credentials;
 use super::{Broker, CONTROLLER, Controller, DataDir, EmbeddedCluster, EmbeddedError, dir_name};
 use crate::format::{FormatError, InitialQuorum, Plan, Request};
 use crate::os::{Clock, random_uuid};
@@ -37,6 +38,7 @@ pub struct EmbeddedClusterBuilder {
     brokers: u16,
     controllers: Option<u16>,
     first_port: u16,
+    is_secure: bool,
     dir: Option<PathBuf>,
     properties: Vec<(String, String)>,
 }
@@ -47,6 +49,7 @@ impl Default for EmbeddedClusterBuilder {
             brokers: 3,
             controllers: None,
             first_port: 0,
+            is_secure: false,
             dir: None,
             properties: Vec::new(),
         }
@@ -74,6 +77,15 @@ impl EmbeddedClusterBuilder {
     #[must_use]
     pub fn first_port(mut self, port: u16) -> Self {
         self.first_port = port;
+        self
+    }
+
+    /// Makes every listener SASL_SSL and enforces ACLs, with generated certificates and the super
+    /// user `admin`. Clients connect with [`EmbeddedCluster::client_config`]. A data directory
+    /// stays secured when it is reused. Requires the cargo feature `tls` or `tls-vendored`.
+    #[must_use]
+    pub fn secure(mut self) -> Self {
+        self.is_secure = true;
         self
     }
 
@@ -116,12 +128,14 @@ impl EmbeddedClusterBuilder {
             controllers: BTreeMap::new(),
             brokers,
             links: Links::default(),
+            credentials: None,
         };
         let dir = cluster.dir().to_owned();
         let known = existing_cluster_id(&dir.join("controller"))?;
         if known.is_some() {
             self.check_count(&dir)?;
         }
+        cluster.credentials = Credentials::open(&dir, self.is_secure)?;
         let cluster_id = match known {
             Some(id) => id,
             None => random_uuid().map_err(FormatError::Chance)?.to_string(),
@@ -150,6 +164,9 @@ impl EmbeddedClusterBuilder {
         let all: Vec<_> = ids().collect();
         for id in ids() {
             cluster.wait_for_brokers(id, &all).await?;
+        }
+        if let Some(credentials) = &cluster.credentials {
+            credentials.write_client_file(&cluster.bootstrap_servers())?;
         }
         Ok(cluster)
     }

@@ -93,11 +93,11 @@ impl EmbeddedCluster {
         if controller.node.is_some() {
             return Err(EmbeddedError::Runs(id));
         }
-        let settings = log_warnings(id, ControllerSettings::read(&properties))?;
+        let settings = log_warnings(id, ControllerSettings::read_secured(&properties))?;
         // Only Linux lets the listener bind a port that is still reserved.
         let reservation = controller.reservation.take();
         let _reservation = reservation.filter(|_| cfg!(target_os = "linux"));
-        let started = ControllerNode::start(settings).await;
+        let started = ControllerNode::start_secured(settings).await;
         controller.node = Some(started.map_err(|error| EmbeddedError::start(id, error))?);
         let port = controller.port;
         self.links.register(id, port);

@@ -25,7 +25,7 @@ use crate::broker::lifecycle::{LifecycleError, Signals, Stage};
 use crate::os::joined;
 use crate::quorum::StoreError;
 use crate::rpc::ListenerRegistry;
-use crate::settings::BrokerSettings;
+use crate::settings::{BrokerSettings, NodeSecurity, Secured};
 use start::{Components, start};
 
 pub(crate) use start::{BrokerContext, Network};
@@ -135,35 +135,40 @@ impl BrokerNode {
     /// Returns once the listeners are bound and the logs are open. [`BrokerNode::ready`] waits
     /// until the broker serves requests.
     pub async fn start(settings: BrokerSettings) -> Result<Self, StartError> {
-        Self::start_on(settings, Network::default(), Workers::All).await
+        Self::start_secured(NodeSecurity::default().with(settings)).await
+    }
+
+    /// Like [`BrokerNode::start`], with TLS and SASL.
+    pub async fn start_secured(secured: Secured<BrokerSettings>) -> Result<Self, StartError> {
+        Self::start_on(secured, Network::default(), Workers::All).await
     }
 
     /// Starts a broker with the given network access and worker threads, which an embedded cluster
     /// overrides.
     pub(crate) async fn start_on(
-        settings: BrokerSettings,
+        secured: Secured<BrokerSettings>,
         network: Network,
         workers: Workers,
     ) -> Result<Self, StartError> {
         let context = BrokerContext {
-            locked_dirs: LockedDirs::open(&settings.node)?,
+            locked_dirs: LockedDirs::open(&secured.settings.node)?,
             network,
             workers,
             signals: Signals::new(),
             listener_registry: ListenerRegistry::default(),
             shared: None,
         };
-        Self::start_in(settings, context).await
+        Self::start_in(secured, context).await
     }
 
     /// Starts a broker with resources that it may share with a controller.
     pub(crate) async fn start_in(
-        settings: BrokerSettings,
+        secured: Secured<BrokerSettings>,
         context: BrokerContext,
     ) -> Result<Self, StartError> {
         let threads = Threads::start(context.workers).map_err(StartError::Thread)?;
-        let shutdown_timeout = settings.controlled_shutdown;
-        let components = threads.run(start(settings, context)).await?;
+        let shutdown_timeout = secured.settings.controlled_shutdown;
+        let components = threads.run(start(secured, context)).await?;
         Ok(Self {
             shutdown_timeout,
             components,

@@ -13,17 +13,20 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::dirs::LockedDir;
 use super::endpoint::Endpoint as HttpEndpoint;
-use super::setup::{PLAINTEXT, bind, endpoints, open_store, raft_settings, static_voters};
+use super::setup::{bind, endpoints, open_store, raft_settings, secure, static_voters};
 use super::{Network, StartError};
 use crate::broker::Signals;
 use crate::controller::{
-    Controller, ControllerService, Fatal, Handle, NodeInfo, Readiness, Shutdown, channels,
+    Controller, ControllerService, Fatal, Handle, NodeInfo, Readiness, Shutdown, StartupUsers,
+    channels,
 };
 use crate::os::{Clock, random_id};
 use crate::quorum::shared::{LocalLog, share};
 use crate::quorum::{Durability, LastErrors, Quorum, StoreError, Transport, check_identity};
 use crate::rpc::{Authorizer, BoundListener, ListenerRegistry, listen};
-use crate::settings::{ControllerSettings, max_request_memory, supported_features};
+use crate::settings::{
+    ControllerSettings, Listener, NodeSecurity, Secured, max_request_memory, supported_features,
+};
 
 /// The state that a combined node's broker shares with the controller, for health checks and
 /// metrics.
@@ -55,21 +58,27 @@ impl ControllerNode {
     ///
     /// Returns once the listeners accept connections; the quorum may have no leader yet.
     pub async fn start(settings: ControllerSettings) -> Result<Self, StartError> {
-        Self::start_with_connector(settings, Network::default().connector).await
+        Self::start_secured(NodeSecurity::default().with(settings)).await
+    }
+
+    /// Like [`ControllerNode::start`], with TLS and SASL.
+    pub async fn start_secured(secured: Secured<ControllerSettings>) -> Result<Self, StartError> {
+        Self::start_with_connector(secured, Network::default().connector).await
     }
 
     /// Starts a controller that opens its connections to other nodes with `connector`.
     pub(crate) async fn start_with_connector(
-        settings: ControllerSettings,
+        secured: Secured<ControllerSettings>,
         connector: Arc<dyn Connector>,
     ) -> Result<Self, StartError> {
-        let locked = LockedDir::open(&settings.node.metadata_log_dir, settings.node.id)?;
-        Self::start_in(settings, Arc::new(locked), None, connector).await
+        let node = &secured.settings.node;
+        let locked = LockedDir::open(&node.metadata_log_dir, node.id)?;
+        Self::start_in(secured, Arc::new(locked), None, connector).await
     }
 
     /// Starts a controller in a locked directory, which it may share with a broker.
     pub(crate) async fn start_in(
-        settings: ControllerSettings,
+        Secured { settings, security }: Secured<ControllerSettings>,
         locked: Arc<LockedDir>,
         broker: Option<LocalBroker>,
         connector: Arc<dyn Connector>,
@@ -85,8 +94,13 @@ impl ControllerNode {
             ..ConnectionOptions::default()
         };
         let timeout = settings.node.quorum.request_timeout;
-        let transport =
-            Transport::new(connector, options, timeout, outcomes, LastErrors::default());
+        let transport = Transport::new(
+            secure(&connector, &security.to_controllers),
+            options,
+            timeout,
+            outcomes,
+            LastErrors::default(),
+        );
         let listeners = &settings.node.controller_listeners;
         let mut raft = raft_settings(&settings.node, &locked);
         raft.listener = listeners
@@ -99,7 +113,11 @@ impl ControllerNode {
             let (path, source) = (locked.path.clone(), std::io::Error::other(error));
             return Err(StoreError::Io { path, source }.into());
         }
-        let bound = bind(listeners, settings.connections.listen_backlog).await?;
+        let startup_users = match security.enables_scram(listeners) {
+            true => StartupUsers::load(&store)?,
+            false => StartupUsers::default(),
+        };
+        let bound = bind(listeners, &security, settings.connections.listen_backlog).await?;
         let http = HttpEndpoint::bind(&settings).await?;
         let endpoints = endpoints(listeners, &bound);
         raft.endpoints = endpoints.iter().cloned().collect();
@@ -107,7 +125,12 @@ impl ControllerNode {
         let (disk_events, disk) = mpsc::unbounded_channel();
         let now = clock.now();
         let store = Arc::new(store);
-        let own = bound[0].address();
+        // A certificate names the advertised host, not the bound address.
+        let own = security
+            .to_controllers
+            .tls()
+            .is_none()
+            .then(|| bound[0].address());
         let shares = || share(Arc::clone(&store), settings.node.id, own);
         let (sharing, shared) = broker.as_ref().map(|_| shares()).unzip();
         let durability = Durability::Flushed;
@@ -122,6 +145,7 @@ impl ControllerNode {
             cluster_id: locked.meta.cluster_id.clone(),
             registration: registration(&settings, &endpoints),
             settings,
+            startup_users,
         });
         let (stop, stopped) = oneshot::channel();
         let (handle, inputs) = channels(clock, disk, responses, stopped);
@@ -283,11 +307,11 @@ fn registration(
     settings: &ControllerSettings,
     endpoints: &[(String, Endpoint)],
 ) -> ControllerRegistration {
-    let listener = |(name, endpoint): &(String, Endpoint)| {
+    let listener = |((name, endpoint), listener): (&(String, Endpoint), &Listener)| {
         let endpoint = klamm_metadata::Endpoint {
             host: endpoint.host.as_str().into(),
             port: endpoint.port,
-            security_protocol: PLAINTEXT,
+            security_protocol: listener.security_protocol_id(),
         };
         (name.as_str().into(), endpoint)
     };
@@ -296,7 +320,11 @@ fn registration(
         id: settings.node.id,
         incarnation: random_id(),
         zk_migration_ready: false,
-        listeners: endpoints.iter().map(listener).collect(),
+        listeners: endpoints
+            .iter()
+            .zip(&settings.node.controller_listeners)
+            .map(listener)
+            .collect(),
         features: features.map(|(name, range)| (name.into(), range)).collect(),
     }
 }
@@ -355,6 +383,7 @@ mod tests {
             .carry_out(1)
             .unwrap();
         let locked = Arc::new(LockedDir::open(dir.path(), settings.node.id).unwrap());
+        let settings = NodeSecurity::default().with(settings);
         let broker = LocalBroker {
             signals: Signals::new(),
             listener_registry: ListenerRegistry::default(),

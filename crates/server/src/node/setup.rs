@@ -1,8 +1,12 @@
 //! Listener and quorum setup that controllers and brokers share.
 
+use std::io;
+use std::sync::Arc;
+
 use klamm_log::{LogOptions, OsDir};
-use klamm_net::ServerAddress;
+use klamm_net::{Connector, SecureConnector, ServerAddress};
 use klamm_raft::{Endpoint, Endpoints, ReplicaKey, Start, Voter, VoterSet};
+use klamm_security::ClientSecurity;
 
 use super::StartError;
 use super::dirs::LockedDir;
@@ -10,30 +14,46 @@ use crate::format::METADATA_DIR;
 use crate::os::host_name;
 use crate::quorum::{Opened, Store};
 use crate::rpc::BoundListener;
-use crate::settings::{self, KRAFT_VERSIONS, Listener, NodeSettings};
-
-/// The ID of the PLAINTEXT security protocol.
-pub(crate) const PLAINTEXT: i16 = 0;
+use crate::settings::{self, KRAFT_VERSIONS, Listener, NodeSecurity, NodeSettings};
 
 /// Binds the listeners. There must be at least one.
 pub(crate) async fn bind(
     listeners: &[Listener],
+    security: &NodeSecurity,
     backlog: u32,
 ) -> Result<Vec<BoundListener>, StartError> {
     let mut bound = Vec::new();
     for listener in listeners {
         let host = listener.host.as_deref();
-        let one = BoundListener::bind(&listener.name, host, listener.port, backlog).await;
-        bound.push(one.map_err(|source| StartError::Bind {
+        let failed = |source| StartError::Bind {
             name: listener.name.clone(),
             address: ServerAddress::new(host.unwrap_or_default(), listener.port),
             source,
-        })?);
+        };
+        let not_loaded = || {
+            failed(io::Error::other(
+                "a secured listener requires read_secured and start_secured",
+            ))
+        };
+        let security = security.listener(listener).ok_or_else(not_loaded)?;
+        let one = BoundListener::bind(&listener.name, host, listener.port, backlog).await;
+        bound.push(one.map_err(failed)?.with_security(security));
     }
     match bound.is_empty() {
         true => Err(StartError::NoListener),
         false => Ok(bound),
     }
+}
+
+/// Adds TLS and SASL to the connections that `connector` opens.
+pub(crate) fn secure(
+    connector: &Arc<dyn Connector>,
+    security: &ClientSecurity,
+) -> Arc<dyn Connector> {
+    Arc::new(SecureConnector::new(
+        Arc::clone(connector),
+        security.clone(),
+    ))
 }
 
 /// The advertised endpoint of each listener.

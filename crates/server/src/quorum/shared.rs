@@ -55,7 +55,7 @@ pub(crate) struct Progress {
 pub(crate) struct LocalLogPublisher {
     node: BrokerId,
     /// The local address of this node's controller.
-    own: ServerAddress,
+    own: Option<ServerAddress>,
     progress: watch::Sender<Progress>,
     active: watch::Sender<Option<ActiveController>>,
 }
@@ -69,22 +69,22 @@ pub(crate) struct LocalLog {
 }
 
 /// Creates the controller's and the broker's handles to a combined node's metadata log. `own` is
-/// the bound address of the controller's listener.
+/// the bound address of the controller's listener, or `None` to use its advertised address.
 pub(crate) fn share(
     store: Arc<Store>,
     node: BrokerId,
-    own: SocketAddr,
+    own: Option<SocketAddr>,
 ) -> (LocalLogPublisher, LocalLog) {
     let (progress, progress_receiver) = watch::channel(Progress::default());
     let (active, active_receiver) = watch::channel(None);
-    let host = match own.ip() {
+    let host = |own: SocketAddr| match own.ip() {
         // A wildcard socket always accepts IPv4.
         ip if ip.is_unspecified() => IpAddr::V4(Ipv4Addr::LOCALHOST),
         ip => ip,
     };
     let sharing = LocalLogPublisher {
         node,
-        own: ServerAddress::new(host.to_string(), own.port()),
+        own: own.map(|own| ServerAddress::new(host(own).to_string(), own.port())),
         progress,
         active,
     };
@@ -109,7 +109,7 @@ impl LocalLogPublisher {
         let active = ActiveController::of(raft).map(|active| match active.id == self.node {
             // The advertised address may be unreachable from this host.
             true => ActiveController {
-                address: self.own.clone(),
+                address: self.own.clone().unwrap_or(active.address),
                 ..active
             },
             false => active,

@@ -16,6 +16,12 @@ pub(crate) struct Client {
 }
 
 impl Client {
+    /// Whether the client may send delegation token requests. It must be authenticated, and not
+    /// with a token, or it could renew that token forever.
+    pub(crate) fn may_manage_tokens(&self) -> bool {
+        self.principal != ANONYMOUS && !self.by_token
+    }
+
     /// A client of a listener without authentication.
     pub(crate) fn anonymous(host: IpAddr) -> Self {
         Self {

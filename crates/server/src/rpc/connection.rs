@@ -5,20 +5,31 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use klamm_net::{FrameError, FrameReader};
+use klamm_net::{FrameError, FrameReader, accept_tls};
 use klamm_protocol::ApiKey;
+use klamm_security::server::ListenerSecurity;
 use tokio::io::AsyncRead;
+use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::in_flight::InFlight;
 use super::memory::{Account, HOLD_TIMEOUT, Reservation, SMALL_REQUEST_BYTES};
 use super::response::{ResponseSink, WriteError};
+use super::sasl::{Authenticator, Failure};
 use super::write_timeout::WriteTimeout;
 use super::{Origin, RequestError, Service};
 use crate::settings::ConnectionSettings;
+
+/// How long the TLS handshake and the first SASL login may each take.
+const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(30);
+
+// Boxed, so that the request loop is compiled once for plaintext and TLS.
+type Reader = Box<dyn AsyncRead + Send + Unpin>;
+type Writer = Box<dyn ResponseSink + Send + Sync>;
 
 /// An accepted connection.
 #[derive(Debug)]
@@ -27,6 +38,7 @@ pub(super) struct Connection<S> {
     pub(super) address: SocketAddr,
     pub(super) service: S,
     pub(super) settings: Arc<ConnectionSettings>,
+    pub(super) security: Arc<ListenerSecurity>,
     pub(super) memory: Account,
     pub(super) is_paused: Option<watch::Receiver<bool>>,
 }
@@ -44,20 +56,54 @@ enum CloseReason {
     Idle,
     /// The peer sent a request that cannot be served, or held request memory for too long.
     BadRequest(String),
+    /// The TLS handshake or a SASL login failed, or the SASL session expired.
+    Unauthenticated(String),
     /// The records of a partly sent response were truncated or are unreadable.
     FileError(io::Error),
 }
 
 impl<S: Service> Connection<S> {
     /// Serves requests until the connection closes, and logs why it did.
-    pub(super) async fn run(&self, read: impl AsyncRead + Unpin, write: impl ResponseSink) {
+    pub(super) async fn accept(&mut self, socket: TcpStream) {
+        tracing::debug!(address = %self.address, listener = %self.origin.listener, "connected");
+        let reason = match with_authentication_timeout(self.open_transport(socket)).await {
+            Ok((read, write)) => self.serve(read, write).await,
+            Err(reason) => reason,
+        };
+        self.log_close(reason);
+    }
+
+    /// On a TLS listener, performs the handshake and takes the principal from the certificate.
+    async fn open_transport(&mut self, socket: TcpStream) -> Result<(Reader, Writer), CloseReason> {
+        let Some(tls) = &self.security.tls else {
+            let (read, write) = socket.into_split();
+            return Ok((Box::new(read), Box::new(write)));
+        };
+        let (stream, user) =
+            accept_tls(tls, socket)
+                .await
+                .map_err(|error| match error.is_retriable() {
+                    true => CloseReason::Disconnected,
+                    false => CloseReason::Unauthenticated(error.to_string()),
+                })?;
+        if let Some(user) = user {
+            self.origin.client.principal = format!("User:{user}");
+            tracing::debug!(principal = self.origin.client.principal, "authenticated");
+        }
+        let (read, write) = tokio::io::split(stream);
+        Ok((Box::new(read), Box::new(write)))
+    }
+
+    fn log_close(&self, reason: CloseReason) {
         let (address, listener) = (self.address, &self.origin.listener);
-        tracing::debug!(%address, %listener, "connected");
-        match self.serve(read, write).await {
+        match reason {
             CloseReason::Disconnected => tracing::debug!(%address, "disconnected"),
             CloseReason::Idle => tracing::debug!(%address, "closed idle connection"),
             CloseReason::BadRequest(reason) => {
                 tracing::warn!(%address, %listener, reason, "connection closed");
+            }
+            CloseReason::Unauthenticated(reason) => {
+                tracing::warn!(%address, %listener, reason, "authentication failed");
             }
             CloseReason::FileError(error) => {
                 tracing::warn!(%address, %listener, %error, "connection closed in the middle of a response");
@@ -65,25 +111,46 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    async fn serve(&self, read: impl AsyncRead + Unpin, write: impl ResponseSink) -> CloseReason {
+    async fn serve(&self, read: Reader, write: Writer) -> CloseReason {
         let mut write = WriteTimeout::new(write, self.settings.max_idle);
+        let mut frames = FrameReader::new(read, self.settings.max_request_bytes);
+        let mut origin = self.origin.clone();
+        let logged_in =
+            with_authentication_timeout(self.log_in(&mut origin, &mut frames, &mut write));
+        let mut sasl = match logged_in.await {
+            Ok(sasl) => sasl,
+            Err(reason) => return reason,
+        };
         // A read outlives the turns of the loop, so that it keeps its place in the memory queue.
         let receive = |mut frames| async move { (self.receive(&mut frames).await, frames) };
-        let mut receiving = pin!(receive(FrameReader::new(
-            read,
-            self.settings.max_request_bytes
-        )));
+        let mut receiving = pin!(receive(frames));
         let mut in_flight = InFlight::new();
         let mut next: Option<Received> = None;
         loop {
             let admitted =
                 next.take_if(|next| in_flight.admits(self.service.pipelining(&next.frame)));
             if let Some(request) = admitted {
+                if let Some(sasl) = &mut sasl
+                    && sasl.intercepts(&request.frame)
+                {
+                    match with_authentication_timeout(self.authenticate(
+                        sasl,
+                        &mut origin,
+                        request.frame,
+                        &mut write,
+                    ))
+                    .await
+                    {
+                        Ok(()) => continue,
+                        Err(reason) => return reason,
+                    }
+                }
                 self.wait_while_paused().await;
+                let origin = origin.clone();
                 let pipelining = self.service.pipelining(&request.frame);
                 let response = async move {
                     let _reservation = request.reservation;
-                    self.service.serve(self.origin.clone(), request.frame).await
+                    self.service.serve(origin, request.frame).await
                 };
                 in_flight.start(pipelining, response).await;
             }
@@ -116,6 +183,56 @@ impl<S: Service> Connection<S> {
                 () = self.idle_timeout(), if is_idle => return CloseReason::Idle,
                 reason = self.memory_timeout(), if !is_idle => return reason,
             }
+        }
+    }
+
+    /// On a SASL listener, handles frames until the client has logged in.
+    async fn log_in(
+        &self,
+        origin: &mut Origin,
+        frames: &mut FrameReader<Reader>,
+        write: &mut WriteTimeout<Writer>,
+    ) -> Result<Option<Authenticator<'_>>, CloseReason> {
+        let Some(config) = &self.security.sasl else {
+            return Ok(None);
+        };
+        let mut sasl = Authenticator::new(config);
+        frames.set_max_frame_bytes(config.max_request_bytes);
+        while !sasl.is_authenticated() {
+            let frame = frames
+                .next()
+                .await
+                .map_err(|error| CloseReason::of_frame(error, "sasl.server.max.receive.size"))?;
+            self.authenticate(
+                &mut sasl,
+                origin,
+                frame.ok_or(CloseReason::Disconnected)?,
+                write,
+            )
+            .await?;
+        }
+        frames.set_max_frame_bytes(self.settings.max_request_bytes);
+        Ok(Some(sasl))
+    }
+
+    /// Passes a frame to the authenticator and writes its response.
+    async fn authenticate(
+        &self,
+        sasl: &mut Authenticator<'_>,
+        origin: &mut Origin,
+        frame: Bytes,
+        write: &mut WriteTimeout<Writer>,
+    ) -> Result<(), CloseReason> {
+        self.wait_while_paused().await;
+        let (response, result) = match sasl.handle(&self.service, origin, frame).await {
+            Ok(response) => (response, Ok(())),
+            Err(Failure { reason, response }) => {
+                (response, Err(CloseReason::Unauthenticated(reason)))
+            }
+        };
+        match response {
+            Some(response) => result.and(response.write(write).await.map_err(Into::into)),
+            None => result,
         }
     }
 
@@ -174,6 +291,18 @@ impl<S: Service> Connection<S> {
     }
 }
 
+/// Limits the time of an authentication step. The step is boxed to keep connection tasks small.
+fn with_authentication_timeout<T>(
+    step: impl Future<Output = Result<T, CloseReason>>,
+) -> impl Future<Output = Result<T, CloseReason>> {
+    let step = timeout(AUTHENTICATION_TIMEOUT, Box::pin(step));
+    async {
+        step.await.map_err(|_| {
+            CloseReason::Unauthenticated(format!("timed out after {AUTHENTICATION_TIMEOUT:?}"))
+        })?
+    }
+}
+
 impl From<WriteError> for CloseReason {
     fn from(error: WriteError) -> Self {
         match error {
@@ -186,6 +315,12 @@ impl From<WriteError> for CloseReason {
 
 impl From<FrameError> for CloseReason {
     fn from(error: FrameError) -> Self {
+        Self::of_frame(error, "socket.request.max.bytes")
+    }
+}
+
+impl CloseReason {
+    fn of_frame(error: FrameError, limit_key: &str) -> Self {
         let FrameError::Length {
             length,
             limit,
@@ -196,9 +331,9 @@ impl From<FrameError> for CloseReason {
         };
         Self::BadRequest(match looks_like {
             Some(_) => "the peer uses another protocol, such as TLS or HTTP".into(),
-            None => format!(
-                "invalid request size {length}: must be 1 to {limit} bytes (socket.request.max.bytes)"
-            ),
+            None => {
+                format!("invalid request size {length}: must be 1 to {limit} bytes ({limit_key})")
+            }
         })
     }
 }

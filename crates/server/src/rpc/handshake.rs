@@ -93,13 +93,14 @@ fn correlation_id(frame: &Bytes) -> Result<i32, DecodeError> {
     frame::peek_correlation_id(&frame.slice(4.min(frame.len())..))
 }
 
-/// The route of a SASL API. Every listener is PLAINTEXT, so the request fails at once.
+/// The route of a SASL API. The connection handles the SASL requests that it expects, so one that
+/// is dispatched fails.
 pub(crate) const fn reject_sasl<R: ErrorResponse, C>() -> Route<C> {
     Route::new::<R>(Authorization::Open, |_, frame| {
         Box::pin(async move {
             let (header, request) = decode::<R>(&frame)?;
             let (version, error) = (header.request_api_version, ErrorCode::ILLEGAL_SASL_STATE);
-            let text = "SASL authentication is not enabled on this PLAINTEXT listener";
+            let text = "this listener does not use SASL, or the client has already authenticated";
             respond::<R>(&header, &request.error_response(version, error, Some(text)))
         })
     })

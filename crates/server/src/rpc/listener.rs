@@ -8,11 +8,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use klamm_security::server::ListenerSecurity;
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 use tokio::sync::watch;
 
 use super::connection::Connection;
-use super::{Client, ConnectionId, Limits, ListenerRegistry, Peer, RequestMemory, RequestResult};
+use super::{
+    Account, AccountQuery, Client, ConnectionId, Limits, ListenerRegistry, Peer, RequestMemory,
+    RequestResult,
+};
 use crate::settings::ConnectionSettings;
 
 /// The pause after a failed accept, which usually means that file descriptors are exhausted.
@@ -47,6 +51,11 @@ pub(crate) trait Service: Clone + Send + Sync + 'static {
         Pipelining::Exclusive
     }
 
+    /// Looks up the user or delegation token of a SCRAM login.
+    fn account(&self, _query: AccountQuery) -> impl Future<Output = Option<Account>> + Send {
+        async { None }
+    }
+
     /// Called when a connection has closed.
     fn closed(&self, _origin: &Origin) {}
 }
@@ -57,6 +66,7 @@ pub(crate) struct BoundListener {
     name: Arc<str>,
     listener: TcpListener,
     address: SocketAddr,
+    security: Arc<ListenerSecurity>,
     is_paused: Option<watch::Receiver<bool>>,
 }
 
@@ -94,8 +104,14 @@ impl BoundListener {
             name: name.into(),
             address: listener.local_addr()?,
             listener,
+            security: Arc::default(),
             is_paused: None,
         })
+    }
+
+    pub(crate) fn with_security(mut self, security: Arc<ListenerSecurity>) -> Self {
+        self.security = security;
+        self
     }
 
     /// Makes the listener's connections stop handling requests and sending responses while
@@ -151,7 +167,7 @@ impl BoundListener {
                 tracing::debug!(%address, %error, "failed to set socket options");
                 continue;
             }
-            let connection = Connection {
+            let mut connection = Connection {
                 origin: Origin {
                     listener: Arc::clone(&self.name),
                     client: Client::anonymous(address.ip()),
@@ -160,14 +176,14 @@ impl BoundListener {
                 address,
                 service: service.clone(),
                 settings: Arc::clone(&settings),
+                security: Arc::clone(&self.security),
                 memory: limits.memory.account(),
                 is_paused: self.is_paused.clone(),
             };
             let mut closing = closing.clone();
             tokio::spawn(async move {
-                let (read, write) = stream.into_split();
                 tokio::select! {
-                    () = connection.run(read, write) => {}
+                    () = connection.accept(stream) => {}
                     _ = closing.wait_for(|closing| *closing) => {}
                 }
                 connection.service.closed(&connection.origin);

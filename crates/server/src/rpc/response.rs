@@ -33,6 +33,12 @@ impl ResponseSink for OwnedWriteHalf {
 
 impl<T: AsyncWrite> ResponseSink for WriteHalf<T> {}
 
+impl<T: ResponseSink + ?Sized> ResponseSink for Box<T> {
+    fn plain_socket(&self) -> Option<&TcpStream> {
+        (**self).plain_socket()
+    }
+}
+
 /// A range of a log file that is sent as part of a response, without being buffered first.
 pub(crate) trait FileRegion: fmt::Debug + Send + Sync {
     fn len(&self) -> usize;

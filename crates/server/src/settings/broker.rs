@@ -48,7 +48,7 @@ pub struct BrokerSettings {
 
 impl BrokerSettings {
     /// Parses the configuration of a broker-only node.
-    pub fn read(properties: &Properties) -> Result<(Self, Vec<Warning>), ConfigError> {
+    pub(super) fn parse(properties: &Properties) -> Result<(Self, Vec<Warning>), ConfigError> {
         let mut reading = BROKER_KEYS.begin(properties);
         let node = NodeSettings::parse(&mut reading);
         check_node(&node, &mut reading);
@@ -128,7 +128,6 @@ fn check_node(node: &NodeSettings, reading: &mut Reading<'_>) {
     if !node.check_only_role(Role::Broker, reading) {
         return;
     }
-    node.check_listeners(reading);
     for listener in &node.broker_listeners {
         if node.controller_listener_names.contains(&listener.name) {
             let what = format!(

@@ -4,6 +4,7 @@ use klamm_config::{KeyTable, Property, Reading, Warning};
 use klamm_metadata::config_keys::{ConfigError, Scope, TOPIC_KEYS, broker_key, config_key};
 use klamm_metadata::{ConfigResource, ConfigResourceKind, Record};
 use klamm_protocol::BrokerId;
+use klamm_security::server::SecurityReader;
 
 use super::broker_keys::BROKER_KEYS;
 use super::keys::KEYS;
@@ -68,6 +69,8 @@ const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 const NOT_ON_BROKER: &str = "has no effect on a broker: set it on the controllers";
 const NOT_ON_CONTROLLER: &str =
     "has no effect on a controller, except to validate and describe configs";
+const SECURITY_FROM_FILE: &str =
+    "is not dynamic: listeners read the node's file, and reload key stores that change";
 const STATIC_ONLY: &str = "is read only at startup: set it in the node's file and restart";
 const NO_COMPACTION: &str = "includes compact, but klamm's brokers do not compact logs";
 
@@ -169,6 +172,7 @@ pub(crate) fn ignored_reason(resource: &ConfigResource, key: &str, value: &str) 
         Some(name) if enables_compaction(name, value) => NO_COMPACTION,
         Some(name) if TOPIC_DEFAULTS.contains(&name) => return None,
         _ if BROKER_KEYS.key(key).is_some() && !PARSED_ONLY.contains(&key) => STATIC_ONLY,
+        _ if SecurityReader::reads_key(key) => SECURITY_FROM_FILE,
         _ => "is not supported by klamm's brokers",
     };
     Some(format!("{key} {reason}"))

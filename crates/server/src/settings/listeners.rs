@@ -5,6 +5,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use klamm_config::Reading;
 
+pub(super) const PROTOCOL_MAP: &str = "listener.security.protocol.map";
+/// The security protocols, in the order of their IDs.
+const PROTOCOLS: [&str; 4] = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
+
 /// A listener of the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listener {
@@ -23,13 +27,16 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Rejects security protocols other than PLAINTEXT.
-    pub(super) fn check_plaintext(&self, reading: &mut Reading<'_>) {
-        let (name, protocol) = (&self.name, self.security_protocol);
-        if protocol != "PLAINTEXT" {
-            let what = format!("{name} is {protocol}, but klamm supports only PLAINTEXT listeners");
-            reading.wrong("listener.security.protocol.map", what);
-        }
+    pub(crate) fn is_plaintext(&self) -> bool {
+        self.security_protocol == "PLAINTEXT"
+    }
+
+    /// The security protocol's ID in a node's registration, or -1 for an unknown name.
+    pub(crate) fn security_protocol_id(&self) -> i16 {
+        let id = PROTOCOLS
+            .iter()
+            .position(|name| *name == self.security_protocol);
+        id.map_or(-1, |id| id as i16)
     }
 }
 
@@ -79,10 +86,19 @@ pub(super) fn listeners(reading: &mut Reading<'_>) -> Vec<Listener> {
 /// Parses `listener.security.protocol.map`. If it is unset, controller listeners that are not named
 /// after a protocol use PLAINTEXT.
 fn protocols(reading: &mut Reading<'_>) -> BTreeMap<String, &'static str> {
-    const KEY: &str = "listener.security.protocol.map";
-    const PROTOCOLS: [&str; 4] = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
+    let mut protocols = mapped_protocols(reading);
+    if !reading.has(PROTOCOL_MAP) {
+        for name in reading.values().list("controller.listener.names") {
+            protocols.entry(name.to_uppercase()).or_insert("PLAINTEXT");
+        }
+    }
+    protocols
+}
+
+/// The entries of `listener.security.protocol.map` or of its default.
+pub(super) fn mapped_protocols(reading: &mut Reading<'_>) -> BTreeMap<String, &'static str> {
     let mut protocols = BTreeMap::new();
-    for item in reading.values().list(KEY).to_vec() {
+    for item in reading.values().list(PROTOCOL_MAP).to_vec() {
         let known = item.split_once(':').and_then(|(name, protocol)| {
             let is_it = |known: &&str| known.eq_ignore_ascii_case(protocol.trim());
             let protocol = PROTOCOLS.into_iter().find(is_it)?;
@@ -93,17 +109,12 @@ fn protocols(reading: &mut Reading<'_>) -> BTreeMap<String, &'static str> {
                 protocols.insert(name, protocol);
             }
             None => reading.wrong(
-                KEY,
+                PROTOCOL_MAP,
                 format!(
                     "{item:?} must be NAME:PROTOCOL, with one of {}",
                     PROTOCOLS.join(", ")
                 ),
             ),
-        }
-    }
-    if !reading.has(KEY) {
-        for name in reading.values().list("controller.listener.names") {
-            protocols.entry(name.to_uppercase()).or_insert("PLAINTEXT");
         }
     }
     protocols

@@ -130,15 +130,11 @@ impl NodeSettings {
         false
     }
 
-    /// Rejects listeners with unsupported security protocols.
-    pub(super) fn check_listeners(&self, reading: &mut Reading<'_>) {
-        for listener in self
-            .controller_listeners
+    /// The listeners of both roles.
+    pub(super) fn listeners(&self) -> impl Iterator<Item = &Listener> {
+        self.controller_listeners
             .iter()
             .chain(&self.broker_listeners)
-        {
-            listener.check_plaintext(reading);
-        }
     }
 }
 

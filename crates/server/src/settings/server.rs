@@ -30,15 +30,15 @@ pub enum ServerSettings {
 
 impl ServerSettings {
     /// Parses the configuration of a node with any roles.
-    pub fn read(properties: &Properties) -> Result<(Self, Vec<Warning>), ConfigError> {
+    pub(super) fn parse(properties: &Properties) -> Result<(Self, Vec<Warning>), ConfigError> {
         // The role-specific parser below reports invalid roles.
         let roles = super::node::roles(&mut keys::KEYS.begin(properties));
         if roles == BTreeSet::from([Role::Controller]) {
-            let (settings, warnings) = ControllerSettings::read(properties)?;
+            let (settings, warnings) = ControllerSettings::parse(properties)?;
             return Ok((Self::Controller(settings.into()), warnings));
         }
         if roles == BTreeSet::from([Role::Broker]) {
-            let (settings, warnings) = BrokerSettings::read(properties)?;
+            let (settings, warnings) = BrokerSettings::parse(properties)?;
             return Ok((Self::Broker(settings.into()), warnings));
         }
         Self::read_combined(properties)
@@ -55,7 +55,6 @@ impl ServerSettings {
     fn read_combined(properties: &Properties) -> Result<(Self, Vec<Warning>), ConfigError> {
         let mut reading = BROKER_KEYS.begin(properties);
         let node = NodeSettings::parse(&mut reading);
-        node.check_listeners(&mut reading);
         let inter_broker_listener = inter_broker_listener(&node, &mut reading);
         let connections = ConnectionSettings::parse(&mut reading);
         let authorizer = authorizer(&mut reading);

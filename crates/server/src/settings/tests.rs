@@ -179,7 +179,6 @@ fn invalid_listeners_are_rejected() {
         "listener.security.protocol.map=CONTROLLER:SSL,X:Y\n",
         &expect![[r#"
             server.properties:7: listener.security.protocol.map=CONTROLLER:SSL,X:Y: "X:Y" must be NAME:PROTOCOL, with one of PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL
-            server.properties:7: listener.security.protocol.map=CONTROLLER:SSL,X:Y: CONTROLLER is SSL, but klamm supports only PLAINTEXT listeners
         "#]],
     );
 }

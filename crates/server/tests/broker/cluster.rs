@@ -44,7 +44,7 @@ pub(crate) struct Cluster {
 /// A broker or a combined node.
 enum Node {
     Broker(BrokerNode),
-    Combined(ServerNode),
+    Combined(Box<ServerNode>),
 }
 
 impl Node {
@@ -116,14 +116,15 @@ impl Cluster {
         // Reuse the address after a restart.
         self.port = node.controller_addresses()[0].port();
         node.ready().await.expect("it serves");
-        self.brokers.push((COMBINED, Node::Combined(node)));
+        self.brokers
+            .push((COMBINED, Node::Combined(Box::new(node))));
     }
 
     /// The running combined node.
     pub(crate) fn combined_node(&mut self) -> &mut ServerNode {
         let nodes = self.brokers.iter_mut();
         let node = nodes.filter_map(|(_, node)| match node {
-            Node::Combined(node) => Some(node),
+            Node::Combined(node) => Some(&mut **node),
             Node::Broker(_) => None,
         });
         node.last().expect("it runs")

@@ -14,6 +14,7 @@ mod features;
 mod load;
 mod metadata;
 mod records;
+mod secured;
 mod settings;
 mod stops;
 mod support;

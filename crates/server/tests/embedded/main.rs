@@ -5,6 +5,7 @@
 mod parted;
 mod quorum;
 mod released;
+mod secured;
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;

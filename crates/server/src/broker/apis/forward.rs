@@ -31,16 +31,18 @@ const PRINCIPAL_VERSION: i16 = 0;
 
 /// Builds a route that forwards a request to the active controller and relays its response.
 pub(super) const fn forwarded<R: ErrorResponse>() -> Route<Call> {
-    Route::new::<R>(Authorization::ByController, |call: Call, frame| {
-        Box::pin(async move {
-            // A malformed request closes the client's connection, not the one to the controller.
-            let (header, request) = decode::<R>(&frame)?;
-            match send(&call, &request, frame).await? {
-                Forwarded::Response(bytes) => relay::<R>(&call, &bytes),
-                Forwarded::Failed(response) => respond::<R>(&header, &response),
-            }
-        })
+    Route::new::<R>(Authorization::ByController, |call, frame| {
+        Box::pin(forward::<R>(call, frame))
     })
+}
+
+pub(super) async fn forward<R: ErrorResponse>(call: Call, frame: Bytes) -> RequestResult {
+    // A malformed request closes the client's connection, not the one to the controller.
+    let (header, request) = decode::<R>(&frame)?;
+    match send(&call, &request, frame).await? {
+        Forwarded::Response(bytes) => relay::<R>(&call, &bytes),
+        Forwarded::Failed(response) => respond::<R>(&header, &response),
+    }
 }
 
 /// Like [`forwarded`], but delays the response until this broker's metadata has the change. Some

@@ -1,10 +1,11 @@
-//! The delegation token APIs, which require an authenticated client. All listeners are PLAINTEXT,
-//! so the broker rejects these requests itself: the controller would trust a forwarded one.
+//! The delegation token APIs. The broker describes tokens, and forwards the requests that change
+//! them.
 
 use klamm_controller::{
     CreateDelegationToken, DelegationTokenConfig, DescribeDelegationToken, TokenRequester,
     expire_delegation_token, renew_delegation_token,
 };
+use klamm_metadata::{Operation, ResourceType};
 use klamm_protocol::Uuid;
 use klamm_protocol::messages::create_delegation_token::CreateDelegationTokenRequest;
 use klamm_protocol::messages::describe_delegation_token::DescribeDelegationTokenRequest;
@@ -12,14 +13,29 @@ use klamm_protocol::messages::expire_delegation_token::ExpireDelegationTokenRequ
 use klamm_protocol::messages::renew_delegation_token::RenewDelegationTokenRequest;
 
 use super::call::{Call, Handler, Outcome};
+use super::forward::forward;
+use crate::os::Clock;
+use crate::rpc::{Authorization, ErrorResponse, Route, decode, respond};
 
-/// Describes the client as an unauthenticated sender of a delegation token request. Such requests
-/// are always rejected, so the time and the token configuration are irrelevant.
-fn unauthenticated(call: &Call) -> TokenRequester<'_> {
+/// Builds the route of an API that changes tokens. The controller trusts a forwarded request, so
+/// that of a client that may not manage tokens goes to the local handler, which rejects it.
+pub(super) const fn forwarded_if_authenticated<R: Handler + ErrorResponse>() -> Route<Call> {
+    Route::new::<R>(Authorization::ByController, |call: Call, frame| {
+        Box::pin(async move {
+            if call.origin.client.may_manage_tokens() {
+                return forward::<R>(call, frame).await;
+            }
+            let (header, request) = decode::<R>(&frame)?;
+            respond::<R>(&header, &request.handle(call).await?)
+        })
+    })
+}
+
+fn requester(call: &Call) -> TokenRequester<'_> {
     TokenRequester {
         principal: &call.origin.client.principal,
-        is_allowed: false,
-        now_ms: 0,
+        is_allowed: call.origin.client.may_manage_tokens(),
+        now_ms: Clock::start().now().timestamp_ms,
     }
 }
 
@@ -27,7 +43,7 @@ impl Handler for CreateDelegationTokenRequest {
     async fn handle(self, call: Call) -> Outcome<Self> {
         let create = CreateDelegationToken {
             request: &self,
-            requester: unauthenticated(&call),
+            requester: requester(&call),
             may_create_for: &|_| false,
         };
         let config = DelegationTokenConfig::new();
@@ -37,26 +53,31 @@ impl Handler for CreateDelegationTokenRequest {
 
 impl Handler for RenewDelegationTokenRequest {
     async fn handle(self, call: Call) -> Outcome<Self> {
-        let (requester, config) = (unauthenticated(&call), DelegationTokenConfig::new());
+        let (requester, config) = (requester(&call), DelegationTokenConfig::new());
         call.with_view(|view| renew_delegation_token(view, &self, &requester, &config).response)
     }
 }
 
 impl Handler for ExpireDelegationTokenRequest {
     async fn handle(self, call: Call) -> Outcome<Self> {
-        let (requester, config) = (unauthenticated(&call), DelegationTokenConfig::new());
+        let (requester, config) = (requester(&call), DelegationTokenConfig::new());
         call.with_view(|view| expire_delegation_token(view, &self, &requester, &config).response)
     }
 }
 
 impl Handler for DescribeDelegationTokenRequest {
     async fn handle(self, call: Call) -> Outcome<Self> {
+        let access = call.access();
         let describe = DescribeDelegationToken {
             request: &self,
-            requester: unauthenticated(&call),
-            may_describe: &|_| false,
-            may_describe_of: &|_| false,
+            requester: requester(&call),
+            may_describe: &|id| {
+                access.allows_quietly(Operation::Describe, ResourceType::DelegationToken, id)
+            },
+            may_describe_of: &|owner| {
+                access.allows_quietly(Operation::DescribeTokens, ResourceType::User, owner)
+            },
         };
-        call.with_view(|view| describe.answer(view, &DelegationTokenConfig::new()))
+        call.with_view(|view| describe.answer(view, &call.broker.tokens))
     }
 }

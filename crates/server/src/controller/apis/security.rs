@@ -74,13 +74,13 @@ impl ActiveHandler for CreateDelegationTokenRequest {
     }
 }
 
-/// Identifies the sender of a token request. PLAINTEXT clients are unauthenticated, so only
-/// forwarded requests are allowed. A client that authenticated with a token is refused, or it could
-/// renew that token forever.
+/// Identifies the sender of a token request. A forwarding broker has already checked that its client
+/// is authenticated.
 fn requester<'a>(call: &'a Call, active: &Active<'_>) -> TokenRequester<'a> {
     TokenRequester {
         principal: &call.origin.client.principal,
-        is_allowed: call.is_forwarded() && !call.origin.client.by_token,
+        is_allowed: call.origin.client.may_manage_tokens()
+            || (call.is_forwarded() && !call.origin.client.by_token),
         now_ms: active.now.timestamp_ms,
     }
 }

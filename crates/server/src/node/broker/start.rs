@@ -25,13 +25,13 @@ use crate::broker::{
     ApiContext, AutoCreation, BrokerService, Controllers, Published, controller_requests,
 };
 use crate::node::dirs::{LockedDir, LockedDirs};
-use crate::node::setup::{PLAINTEXT, bind, endpoints, open_store, raft_settings, static_voters};
+use crate::node::setup::{bind, endpoints, open_store, raft_settings, secure, static_voters};
 use crate::node::{StartError, Workers};
 use crate::os::{Clock, Descriptors, joined, random_id};
 use crate::quorum::shared::{ActiveController, LocalLog};
 use crate::quorum::{Durability, LastErrors, Quorum, Transport};
 use crate::rpc::{Authorizer, BoundListener, ListenerRegistry};
-use crate::settings::{BrokerSettings, supported_features};
+use crate::settings::{BrokerSettings, Listener, Secured, supported_features};
 
 /// The capacity of the queue of requests from the replicas to the controller.
 const MAX_CONTROLLER_REQUESTS: usize = 100;
@@ -97,7 +97,7 @@ pub(crate) struct BrokerContext {
 
 /// Starts a broker on the current runtime.
 pub(super) async fn start(
-    settings: BrokerSettings,
+    Secured { settings, security }: Secured<BrokerSettings>,
     context: BrokerContext,
 ) -> Result<Components, StartError> {
     let BrokerContext {
@@ -109,7 +109,7 @@ pub(super) async fn start(
         shared,
     } = context;
     let listeners = &settings.node.broker_listeners;
-    let bound = bind(listeners, settings.connections.listen_backlog).await?;
+    let bound = bind(listeners, &security, settings.connections.listen_backlog).await?;
     let bound = bound.into_iter();
     let bound = bound.map(|bound| bound.with_pause_signal(network.is_paused.clone()));
     let bound: Vec<BoundListener> = bound.collect();
@@ -117,7 +117,8 @@ pub(super) async fn start(
     let endpoints = endpoints(listeners, &bound);
     let startup = Startup {
         clock: Clock::start(),
-        connector: network.connector,
+        to_controllers: secure(&network.connector, &security.to_controllers),
+        to_brokers: secure(&network.connector, &security.to_brokers),
         last_errors: LastErrors::default(),
         settings,
         locked_dirs: Arc::new(locked_dirs),
@@ -161,6 +162,7 @@ pub(super) async fn start(
             settings: settings.clone(),
             authorizer: settings.authorizer().map(Authorizer::new),
             auto_creation: AutoCreation::new(settings.auto_creation()),
+            tokens: security.tokens,
             published: published.subscribe(),
             replicas: replicas.clone(),
             forwarding: controllers.channel(),
@@ -225,7 +227,8 @@ fn follow(shared: LocalLog, feed: Feed) -> Result<MetadataSource, StartError> {
 /// The settings and resources that a broker's components share during startup.
 struct Startup {
     clock: Clock,
-    connector: Arc<dyn Connector>,
+    to_controllers: Arc<dyn Connector>,
+    to_brokers: Arc<dyn Connector>,
     last_errors: LastErrors,
     settings: BrokerSettings,
     locked_dirs: Arc<LockedDirs>,
@@ -266,7 +269,7 @@ impl Startup {
             unusable: self.locked_dirs.unusable.clone(),
             clock: self.clock,
             controller_requests,
-            connector: Arc::clone(&self.connector),
+            connector: Arc::clone(&self.to_brokers),
             descriptors: Descriptors::of_process().clone(),
         };
         let opened = tokio::task::spawn_blocking(|| Replicas::open(opening));
@@ -276,7 +279,7 @@ impl Startup {
     fn controllers(&self, active: watch::Receiver<Option<ActiveController>>) -> Controllers {
         Controllers::new(
             active,
-            Arc::clone(&self.connector),
+            Arc::clone(&self.to_controllers),
             self.options(),
             self.settings.controller_timeout,
             self.last_errors.clone(),
@@ -303,7 +306,7 @@ impl Startup {
             settings.metadata_log.clone(),
             quorum.map_err(StartError::Thread)?,
             Transport::new(
-                Arc::clone(&self.connector),
+                Arc::clone(&self.to_controllers),
                 self.options(),
                 timeout,
                 outcomes,
@@ -325,13 +328,14 @@ impl Startup {
         endpoints: &[(String, Endpoint)],
         replicas: &Replicas,
     ) -> BrokerRegistrationRequest {
-        let listener = |(name, endpoint): &(String, Endpoint)| RegisteredListener {
-            name: name.as_str().into(),
-            host: endpoint.host.as_str().into(),
-            port: endpoint.port,
-            security_protocol: PLAINTEXT,
-            ..RegisteredListener::default()
-        };
+        let listener =
+            |((name, endpoint), listener): (&(String, Endpoint), &Listener)| RegisteredListener {
+                name: name.as_str().into(),
+                host: endpoint.host.as_str().into(),
+                port: endpoint.port,
+                security_protocol: listener.security_protocol_id(),
+                ..RegisteredListener::default()
+            };
         let features = supported_features().map(|(name, range)| Feature {
             name: name.into(),
             min_supported_version: range.min,
@@ -344,7 +348,11 @@ impl Startup {
             broker_id: self.settings.node.id.0,
             cluster_id: self.metadata_dir().meta.cluster_id.as_str().into(),
             incarnation_id: random_id(),
-            listeners: endpoints.iter().map(listener).collect(),
+            listeners: endpoints
+                .iter()
+                .zip(&self.settings.node.broker_listeners)
+                .map(listener)
+                .collect(),
             features: features.collect(),
             rack: self.settings.rack.as_deref().map(Into::into),
             log_dirs,

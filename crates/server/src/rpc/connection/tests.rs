@@ -1,5 +1,7 @@
 //! Request memory, over in-memory streams and on a paused clock.
 
+mod sasl;
+
 use std::time::Duration;
 
 use klamm_protocol::Segments;
@@ -40,6 +42,10 @@ impl Service for EchoLength {
 }
 
 fn connect(memory: &RequestMemory) -> DuplexStream {
+    connect_secured(memory, ListenerSecurity::default())
+}
+
+fn connect_secured(memory: &RequestMemory, security: ListenerSecurity) -> DuplexStream {
     let address = SocketAddr::from(([127, 0, 0, 1], 1));
     let connection = Connection {
         origin: Origin {
@@ -57,12 +63,13 @@ fn connect(memory: &RequestMemory) -> DuplexStream {
             max_request_bytes: 2 * LIMIT,
             listen_backlog: 1,
         }),
+        security: security.into(),
         memory: memory.account(),
         is_paused: None,
     };
     let (client, server) = duplex(4096);
     let (read, write) = split(server);
-    tokio::spawn(async move { connection.run(read, write).await });
+    tokio::spawn(async move { connection.serve(Box::new(read), Box::new(write)).await });
     client
 }
 

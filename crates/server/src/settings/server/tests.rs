@@ -123,8 +123,8 @@ fn each_role_needs_a_listener_of_its_own() {
             "{COMBINED}listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:SSL\n"
         ),
         &expect![[r#"
-            server.properties:7: listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:SSL: CONTROLLER is SSL, but klamm supports only PLAINTEXT listeners
-            server.properties:7: listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:SSL: PLAINTEXT is SASL_PLAINTEXT, but klamm supports only PLAINTEXT listeners
+            server.properties:7: listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:SSL: CONTROLLER is SSL; load these settings with read_secured
+            server.properties:7: listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:SSL: PLAINTEXT is SASL_PLAINTEXT; load these settings with read_secured
         "#]],
     );
 }

@@ -84,14 +84,15 @@ impl Link {
         })
     }
 
-    /// Opens another connection to the same leader, reusing the negotiated versions.
+    /// Opens another connection to the same leader.
     pub(super) async fn another(&self, shared: &Shared) -> Result<Self, FetchError> {
         let deadline = Instant::now() + shared.settings.fetch.timeout;
         let connector = &*shared.fetchers.connector;
         let server = self.connection.server();
-        let connection = Connection::open(connector, server, options(shared), deadline).await;
+        let (connection, _) =
+            Connection::open_negotiated(connector, server, &options(shared), deadline).await?;
         Ok(Self {
-            connection: connection.map_err(VersionsError::from)?,
+            connection,
             fetch_version: self.fetch_version,
             list_offsets_version: self.list_offsets_version,
             session: Session::default(),

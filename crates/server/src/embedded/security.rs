@@ -1,0 +1,158 @@
+//! The certificates, user and client file of a secured embedded cluster.
+
+use std::fs;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use klamm_config::Properties;
+use klamm_security::server::LoopbackCertificates;
+use tempfile::{NamedTempFile, TempDir};
+
+use super::EmbeddedError;
+use super::builder::escaped;
+use crate::os::random_uuid;
+
+const SECURITY_DIR: &str = "security";
+const TRUST_STORE: &str = "ca.pem";
+const KEY_STORE: &str = "node.pem";
+const PASSWORD: &str = "password";
+const VALIDITY_DAYS: i32 = 3650;
+
+/// The generated credentials. The nodes and the client file all log in as the user `admin`.
+pub(super) struct Credentials {
+    /// The absolute path of the security directory.
+    dir: PathBuf,
+    password: String,
+}
+
+impl Credentials {
+    /// Loads the credentials of the cluster in `data_dir`. If there are none, generates them if
+    /// `create` is true.
+    pub(super) fn open(data_dir: &Path, create: bool) -> Result<Option<Self>, EmbeddedError> {
+        let dir = data_dir.join(SECURITY_DIR);
+        let password_file = dir.join(PASSWORD);
+        if !password_file.exists() && !dir.join(KEY_STORE).exists() {
+            if !create {
+                return Ok(None);
+            }
+            generate(data_dir).map_err(error_at(&dir))?;
+        }
+        let password = fs::read_to_string(&password_file).map_err(error_at(&password_file))?;
+        Ok(Some(Self {
+            dir: std::path::absolute(&dir).map_err(error_at(&dir))?,
+            password: password.trim().to_owned(),
+        }))
+    }
+
+    /// The security properties of a broker or a controller.
+    pub(super) fn node_properties(&self, is_broker: bool) -> String {
+        let jaas = self.jaas(&["password", "user_admin"]);
+        let mut text = format!(
+            "listener.security.protocol.map=CONTROLLER:SASL_SSL,SASL_SSL:SASL_SSL\n\
+             authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
+             ssl.keystore.location={}\n\
+             ssl.truststore.location={}\n\
+             sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512\n\
+             sasl.mechanism.controller.protocol=PLAIN\n\
+             listener.name.controller.plain.sasl.jaas.config={jaas}\n",
+            self.location(KEY_STORE),
+            self.location(TRUST_STORE),
+        );
+        if is_broker {
+            text += &format!(
+                "inter.broker.listener.name=SASL_SSL\n\
+                 sasl.mechanism.inter.broker.protocol=PLAIN\n\
+                 listener.name.sasl_ssl.plain.sasl.jaas.config={jaas}\n"
+            );
+        }
+        text
+    }
+
+    pub(super) fn client_file(&self) -> PathBuf {
+        self.dir.join("client.properties")
+    }
+
+    pub(super) fn write_client_file(&self, bootstrap_servers: &str) -> Result<(), EmbeddedError> {
+        let text = format!(
+            "# Rewritten whenever the cluster starts.\n\
+             bootstrap.servers={bootstrap_servers}\n\
+             security.protocol=SASL_SSL\n\
+             ssl.truststore.type=PEM\n\
+             ssl.truststore.location={}\n\
+             sasl.mechanism=PLAIN\n\
+             sasl.jaas.config={}\n",
+            self.location(TRUST_STORE),
+            self.jaas(&["password"]),
+        );
+        let path = self.client_file();
+        write_private(&path, text.as_bytes()).map_err(error_at(&path))
+    }
+
+    /// The login module of `admin`, with the password as the value of each of `options`.
+    fn jaas(&self, options: &[&str]) -> String {
+        let password = escaped(&self.password.replace('\\', r"\\").replace('"', r#"\""#));
+        let options: Vec<_> = options
+            .iter()
+            .map(|name| format!("{name}=\"{password}\""))
+            .collect();
+        let module = "org.apache.kafka.common.security.plain.PlainLoginModule";
+        format!(
+            "{module} required username=\"admin\" {};",
+            options.join(" ")
+        )
+    }
+
+    fn location(&self, file: &str) -> String {
+        escaped(&self.dir.join(file).to_string_lossy())
+    }
+}
+
+impl std::fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Credentials")
+            .field("dir", &self.dir)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Adds `admin` to the configured super users, because the nodes cannot work without it.
+pub(super) fn add_super_user(properties: &mut Properties) {
+    let others = properties
+        .get("super.users")
+        .map_or("", |entry| &entry.value);
+    properties.set(
+        "super.users",
+        format!("User:admin;{others}").trim_end_matches(';'),
+    );
+}
+
+/// Creates the security directory with all of its files, or not at all.
+fn generate(data_dir: &Path) -> io::Result<()> {
+    let certificates = LoopbackCertificates::generate("klamm", VALIDITY_DAYS)?;
+    fs::create_dir_all(data_dir)?;
+    let staging = TempDir::new_in(data_dir)?;
+    for (name, content) in [
+        (TRUST_STORE, certificates.trust_store),
+        (KEY_STORE, certificates.key_store),
+        (PASSWORD, random_uuid()?.to_string().into()),
+    ] {
+        write_private(&staging.path().join(name), &content)?;
+    }
+    fs::rename(&staging, data_dir.join(SECURITY_DIR))
+}
+
+/// Atomically writes a file with mode 0600, which is that of a temporary file.
+fn write_private(path: &Path, content: &[u8]) -> io::Result<()> {
+    let mut file = NamedTempFile::new_in(path.parent().unwrap_or(path))?;
+    file.write_all(content)?;
+    file.as_file().sync_all()?;
+    file.persist(path)?;
+    Ok(())
+}
+
+fn error_at(path: &Path) -> impl Fn(io::Error) -> EmbeddedError {
+    |source| EmbeddedError::Dir {
+        path: path.to_owned(),
+        source,
+    }
+}

@@ -1,0 +1,176 @@
+//! TLS and SASL settings for a node's listeners and its connections to other nodes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use klamm_config::{ConfigError, Properties, Reading, Warning};
+use klamm_controller::DelegationTokenConfig;
+use klamm_security::ClientSecurity;
+use klamm_security::server::{ListenerSecurity, SecurityReader, Verifier};
+
+use super::listeners::{PROTOCOL_MAP, mapped_protocols};
+use super::{
+    BrokerSettings, ControllerSettings, Listener, NodeSettings, ServerSettings, TokenSettings, keys,
+};
+
+const CONTROLLER_MECHANISM: &str = "sasl.mechanism.controller.protocol";
+const INTER_BROKER_MECHANISM: &str = "sasl.mechanism.inter.broker.protocol";
+
+/// A node's settings, with the certificates and credentials of its listeners. `Debug` output
+/// contains no secrets.
+#[derive(Clone, Debug)]
+pub struct Secured<S> {
+    pub(crate) settings: S,
+    pub(crate) security: NodeSecurity,
+}
+
+impl<S> Secured<S> {
+    /// The settings other than TLS and SASL.
+    pub fn settings(&self) -> &S {
+        &self.settings
+    }
+}
+
+impl ControllerSettings {
+    /// Parses the configuration of a controller-only node, and loads its key stores and JAAS file.
+    pub fn read_secured(
+        properties: &Properties,
+    ) -> Result<(Secured<Self>, Vec<Warning>), ConfigError> {
+        let (settings, mut warnings) = Self::parse(properties)?;
+        let security = NodeSecurity::load(properties, &settings.node, None, &mut warnings)?;
+        Ok((Secured { settings, security }, warnings))
+    }
+}
+
+impl BrokerSettings {
+    /// Parses the configuration of a broker-only node, and loads its key stores and JAAS file.
+    pub fn read_secured(
+        properties: &Properties,
+    ) -> Result<(Secured<Self>, Vec<Warning>), ConfigError> {
+        let (settings, mut warnings) = Self::parse(properties)?;
+        let security =
+            NodeSecurity::load(properties, &settings.node, Some(&settings), &mut warnings)?;
+        Ok((Secured { settings, security }, warnings))
+    }
+}
+
+impl ServerSettings {
+    /// Parses the configuration of a node with any roles, and loads its key stores and JAAS file.
+    pub fn read_secured(
+        properties: &Properties,
+    ) -> Result<(Secured<Self>, Vec<Warning>), ConfigError> {
+        let (settings, mut warnings) = Self::parse(properties)?;
+        let broker = match &settings {
+            Self::Controller(_) => None,
+            Self::Broker(broker) | Self::Combined { broker, .. } => Some(&**broker),
+        };
+        let security = NodeSecurity::load(properties, settings.node(), broker, &mut warnings)?;
+        Ok((Secured { settings, security }, warnings))
+    }
+}
+
+/// A node's loaded security settings. The default secures nothing.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct NodeSecurity {
+    /// The listeners that are not PLAINTEXT, by name.
+    listeners: BTreeMap<String, Arc<ListenerSecurity>>,
+    /// For Raft, heartbeats and forwarding.
+    pub(crate) to_controllers: ClientSecurity,
+    /// For replication and other inter-broker requests.
+    pub(crate) to_brokers: ClientSecurity,
+    pub(crate) tokens: DelegationTokenConfig,
+}
+
+impl NodeSecurity {
+    pub(crate) fn with<S>(&self, settings: S) -> Secured<S> {
+        Secured {
+            settings,
+            security: self.clone(),
+        }
+    }
+
+    /// The settings of a listener, or `None` if it is secured and they were not loaded.
+    pub(crate) fn listener(&self, listener: &Listener) -> Option<Arc<ListenerSecurity>> {
+        match listener.is_plaintext() {
+            true => Some(Arc::default()),
+            false => self.listeners.get(&listener.name).cloned(),
+        }
+    }
+
+    pub(crate) fn enables_scram(&self, listeners: &[Listener]) -> bool {
+        let sasl = listeners
+            .iter()
+            .filter_map(|listener| self.listeners.get(&listener.name)?.sasl.as_ref());
+        sasl.flat_map(|sasl| &sasl.mechanisms)
+            .any(|mechanism| matches!(mechanism.verifier, Verifier::Scram(_)))
+    }
+
+    /// Loads the settings, and replaces the key table's warnings about security keys with those
+    /// that still apply.
+    fn load(
+        properties: &Properties,
+        node: &NodeSettings,
+        broker: Option<&BrokerSettings>,
+        warnings: &mut Vec<Warning>,
+    ) -> Result<Self, ConfigError> {
+        let mut reader = SecurityReader::new(properties);
+        let mut reading = keys::KEYS.begin(properties);
+        let mut security = Self::default();
+        for listener in node.listeners().filter(|listener| !listener.is_plaintext()) {
+            let loaded = reader.listener(&listener.name, listener.security_protocol)?;
+            security
+                .listeners
+                .insert(listener.name.clone(), loaded.into());
+        }
+
+        let protocols = mapped_protocols(&mut reading);
+        let is_secured = !security.listeners.is_empty();
+        for name in &node.controller_listener_names {
+            if is_secured && !protocols.contains_key(name) {
+                reading.wrong(
+                    PROTOCOL_MAP,
+                    format!("must have an entry for {name} on a node with a secured listener"),
+                );
+            }
+        }
+        let mut outgoing = |name: &str, key| -> Result<_, ConfigError> {
+            let client = reader.outgoing(name, protocols.get(name).unwrap_or(&"PLAINTEXT"), key)?;
+            if let Some(own) = security.listeners.get(name) {
+                check_mechanism_is_enabled(&client, own, key, &mut reading);
+            }
+            Ok(client)
+        };
+        security.to_controllers =
+            outgoing(&node.controller_listener_names[0], CONTROLLER_MECHANISM)?;
+        if let Some(broker) = broker {
+            security.to_brokers = outgoing(&broker.inter_broker_listener, INTER_BROKER_MECHANISM)?;
+        }
+        security.tokens = TokenSettings::new(&reading.finish()?).config;
+
+        let is_read = |key: &str| {
+            SecurityReader::reads_key(key) || (is_secured && key == "delegation.token.secret.key")
+        };
+        warnings.retain(|warning| {
+            !is_read(&warning.key) || properties.resolution_error(&warning.key).is_some()
+        });
+        warnings.extend(reader.finish());
+        Ok(security)
+    }
+}
+
+/// Checks that the node could log in to its own listener, since its peers are configured alike.
+fn check_mechanism_is_enabled(
+    client: &ClientSecurity,
+    listener: &ListenerSecurity,
+    key: &str,
+    reading: &mut Reading<'_>,
+) {
+    if let (Some(client), Some(server)) = (client.sasl(), &listener.sasl)
+        && !server
+            .mechanisms
+            .iter()
+            .any(|enabled| enabled.name == client.mechanism())
+    {
+        reading.wrong(key, "must be in the listener's sasl.enabled.mechanisms");
+    }
+}

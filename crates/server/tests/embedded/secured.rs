@@ -1,0 +1,58 @@
+//! A cluster with generated credentials.
+
+use std::os::unix::fs::PermissionsExt;
+
+use klamm_client::ClientBuilder;
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn secured_cluster_replicates_and_keeps_its_credentials() {
+    let dir = tempfile::Builder::new().prefix("a b").tempdir().unwrap();
+    let builder = EmbeddedCluster::builder().controllers(3).dir(dir.path());
+    let mut cluster = builder.clone().secure().start().await.unwrap();
+    let file = cluster.client_config().unwrap();
+    for entry in file.parent().unwrap().read_dir().unwrap() {
+        assert_eq!(
+            entry.unwrap().metadata().unwrap().permissions().mode() & 0o777,
+            0o600
+        );
+    }
+    let password = std::fs::read_to_string(file.with_file_name("password")).unwrap();
+    assert!(!format!("{cluster:?}").contains(&password));
+
+    let client = ClientBuilder::from_file(&file).unwrap();
+    let admin = client.admin().await.unwrap();
+    create(&admin).await;
+    // Large enough to be sent from the log file, in many TLS records.
+    let value = "0123456789".repeat(50_000);
+    let producer = client.producer(Default::default()).await.unwrap();
+    producer
+        .send(ProducerRecord::new(TOPIC).value(value.clone()))
+        .await
+        .unwrap()
+        .await
+        .unwrap();
+    let leader = until(&admin, "a full ISR", |_, isr| isr == 3).await;
+    cluster.stop_broker(leader).await.unwrap();
+    until(&admin, "a new leader", |now, _| now != leader).await;
+    cluster.stop().await.unwrap();
+
+    let cluster = builder.start().await.unwrap();
+    let error = Admin::connect(clients(&cluster))
+        .await
+        .unwrap_err()
+        .to_string();
+    assert!(error.contains("requires TLS"), "{error}");
+    let options = ConsumerOptions {
+        offset_reset: OffsetReset::Earliest,
+        ..Default::default()
+    };
+    let mut consumer = Consumer::connect_with(clients(&cluster), options, client.connector())
+        .await
+        .unwrap();
+    consumer.assign([TopicPartition::new(TOPIC, 0)]);
+    let fetched = consumer.poll(PATIENCE).await.unwrap();
+    assert!(fetched[0].records().next().unwrap().unwrap().value() == Some(value.as_bytes()));
+    cluster.stop().await.unwrap();
+}
