@@ -42,6 +42,9 @@ async fn serve(secured: Secured<BrokerSettings>) -> Result<Exit, Problem> {
     for address in node.addresses() {
         tracing::info!(node = id.0, %address, "bound broker listener");
     }
+    if let Some(address) = node.http_address() {
+        tracing::info!(node = id.0, %address, "health and metrics");
+    }
     if let Ok(ready) = interrupt.race(node.ready()).await {
         ready.map_err(|error| fatal_problem(&error))?;
         tracing::info!(node = id.0, "serving");

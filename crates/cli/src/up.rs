@@ -1,12 +1,14 @@
 //! `klamm up`: runs an embedded cluster until a signal stops it.
 
+use std::io::ErrorKind;
+use std::net::IpAddr;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::{Args, ValueEnum};
 use klamm_client::BrokerId;
-use klamm_server::{EmbeddedCluster, EmbeddedError};
+use klamm_server::{CreateTopicError, EmbeddedCluster, EmbeddedError};
 use serde_json::json;
 
 use crate::errors::Problem;
@@ -15,18 +17,19 @@ use crate::exit::Exit;
 use crate::interrupt::Interrupt;
 use crate::node::{self, LogLevel};
 use crate::output::{Output, WriteError};
-use crate::properties;
+use crate::{patterns, properties};
 
 /// Run a Kafka cluster in one process, for development and tests.
 ///
-/// Starts a controller and brokers on 127.0.0.1, and prints the bootstrap servers once every broker
-/// is ready. SIGINT, SIGTERM and SIGHUP start a controlled shutdown; a second SIGINT or SIGTERM
-/// exits immediately. Without --dir, the data is deleted on exit.
+/// Starts controllers and brokers, and prints the bootstrap servers once every broker is ready.
+/// SIGINT, SIGTERM and SIGHUP start a controlled shutdown; a second SIGINT or SIGTERM exits
+/// immediately. Without --dir, the data is deleted on exit.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
 Examples:
   klamm up
   klamm up --brokers 1 --port 0 --output json
+  klamm up --topic orders:6 --bind 0.0.0.0 --advertised-host kafka
   klamm up --dir ./cluster --property min.insync.replicas=2
 
 Exit status: 0 stopped by a signal, 1 fatal error, 2 invalid usage.")]
@@ -39,6 +42,22 @@ pub(crate) struct UpArgs {
     /// Number of controllers; 1 by default, or as many as the cluster in --dir has.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=9))]
     controllers: Option<u16>,
+
+    /// Create a topic unless it exists. May be repeated.
+    ///
+    /// It gets one replica per broker, up to 3, unless default.replication.factor is set.
+    #[arg(long = "topic", value_name = "NAME:PARTITIONS", value_parser = parse_topic)]
+    topics: Vec<(String, u16)>,
+
+    /// IP address that the brokers listen on.
+    #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1")]
+    bind: IpAddr,
+
+    /// Host name or IP address that clients connect to.
+    ///
+    /// The default is the --bind address, or the loopback address if that is a wildcard.
+    #[arg(long, value_name = "HOST")]
+    advertised_host: Option<String>,
 
     /// Port of the first broker; the others use consecutive ports.
     ///
@@ -87,7 +106,11 @@ async fn serve(args: &UpArgs, out: &Output) -> Result<Exit, Problem> {
     let mut interrupt = Interrupt::new();
     let mut builder = EmbeddedCluster::builder()
         .brokers(args.brokers)
+        .bind(args.bind)
         .first_port(args.port);
+    if let Some(host) = &args.advertised_host {
+        builder = builder.advertised_host(host);
+    }
     for (key, value) in &args.properties {
         builder = builder.property(key, value);
     }
@@ -105,6 +128,11 @@ async fn serve(args: &UpArgs, out: &Output) -> Result<Exit, Problem> {
         return Ok(Exit::Done);
     };
     let mut cluster = started.map_err(|error| start_problem(&error, args))?;
+    let created = interrupt.race(create_topics(&cluster, args)).await;
+    if !matches!(created, Ok(Ok(()))) {
+        let stopped = stop(cluster).await;
+        return created.unwrap_or(Ok(())).and(stopped);
+    }
     let ready = ready(&cluster, began.elapsed(), args.output);
     tracing::info!(bootstrap_servers = %cluster.bootstrap_servers(), "cluster is ready");
     let hint = out
@@ -126,6 +154,10 @@ async fn serve(args: &UpArgs, out: &Output) -> Result<Exit, Problem> {
     if let Ok(error) = interrupt.race(cluster.failed()).await {
         return Err(Problem::failure("the cluster has stopped").because(error.to_string()));
     }
+    stop(cluster).await
+}
+
+async fn stop(cluster: EmbeddedCluster) -> Result<Exit, Problem> {
     match Interrupt::new().race(cluster.stop()).await {
         Ok(stopped) => stopped.map_err(|error| {
             Problem::failure("the cluster failed to shut down cleanly").because(error.to_string())
@@ -133,6 +165,34 @@ async fn serve(args: &UpArgs, out: &Output) -> Result<Exit, Problem> {
         Err(_) => tracing::warn!("forced shutdown: logs will be recovered at the next start"),
     }
     Ok(Exit::Done)
+}
+
+fn parse_topic(text: &str) -> Result<(String, u16), String> {
+    let Some((name, partitions)) = text.split_once(':') else {
+        return Err("expected NAME:PARTITIONS, such as orders:6".to_owned());
+    };
+    patterns::check_name(name).map_err(|error| error.to_string())?;
+    match partitions.parse() {
+        Ok(count @ 1..) => Ok((name.to_owned(), count)),
+        _ => Err(format!("the partition count must be 1 to {}", u16::MAX)),
+    }
+}
+
+async fn create_topics(cluster: &EmbeddedCluster, args: &UpArgs) -> Result<(), Problem> {
+    let mut properties = args.properties.iter();
+    let has_default = properties.any(|(key, _)| key == "default.replication.factor");
+    let replicas = (!has_default).then(|| args.brokers.min(3).cast_signed());
+    for (name, partitions) in &args.topics {
+        if let Err(error) = cluster.create_topic(name, *partitions, replicas).await {
+            let summary = format!("failed to create topic {name}");
+            let problem = match error {
+                CreateTopicError::Unavailable(_) => Problem::failure(summary),
+                _ => Problem::misuse(summary).next("correct --topic or --property"),
+            };
+            return Err(problem.because(error.to_string()));
+        }
+    }
+    Ok(())
 }
 
 /// Formats the line that announces that the cluster is ready and lists its bootstrap servers.
@@ -190,6 +250,9 @@ fn start_problem(error: &EmbeddedError, args: &UpArgs) -> Problem {
     };
     let problem = problem.because(error.to_string());
     match error {
+        EmbeddedError::Listen { source, .. } if source.kind() == ErrorKind::AddrNotAvailable => {
+            problem.next("choose an address of this machine with --bind")
+        }
         EmbeddedError::Listen { id, .. } if *id < EmbeddedCluster::CONTROLLER && args.port != 0 => {
             let (first, last) = (args.port, args.port + (args.brokers - 1));
             let ports = match args.brokers {

@@ -274,3 +274,40 @@ async fn fewer_brokers_than_in_the_directory_are_rejected() {
         "{finished}"
     );
 }
+
+#[tokio::test]
+async fn topics_are_ready_at_the_advertised_host_and_survive_a_restart() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let flags = format!(
+        "--brokers 2 --advertised-host localhost --dir {}",
+        dir.path().display()
+    );
+    for _ in 0..2 {
+        let (child, ready) = up(&format!("{flags} --topic orders:4")).await;
+        let servers = ready["bootstrap_servers"].as_str().expect("servers");
+        assert!(servers.starts_with("localhost:"), "{servers}");
+        let admin = admin(&ready).await;
+        let cluster = admin.describe_cluster(Default::default()).await;
+        assert!(format!("{cluster:?}").contains("localhost"), "{cluster:?}");
+        let topics = admin.describe_topics(&TopicSelection::All, Default::default());
+        let topics = topics.await.expect("a response");
+        let partitions = &topics["orders"].as_ref().expect("it exists").partitions;
+        assert_eq!((partitions.len(), partitions[0].replicas.len()), (4, 2));
+        signal(&child, Signal::INT);
+        assert_eq!(finish(child).await.code, Some(0));
+    }
+    for (topic, error) in [
+        ("orders:5", "already exists with a partition count of 4"),
+        (
+            "new:1 --property default.replication.factor=3",
+            "INVALID_REPLICATION_FACTOR",
+        ),
+        ("orders", "expected NAME:PARTITIONS"),
+        ("orders:0", "must be 1 to"),
+        ("a/b:1", "invalid character"),
+    ] {
+        let finished = klamm(&format!("up --port 0 {flags} --topic {topic}")).await;
+        assert_eq!(finished.code, Some(2), "{finished}");
+        assert!(finished.stderr.contains(error), "{finished}");
+    }
+}

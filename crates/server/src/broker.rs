@@ -21,6 +21,7 @@ pub(crate) mod observer;
 mod published;
 pub(crate) mod publisher;
 pub(crate) mod replicas;
+pub(crate) mod status;
 
 pub(crate) use apis::{ApiContext, AutoCreation, BrokerService};
 pub(crate) use channel::{ControllerChannel, Controllers};

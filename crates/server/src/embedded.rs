@@ -3,8 +3,10 @@
 mod builder;
 mod controllers;
 mod error;
+mod hosts;
 mod links;
 mod security;
+mod topics;
 
 use std::collections::BTreeMap;
 use std::future::{Future, pending, poll_fn};
@@ -22,16 +24,18 @@ use crate::node::{BrokerNode, Network, Workers};
 use crate::settings::BrokerSettings;
 use crate::settings::effects::is_for_other_role;
 use controllers::Controller;
+use hosts::Hosts;
 use links::Links;
 use security::Credentials;
 
 pub use builder::EmbeddedClusterBuilder;
 pub use error::EmbeddedError;
+pub use topics::CreateTopicError;
 
 /// The node ID of the first controller; the others follow it. Broker IDs start at 1.
 const CONTROLLER: BrokerId = BrokerId(100);
 
-/// Controllers and brokers that listen on 127.0.0.1, in this process.
+/// Controllers and brokers that run in this process, on 127.0.0.1 by default.
 ///
 /// ```
 /// use klamm_client::{Admin, Bootstrap, ClientConfig, NewTopic, ServerAddress};
@@ -99,6 +103,7 @@ pub struct EmbeddedCluster {
     credentials: Option<Credentials>,
     controllers: BTreeMap<BrokerId, Controller>,
     brokers: BTreeMap<BrokerId, Broker>,
+    hosts: Hosts,
     links: Links,
     /// Declared last, so that a temporary directory is deleted after the nodes have stopped.
     data_dir: DataDir,
@@ -131,7 +136,9 @@ impl EmbeddedCluster {
     /// The addresses of the running brokers, in the format of `bootstrap.servers`.
     pub fn bootstrap_servers(&self) -> String {
         let running = self.brokers.values().filter_map(Broker::address);
-        let running: Vec<String> = running.map(|address| address.to_string()).collect();
+        let running: Vec<String> = running
+            .map(|address| self.hosts.advertised_address(address.port()).to_string())
+            .collect();
         running.join(",")
     }
 
@@ -362,7 +369,10 @@ impl EmbeddedCluster {
             .map_or("PLAINTEXT", |_| "SASL_SSL");
         let own = format!(
             "process.roles=broker\n\
-             listeners={protocol}://127.0.0.1:{port}\n"
+             listeners={protocol}://{}\n\
+             advertised.listeners={protocol}://{}\n",
+            self.hosts.bind_address(port),
+            self.hosts.advertised_address(port),
         );
         self.properties(id, &own)
     }
@@ -391,7 +401,8 @@ impl EmbeddedCluster {
         if self.credentials.is_some() {
             security::add_super_user(&mut properties);
         }
-        Ok(properties)
+        // The nodes share their properties, but only one can bind this address.
+        Ok(properties.filtered(|it| id == CONTROLLER || it.key != "klamm.http.listener"))
     }
 }
 

@@ -1,14 +1,17 @@
 //! Prometheus metrics. Names match Apache Kafka's JMX metrics under the usual exporter rules, or
-//! start with `klamm_`. One table defines them all, and a test compares the documentation with it.
+//! start with `klamm_`. Tables define them, and a test compares the documentation with those.
 
+mod broker;
 mod controller;
 mod log_limiter;
+mod node;
 mod table;
 #[cfg(test)]
 mod tests;
 mod text;
 mod window;
 
+pub(crate) use broker::BrokerScrape;
 pub(crate) use controller::MetricsRecorder;
 pub(crate) use log_limiter::LogLimiter;
 pub(crate) use window::Summary;
@@ -102,28 +105,42 @@ pub(crate) struct ListenerStats {
     pub(crate) request_bytes: usize,
 }
 
-/// The values from which one `/metrics` response is rendered.
+/// The controller's part of a scrape.
 #[derive(Debug)]
 pub(crate) struct Scrape {
     pub(crate) controller: ControllerMetrics,
-    /// The connection counters, by listener name.
-    pub(crate) listeners: Vec<(Arc<str>, ListenerStats)>,
     /// The length of the controller's queue.
     pub(crate) queued: usize,
+}
+
+/// The values from which one `/metrics` response is rendered.
+#[derive(Debug)]
+pub(crate) struct NodeScrape {
+    pub(crate) controller: Option<Scrape>,
+    pub(crate) broker: Option<BrokerScrape>,
+    /// The connection counters, by listener name.
+    pub(crate) listeners: Vec<(Arc<str>, ListenerStats)>,
     /// When the node started, in milliseconds since 1970.
     pub(crate) started_ms: i64,
 }
 
-impl Scrape {
+impl NodeScrape {
     /// Renders the Prometheus text format.
     pub(crate) fn text(&self) -> String {
         let mut text = String::new();
-        for metric in table::METRICS {
-            (metric.write)(
-                self,
-                &mut text::Samples::begin(metric.descriptor, &mut text),
-            );
+        if let Some(controller) = &self.controller {
+            render(table::METRICS, controller, &mut text);
         }
+        if let Some(broker) = &self.broker {
+            render(broker::METRICS, broker, &mut text);
+        }
+        render(node::METRICS, self, &mut text);
         text
+    }
+}
+
+fn render<S>(metrics: &[table::Metric<S>], snapshot: &S, text: &mut String) {
+    for metric in metrics {
+        (metric.write)(snapshot, &mut text::Samples::begin(metric.descriptor, text));
     }
 }

@@ -1,12 +1,14 @@
 //! Configures, formats and starts an embedded cluster.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use klamm_config::{ConfigError, Problem, Properties};
 use klamm_log::{MetaProperties, OsDir};
 use klamm_protocol::BrokerId;
 
+use super::hosts::Hosts;
 use super::links::Links;
 use super::security::Credentials;
 use super::{Broker, CONTROLLER, Controller, DataDir, EmbeddedCluster, EmbeddedError, dir_name};
@@ -37,6 +39,7 @@ const DISABLED_FEATURES: [&str; 2] = ["share.version=0", "streams.version=0"];
 pub struct EmbeddedClusterBuilder {
     brokers: u16,
     controllers: Option<u16>,
+    hosts: Hosts,
     first_port: u16,
     is_secure: bool,
     dir: Option<PathBuf>,
@@ -48,6 +51,7 @@ impl Default for EmbeddedClusterBuilder {
         Self {
             brokers: 3,
             controllers: None,
+            hosts: Hosts::default(),
             first_port: 0,
             is_secure: false,
             dir: None,
@@ -69,6 +73,22 @@ impl EmbeddedClusterBuilder {
     #[must_use]
     pub fn controllers(mut self, count: u16) -> Self {
         self.controllers = Some(count);
+        self
+    }
+
+    /// Sets the address that the brokers listen on (default 127.0.0.1). Controllers always listen
+    /// on 127.0.0.1.
+    #[must_use]
+    pub fn bind(mut self, address: IpAddr) -> Self {
+        self.hosts.bind = address;
+        self
+    }
+
+    /// Sets the host name or IP address that the brokers advertise to clients. The default is the
+    /// bind address, or the loopback address if that is a wildcard.
+    #[must_use]
+    pub fn advertised_host(mut self, host: impl Into<String>) -> Self {
+        self.hosts.advertised = Some(host.into());
         self
     }
 
@@ -116,6 +136,7 @@ impl EmbeddedClusterBuilder {
                 brokers: self.brokers,
             });
         }
+        self.hosts.validate()?;
         let ids = || (1..=self.brokers).map(|id| BrokerId(id.into()));
         let brokers: BTreeMap<BrokerId, Broker> = ids()
             .zip(self.ports())
@@ -127,7 +148,8 @@ impl EmbeddedClusterBuilder {
             properties: lines(&self.properties_with_defaults())?,
             controllers: BTreeMap::new(),
             brokers,
-            links: Links::default(),
+            hosts: self.hosts.clone(),
+            links: Links::with_brokers_at(self.hosts.local()),
             credentials: None,
         };
         let dir = cluster.dir().to_owned();

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::io;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -13,6 +14,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use super::CONTROLLER;
+
 /// The simulated connectivity between embedded nodes. Connections are blocked on the connecting
 /// side, which stops traffic in both directions.
 #[derive(Clone, Debug, Default)]
@@ -20,6 +23,8 @@ pub(super) struct Links(watch::Sender<State>);
 
 #[derive(Debug, Default)]
 struct State {
+    /// The brokers' local address. Their advertised host may be reachable only for clients.
+    broker_host: Option<IpAddr>,
     /// The node behind each port.
     ports: BTreeMap<u16, BrokerId>,
     /// The pairs of nodes separated by a network partition, each with the lower id first.
@@ -36,6 +41,13 @@ impl State {
 }
 
 impl Links {
+    pub(super) fn with_brokers_at(host: IpAddr) -> Self {
+        Self(watch::Sender::new(State {
+            broker_host: Some(host),
+            ..State::default()
+        }))
+    }
+
     /// Records the port of a node.
     pub(super) fn register(&self, id: BrokerId, port: u16) {
         self.change(|state| {
@@ -113,8 +125,15 @@ impl Connector for LinkConnector {
                 wait_until_connected(self.links.0.subscribe(), (self.from, to));
             let late = |_| Cause::ConnectTimeout { after };
             timeout(after, wait_until_connected).await.map_err(late)?;
+            let host = self
+                .links
+                .0
+                .borrow()
+                .broker_host
+                .filter(|_| to < CONTROLLER);
+            let local = host.map(|host| ServerAddress::new(host.to_string(), server.port()));
             let stream = LinkedStream {
-                stream: self.tcp.connect(server).await?,
+                stream: self.tcp.connect(local.as_ref().unwrap_or(server)).await?,
                 reading: barrier(),
                 writing: barrier(),
             };
@@ -222,6 +241,17 @@ mod tests {
             Poll::Ready(polled.is_pending())
         })
         .await
+    }
+
+    #[tokio::test]
+    async fn brokers_are_reached_locally_whatever_they_advertise() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let links = Links::with_brokers_at(address.ip());
+        links.register(B, address.port());
+        let advertised = ServerAddress::new("127.0.0.2", address.port());
+        let connector = links.connector(A, TcpConnector::default());
+        assert!(connector.connect(&advertised).await.is_ok());
     }
 
     #[tokio::test]

@@ -1,19 +1,17 @@
-//! The definitions of all metrics.
-
-use std::sync::atomic::Ordering;
+//! The rows of metric tables, and the controller's table.
 
 use super::text::{Descriptor, Kind, Samples};
-use super::{BrokerMetrics, BrokerState, DROPPED_LOG_LINES, Scrape};
+use super::{BrokerMetrics, BrokerState, Scrape};
 
-/// A metric's descriptor and the function that writes its samples.
+/// A metric's descriptor and the function that writes its samples from a snapshot `S`.
 #[derive(Debug)]
-pub(super) struct Metric {
+pub(super) struct Metric<S> {
     pub(super) descriptor: Descriptor,
-    pub(super) write: fn(&Scrape, &mut Samples<'_>),
+    pub(super) write: fn(&S, &mut Samples<'_>),
 }
 
-/// All metrics, in output order.
-pub(super) const METRICS: &[Metric] = &[
+/// The controller's metrics, in output order.
+pub(super) const METRICS: &[Metric<Scrape>] = &[
     gauge(
         "kafka_controller_kafkacontroller_activecontrollercount",
         "1 if this node is the active controller, otherwise 0.",
@@ -287,92 +285,31 @@ pub(super) const METRICS: &[Metric] = &[
         "Responses waiting for a commit.",
         |scrape, out| out.value(scrape.controller.pending_responses),
     ),
-    labelled(
-        "klamm_connections",
-        Kind::Gauge,
-        "listener",
-        "Connections that are open.",
-        |scrape, out| {
-            for (listener, stats) in &scrape.listeners {
-                out.labelled(listener, stats.open);
-            }
-        },
-    ),
-    labelled(
-        "klamm_connections_accepted_total",
-        Kind::Counter,
-        "listener",
-        "Connections that were accepted.",
-        |scrape, out| {
-            for (listener, stats) in &scrape.listeners {
-                out.labelled(listener, stats.accepted);
-            }
-        },
-    ),
-    labelled(
-        "klamm_connections_refused_total",
-        Kind::Counter,
-        "listener",
-        "Connections closed immediately because a connection limit was reached.",
-        |scrape, out| {
-            for (listener, stats) in &scrape.listeners {
-                out.labelled(listener, stats.refused);
-            }
-        },
-    ),
-    labelled(
-        "klamm_request_memory_bytes",
-        Kind::Gauge,
-        "listener",
-        "Reserved request memory. All listeners of one role report the same shared value.",
-        |scrape, out| {
-            for (listener, stats) in &scrape.listeners {
-                out.labelled(listener, stats.request_bytes);
-            }
-        },
-    ),
-    counter(
-        "klamm_log_lines_dropped_total",
-        "Log lines dropped because standard error was blocked or not writable.",
-        |_, out| out.value(DROPPED_LOG_LINES.load(Ordering::Relaxed)),
-    ),
-    labelled(
-        "klamm_build_info",
-        Kind::Gauge,
-        "version",
-        "Always 1; the label holds the klamm version.",
-        |_, out| out.labelled(env!("CARGO_PKG_VERSION"), 1),
-    ),
-    gauge(
-        "process_start_time_seconds",
-        "When the node started, in seconds since 1970.",
-        |scrape, out| out.value(scrape.started_ms as f64 / 1e3),
-    ),
 ];
 
-const fn gauge(
+pub(super) const fn gauge<S>(
     name: &'static str,
     help: &'static str,
-    write: fn(&Scrape, &mut Samples<'_>),
-) -> Metric {
+    write: fn(&S, &mut Samples<'_>),
+) -> Metric<S> {
     labelled(name, Kind::Gauge, "", help, write)
 }
 
-const fn counter(
+pub(super) const fn counter<S>(
     name: &'static str,
     help: &'static str,
-    write: fn(&Scrape, &mut Samples<'_>),
-) -> Metric {
+    write: fn(&S, &mut Samples<'_>),
+) -> Metric<S> {
     labelled(name, Kind::Counter, "", help, write)
 }
 
-const fn labelled(
+pub(super) const fn labelled<S>(
     name: &'static str,
     kind: Kind,
     label: &'static str,
     help: &'static str,
-    write: fn(&Scrape, &mut Samples<'_>),
-) -> Metric {
+    write: fn(&S, &mut Samples<'_>),
+) -> Metric<S> {
     let descriptor = Descriptor {
         name,
         kind,

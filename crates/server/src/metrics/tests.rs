@@ -2,13 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use super::table::METRICS;
+use super::text::Descriptor;
+use super::{broker, node, table};
 
-/// Renders the table that the documentation must contain.
+fn descriptors() -> impl Iterator<Item = Descriptor> {
+    let controller = table::METRICS.iter().map(|metric| metric.descriptor);
+    controller
+        .chain(broker::METRICS.iter().map(|metric| metric.descriptor))
+        .chain(node::METRICS.iter().map(|metric| metric.descriptor))
+}
+
+/// Renders the table rows that the documentation must contain.
 fn documented() -> String {
-    let mut text = String::from("| metric | label | description |\n| --- | --- | --- |\n");
-    for metric in METRICS {
-        let descriptor = metric.descriptor;
+    let mut text = String::new();
+    for descriptor in descriptors() {
         let label = match descriptor.label {
             "" => String::new(),
             label => format!("`{label}`"),
@@ -27,7 +34,8 @@ fn docs_list_exactly_the_defined_metrics() {
     let table: String = page
         .lines()
         .skip_while(|line| !line.starts_with("| metric |"))
-        .take_while(|line| line.starts_with('|'))
+        .take_while(|line| !line.starts_with("## "))
+        .filter(|line| line.starts_with("| `"))
         .map(|line| format!("{line}\n"))
         .collect();
     assert_eq!(
@@ -41,8 +49,7 @@ fn docs_list_exactly_the_defined_metrics() {
 #[test]
 fn names_are_valid_and_unique() {
     let mut names = BTreeSet::new();
-    for metric in METRICS {
-        let descriptor = metric.descriptor;
+    for descriptor in descriptors() {
         let of_name = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
         assert!(descriptor.name.chars().all(of_name), "{}", descriptor.name);
         assert!(

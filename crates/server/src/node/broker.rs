@@ -16,12 +16,13 @@ use klamm_protocol::BrokerId;
 use klamm_replica::Brokers as _;
 use thiserror::Error;
 use tokio::runtime::Runtime;
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::StartError;
 use super::dirs::LockedDirs;
-use crate::broker::Published;
 use crate::broker::lifecycle::{LifecycleError, Signals, Stage};
+use crate::broker::{ControllerChannel, Published};
 use crate::os::joined;
 use crate::quorum::StoreError;
 use crate::rpc::ListenerRegistry;
@@ -181,6 +182,21 @@ impl BrokerNode {
         &self.components.addresses
     }
 
+    /// The address of the health and metrics endpoint, if one is configured.
+    pub fn http_address(&self) -> Option<SocketAddr> {
+        self.components.http_address
+    }
+
+    /// Opens a channel to the active controller, with this broker's credentials.
+    pub(crate) fn controller_channel(&self) -> ControllerChannel {
+        self.components.controllers.channel()
+    }
+
+    /// Subscribes to this broker's metadata.
+    pub(crate) fn published(&self) -> watch::Receiver<Published> {
+        self.components.published.clone()
+    }
+
     /// Waits until the broker serves requests or fails.
     pub async fn ready(&mut self) -> Result<(), BrokerFatal> {
         let mut stage = self.components.signals.stage.subscribe();
@@ -195,7 +211,7 @@ impl BrokerNode {
         &mut self,
         brokers: &[BrokerId],
     ) -> Result<(), BrokerFatal> {
-        let mut published = self.components.published.clone();
+        let mut published = self.published();
         let all_serve = |published: &Published| {
             let cluster = published.image.cluster();
             brokers.iter().all(|id| cluster.standing(*id).is_some())

@@ -118,7 +118,8 @@ impl ControllerNode {
             false => StartupUsers::default(),
         };
         let bound = bind(listeners, &security, settings.connections.listen_backlog).await?;
-        let http = HttpEndpoint::bind(&settings).await?;
+        let http =
+            HttpEndpoint::bind(settings.http_listener.clone(), &settings.connections).await?;
         let endpoints = endpoints(listeners, &bound);
         raft.endpoints = endpoints.iter().cloned().collect();
         let clock = Clock::start();
@@ -185,7 +186,7 @@ impl ControllerNode {
         );
         if let Some(http) = http {
             let endpoint = HttpEndpoint::new(
-                handle.clone(),
+                Some(handle.clone()),
                 listener_registry,
                 broker.map(|broker| broker.signals),
             );

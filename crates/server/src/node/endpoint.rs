@@ -8,6 +8,7 @@ use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{self, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
+use klamm_net::ServerAddress;
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
@@ -15,9 +16,10 @@ use super::StartError;
 use crate::broker::Signals;
 use crate::controller::{Controller, Handle, Readiness};
 use crate::http::{self, HttpLimits, HttpServer};
-use crate::metrics::Scrape;
+use crate::metrics::{NodeScrape, Scrape};
+use crate::os::Clock;
 use crate::rpc::{BoundListener, ListenerRegistry};
-use crate::settings::ControllerSettings;
+use crate::settings::ConnectionSettings;
 
 /// How long a health check or metrics scrape waits for the controller before it returns 503.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,10 +38,8 @@ const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// Serves `/healthz`, `/readyz` and `/metrics`.
 #[derive(Debug)]
 pub(crate) struct Endpoint {
-    handle: Handle,
+    controller: Option<Handle>,
     listener_registry: ListenerRegistry,
-    /// The state of a combined node's broker, which `/readyz` also checks; `None` on a
-    /// controller-only node.
     broker: Option<Arc<Signals>>,
     started_ms: i64,
 }
@@ -51,12 +51,13 @@ struct Unresponsive;
 impl Endpoint {
     /// Binds `klamm.http.listener`, if it is set.
     pub(crate) async fn bind(
-        settings: &ControllerSettings,
+        address: Option<ServerAddress>,
+        settings: &ConnectionSettings,
     ) -> Result<Option<BoundListener>, StartError> {
-        let Some(address) = settings.http_listener.clone() else {
+        let Some(address) = address else {
             return Ok(None);
         };
-        let backlog = settings.connections.listen_backlog;
+        let backlog = settings.listen_backlog;
         let bound =
             BoundListener::bind("HTTP", Some(address.host()), address.port(), backlog).await;
         match bound {
@@ -65,14 +66,15 @@ impl Endpoint {
         }
     }
 
+    /// Creates the endpoint of a node with one or both roles.
     pub(crate) fn new(
-        handle: Handle,
+        controller: Option<Handle>,
         listener_registry: ListenerRegistry,
         broker: Option<Arc<Signals>>,
     ) -> Self {
         Self {
-            started_ms: handle.now().timestamp_ms,
-            handle,
+            started_ms: Clock::start().now().timestamp_ms,
+            controller,
             listener_registry,
             broker,
         }
@@ -88,19 +90,22 @@ impl Endpoint {
         }
     }
 
-    /// Runs `read` on the controller's task.
+    /// Runs `read` on the controller's task. Returns `None` on a broker-only node.
     async fn query<T: Send + 'static>(
         &self,
         read: impl FnOnce(&mut Controller) -> T + Send + 'static,
-    ) -> Result<T, Unresponsive> {
+    ) -> Result<Option<T>, Unresponsive> {
+        let Some(handle) = &self.controller else {
+            return Ok(None);
+        };
         let (reply, replied) = oneshot::channel();
         let queued = async {
             let work = move |controller: &mut Controller| {
                 // The query may have timed out.
                 let _ = reply.send(read(controller));
             };
-            self.handle.run(work).await.map_err(|_| Unresponsive)?;
-            replied.await.map_err(|_| Unresponsive)
+            handle.run(work).await.map_err(|_| Unresponsive)?;
+            replied.await.map(Some).map_err(|_| Unresponsive)
         };
         timeout(QUERY_TIMEOUT, queued)
             .await
@@ -109,7 +114,7 @@ impl Endpoint {
 
     async fn healthz(&self) -> Response<Full<Bytes>> {
         match self.query(|_| ()).await {
-            Ok(()) => text(StatusCode::OK, PLAIN, "ok\n"),
+            Ok(_) => text(StatusCode::OK, PLAIN, "ok\n"),
             Err(Unresponsive) => unresponsive(),
         }
     }
@@ -123,21 +128,22 @@ impl Endpoint {
             .as_ref()
             .is_none_or(|broker| broker.is_running());
         let (status, what) = match readiness {
-            Readiness::Active | Readiness::Following if !serves => (
+            None | Some(Readiness::Active | Readiness::Following) if !serves => (
                 StatusCode::SERVICE_UNAVAILABLE,
                 "the broker is not serving requests\n",
             ),
-            Readiness::Active => (StatusCode::OK, "active\n"),
-            Readiness::Following => (StatusCode::OK, "following\n"),
-            Readiness::NoLeader => (
+            None => (StatusCode::OK, "serving\n"),
+            Some(Readiness::Active) => (StatusCode::OK, "active\n"),
+            Some(Readiness::Following) => (StatusCode::OK, "following\n"),
+            Some(Readiness::NoLeader) => (
                 StatusCode::SERVICE_UNAVAILABLE,
                 "no quorum leader is known\n",
             ),
-            Readiness::Activating => (
+            Some(Readiness::Activating) => (
                 StatusCode::SERVICE_UNAVAILABLE,
                 "elected, waiting for the first commit\n",
             ),
-            Readiness::Behind => (
+            Some(Readiness::Behind) => (
                 StatusCode::SERVICE_UNAVAILABLE,
                 "catching up with the metadata log\n",
             ),
@@ -147,14 +153,14 @@ impl Endpoint {
 
     async fn metrics(&self) -> Response<Full<Bytes>> {
         // Read first, so that this query is not counted.
-        let queued = self.handle.queued();
+        let queued = self.controller.as_ref().map_or(0, Handle::queued);
         let Ok(metrics) = self.query(Controller::metrics).await else {
             return unresponsive();
         };
-        let scrape = Scrape {
-            controller: metrics,
+        let scrape = NodeScrape {
+            controller: metrics.map(|controller| Scrape { controller, queued }),
+            broker: self.broker.as_ref().map(|broker| broker.metrics()),
             listeners: self.listener_registry.all(),
-            queued,
             started_ms: self.started_ms,
         };
         text(StatusCode::OK, PROMETHEUS, scrape.text())

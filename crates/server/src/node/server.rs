@@ -121,7 +121,10 @@ impl ServerNode {
 
     /// The address of the health and metrics endpoint, if one is configured.
     pub fn http_address(&self) -> Option<SocketAddr> {
-        self.controller.as_ref()?.http_address()
+        match &self.controller {
+            Some(controller) => controller.http_address(),
+            None => self.broker.as_ref()?.http_address(),
+        }
     }
 
     /// Waits until the broker serves requests or the node fails. Returns immediately without a

@@ -5,13 +5,14 @@ use std::time::Duration;
 use klamm_config::{ConfigError, Properties, Reading, Values, Warning};
 use klamm_controller::ControllerConfig;
 use klamm_metadata::AuthorizerConfig;
+use klamm_net::ServerAddress;
 
 use super::authorization::authorizer;
 use super::auto_creation::AutoCreationSettings;
 use super::broker_keys::BROKER_KEYS;
 use super::{
     ConnectionSettings, Listener, MetadataLogSettings, NodeSettings, ReplicaSettings, Role,
-    check_heartbeats, controller_config, effects, flag, millis, refuse_plugins,
+    check_heartbeats, controller_config, effects, flag, http_listener, millis, refuse_plugins,
 };
 
 /// A broker's configuration, with defaults applied.
@@ -57,6 +58,7 @@ impl BrokerSettings {
         authorizer(&mut reading);
         refuse_plugins(&mut reading);
         check_heartbeats(&mut reading);
+        http_listener(&mut reading);
         effects::check_file(&node, &BROKER_KEYS, &mut reading);
         let values = reading.finish()?;
         let checked = Checked {
@@ -99,6 +101,10 @@ impl BrokerSettings {
     /// The authorizer's settings, if `authorizer.class.name` is set.
     pub(crate) fn authorizer(&self) -> Option<AuthorizerConfig> {
         self.reparse(authorizer)
+    }
+
+    pub(crate) fn http_listener(&self) -> Option<ServerAddress> {
+        self.reparse(http_listener)
     }
 
     pub(crate) fn auto_creation(&self) -> AutoCreationSettings {

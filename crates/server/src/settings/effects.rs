@@ -49,7 +49,6 @@ const CONTROLLER_KEYS: &[&str] = &[
     "delete.topic.enable",
     "internal.metadata.max.batch.size.in.bytes",
     "klamm.broker.connection.loss.grace.ms",
-    "klamm.http.listener",
     "leader.imbalance.check.interval.seconds",
     "metadata.max.idle.interval.ms",
     UNCLEAN_ELECTION,

@@ -285,6 +285,14 @@ impl Cluster {
         ServerAddress::new(address.ip().to_string(), address.port())
     }
 
+    pub(crate) fn http_address(&self, id: i32) -> SocketAddr {
+        let (_, node) = self.brokers.iter().find(|(it, _)| *it == id).unwrap();
+        match node {
+            Node::Broker(node) => node.http_address().unwrap(),
+            Node::Combined(node) => node.http_address().unwrap(),
+        }
+    }
+
     fn config(&self, ids: &[i32]) -> ClientConfig {
         let servers = ids.iter().map(|id| self.address(*id)).collect();
         let mut config = ClientConfig::new(Bootstrap::Brokers(servers));

@@ -5,10 +5,9 @@ use std::ops::Range;
 use klamm_client::{PartitionDescription, ProducerRecord};
 use klamm_protocol::BrokerId;
 use klamm_server::{ServerFatal, StartError};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 use crate::cluster::{COMBINED, Cluster, exists};
+use crate::http::get;
 
 const TOPIC: &str = "orders";
 
@@ -200,19 +199,14 @@ async fn one_http_endpoint_covers_both_roles() {
     cluster.set("klamm.http.listener", "127.0.0.1:0");
     cluster.prepare_combined();
     cluster.start_combined().await;
-    let address = cluster.combined_node().http_address().expect("it listens");
-    let get = async |path: &str| {
-        let mut stream = TcpStream::connect(address).await.expect("it listens");
-        let request = format!("GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
-        stream.write_all(request.as_bytes()).await.expect("sent");
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.expect("an answer");
-        answer
-    };
-    let ready = get("/readyz").await;
+    let address = cluster.http_address(COMBINED);
+    let ready = get(address, "/readyz").await;
     assert!(ready.starts_with("HTTP/1.1 200"), "{ready}");
     assert!(ready.ends_with("active\n"), "{ready}");
-    let metrics = get("/metrics").await;
+    let metrics = get(address, "/metrics").await;
+    for sample in ["_activecontrollercount 1\n", "_brokerstate 3\n"] {
+        assert!(metrics.contains(sample), "{metrics}");
+    }
     for listener in ["CONTROLLER", "PLAINTEXT"] {
         let sample = format!("klamm_connections{{listener=\"{listener}\"}}");
         assert!(metrics.contains(&sample), "{metrics}");

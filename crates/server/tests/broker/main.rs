@@ -11,6 +11,7 @@ mod crashes;
 mod directories;
 mod eligible;
 mod features;
+mod http;
 mod load;
 mod metadata;
 mod records;

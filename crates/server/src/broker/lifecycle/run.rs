@@ -2,7 +2,7 @@
 
 use std::future::pending;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use klamm_metadata::{Broker, BrokerEpoch};
@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{FAST_HEARTBEAT, Lifecycle, LifecycleError, Next, Stage, unsupported};
 use crate::broker::replicas::FailedDir;
+use crate::broker::status::Status;
 use crate::broker::{ControllerChannel, Published};
 
 /// Backoff after a retriable registration error.
@@ -29,7 +30,7 @@ fn refusal(code: ErrorCode) -> String {
 }
 
 /// State shared between the lifecycle manager and the rest of the broker.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct Signals {
     /// The current lifecycle state.
     pub(crate) stage: watch::Sender<Stage>,
@@ -39,6 +40,8 @@ pub(crate) struct Signals {
     pub(crate) ready: watch::Sender<bool>,
     /// Whether controlled shutdown was requested.
     pub(crate) shutdown: watch::Sender<bool>,
+    /// The sources of the broker's metrics, once its logs are open.
+    pub(crate) status: OnceLock<Status>,
 }
 
 impl Signals {
@@ -48,6 +51,7 @@ impl Signals {
             epoch: watch::Sender::new(None),
             ready: watch::Sender::new(false),
             shutdown: watch::Sender::new(false),
+            status: OnceLock::new(),
         })
     }
 

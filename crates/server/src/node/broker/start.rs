@@ -21,10 +21,12 @@ use crate::broker::lifecycle::{LifecycleError, LifecycleManager, Signals};
 use crate::broker::observer::{Inputs, Observer, Outputs};
 use crate::broker::publisher::Publisher;
 use crate::broker::replicas::{ControllerRequest, LogDir, Replicas, ReplicasConfig};
+use crate::broker::status::Status;
 use crate::broker::{
     ApiContext, AutoCreation, BrokerService, Controllers, Published, controller_requests,
 };
 use crate::node::dirs::{LockedDir, LockedDirs};
+use crate::node::endpoint::Endpoint as HttpEndpoint;
 use crate::node::setup::{bind, endpoints, open_store, raft_settings, secure, static_voters};
 use crate::node::{StartError, Workers};
 use crate::os::{Clock, Descriptors, joined, random_id};
@@ -42,6 +44,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(super) struct Components {
     pub(super) addresses: Vec<SocketAddr>,
+    pub(super) http_address: Option<SocketAddr>,
+    pub(super) controllers: Controllers,
     pub(super) signals: Arc<Signals>,
     pub(super) replicas: Replicas,
     pub(super) published: watch::Receiver<Published>,
@@ -115,6 +119,9 @@ pub(super) async fn start(
     let bound: Vec<BoundListener> = bound.collect();
     let addresses = bound.iter().map(BoundListener::address).collect();
     let endpoints = endpoints(listeners, &bound);
+    let (closing, is_closing) = watch::channel(false);
+    // Start early, so that liveness checks pass during a long log recovery.
+    let http_address = serve_http(&settings, &signals, &listener_registry, &is_closing).await?;
     let startup = Startup {
         clock: Clock::start(),
         to_controllers: secure(&network.connector, &security.to_controllers),
@@ -151,7 +158,12 @@ pub(super) async fn start(
     };
     let known = published.subscribe();
     tokio::spawn(warn_about_unimplemented(published.subscribe()));
-    let (closing, is_closing) = watch::channel(false);
+    signals.status.get_or_init(|| Status {
+        id: settings.node.id,
+        configs: settings.configs.clone(),
+        published: published.subscribe(),
+        offline_dirs: replicas.offline_dirs(),
+    });
     let lifecycle = spawn_lifecycle(lifecycle, closing.clone())?;
     let publisher = Publisher {
         feed,
@@ -175,6 +187,8 @@ pub(super) async fn start(
     tokio::spawn(publisher.run());
     Ok(Components {
         addresses,
+        http_address,
+        controllers,
         signals,
         replicas,
         published: known,
@@ -184,6 +198,25 @@ pub(super) async fn start(
         observer: Some(observer),
         _locked_dirs: startup.locked_dirs,
     })
+}
+
+/// Starts the health and metrics endpoint, unless the node's controller serves it.
+async fn serve_http(
+    settings: &BrokerSettings,
+    signals: &Arc<Signals>,
+    listener_registry: &ListenerRegistry,
+    closing: &watch::Receiver<bool>,
+) -> Result<Option<SocketAddr>, StartError> {
+    if settings.node.is_controller() {
+        return Ok(None);
+    }
+    let bound = HttpEndpoint::bind(settings.http_listener(), &settings.connections).await?;
+    Ok(bound.map(|bound| {
+        let address = bound.address();
+        let endpoint = HttpEndpoint::new(None, listener_registry.clone(), Some(signals.clone()));
+        tokio::spawn(endpoint.serve(bound, closing.clone()));
+        address
+    }))
 }
 
 /// Runs the lifecycle manager on its own thread, so that heartbeats continue while a slow disk

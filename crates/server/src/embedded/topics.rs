@@ -1,0 +1,88 @@
+//! Creates topics without a client, which could need credentials or a route to the advertised host.
+
+use std::time::Duration;
+
+use klamm_metadata::{Image, Topic};
+use klamm_protocol::ErrorCode;
+use klamm_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
+use thiserror::Error;
+use tokio::time::{Instant, timeout_at};
+
+use super::EmbeddedCluster;
+
+const TIMEOUT_MS: u16 = 60_000;
+
+/// [`EmbeddedCluster::create_topic`] failed.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum CreateTopicError {
+    /// The controller rejected the topic.
+    #[error("{message} ({code})")]
+    Rejected {
+        /// The controller's error code.
+        code: ErrorCode,
+        /// The controller's error message.
+        message: String,
+    },
+    /// The topic exists with this other partition count.
+    #[error("the topic already exists with a partition count of {0}")]
+    PartitionCount(usize),
+    /// A node is stopped, paused or unreachable.
+    #[error("the cluster is unavailable: {0}")]
+    Unavailable(String),
+}
+
+impl EmbeddedCluster {
+    /// Creates a topic unless it exists, and waits until every running broker has its metadata. A
+    /// `replication_factor` of `None` selects `default.replication.factor`.
+    pub async fn create_topic(
+        &self,
+        name: &str,
+        partitions: u16,
+        replication_factor: Option<i16>,
+    ) -> Result<(), CreateTopicError> {
+        use CreateTopicError::{PartitionCount, Rejected, Unavailable};
+
+        let deadline = Instant::now() + Duration::from_millis(TIMEOUT_MS.into());
+        let request = CreateTopicsRequest {
+            topics: vec![CreatableTopic {
+                name: name.into(),
+                num_partitions: partitions.into(),
+                replication_factor: replication_factor.unwrap_or(-1),
+                ..Default::default()
+            }],
+            timeout_ms: TIMEOUT_MS.into(),
+            ..Default::default()
+        };
+        let running: Vec<_> = self.brokers.values().flat_map(|it| &it.node).collect();
+        let Some(first) = running.first() else {
+            return Err(Unavailable("no broker is running".to_owned()));
+        };
+        let response = first.controller_channel().send(&request, deadline).await;
+        let response = response.map_err(|error| Unavailable(error.to_string()))?;
+        for topic in response.topics {
+            let code = ErrorCode(topic.error_code);
+            if !matches!(code, ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS) {
+                let message = topic.error_message.unwrap_or_default().to_string();
+                return Err(Rejected { code, message });
+            }
+        }
+        let count = |image: &Image| {
+            image
+                .topics()
+                .by_name(name)
+                .map_or(0, Topic::partition_count)
+        };
+        for broker in running {
+            let mut published = broker.published();
+            let visible = published.wait_for(|now| count(&now.image) > 0);
+            let Ok(Ok(now)) = timeout_at(deadline, visible).await else {
+                return Err(Unavailable("a broker did not receive the topic".to_owned()));
+            };
+            if count(&now.image) != usize::from(partitions) {
+                return Err(PartitionCount(count(&now.image)));
+            }
+        }
+        Ok(())
+    }
+}
