@@ -128,6 +128,36 @@ impl From<ProduceError> for ErrorCode {
     }
 }
 
+/// The reason a leader rejects a batch or a transaction marker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum AppendError {
+    /// The batch fails a check that does not involve the transaction coordinator.
+    #[error(transparent)]
+    Produce(#[from] ProduceError),
+    /// The batch would start a transaction that the coordinator has not confirmed or has ended.
+    #[error("the batch of producer {0} is not part of an ongoing transaction")]
+    Unverified(ProducerId),
+    /// The marker comes from a transaction coordinator that has been replaced.
+    #[error("coordinator epoch {epoch} is older than {current}, the last one seen")]
+    CoordinatorFenced {
+        /// The marker's coordinator epoch.
+        epoch: i32,
+        /// The coordinator epoch of the producer's previous marker.
+        current: i32,
+    },
+}
+
+impl From<AppendError> for ErrorCode {
+    fn from(error: AppendError) -> Self {
+        match error {
+            AppendError::Produce(error) => error.into(),
+            AppendError::Unverified(_) => Self::INVALID_TXN_STATE,
+            AppendError::CoordinatorFenced { .. } => Self::TRANSACTION_COORDINATOR_FENCED,
+        }
+    }
+}
+
 /// The reason a follower rejects fetched records.
 #[derive(Debug, Error)]
 pub enum FetchedError {

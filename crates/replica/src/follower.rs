@@ -1,6 +1,7 @@
 //! Follower fetching and truncation.
 
 use bytes::Bytes;
+use klamm_protocol::data::clients::AbortedTxn;
 use klamm_protocol::records::{Batch, Batches, RecordBatch};
 use klamm_protocol::{BrokerId, EpochEnd, ErrorCode, LeaderEpoch, Offset};
 
@@ -86,6 +87,13 @@ pub struct Replication {
     batches: Vec<RecordBatch>,
     high_watermark: Offset,
     log_start: Offset,
+}
+
+impl Replication {
+    /// The batches in [`Replication::bytes`].
+    pub fn batches(&self) -> &[RecordBatch] {
+        &self.batches
+    }
 }
 
 /// The leader's log start and end offsets.
@@ -209,15 +217,29 @@ impl Replica {
 
     /// Reports that the batches were written. Must be the next input after [`Replica::fetched`].
     pub fn replicated(&mut self, replication: Replication) -> Result<(), FetchedError> {
+        self.apply_replicated(&replication, &mut Vec::new())
+    }
+
+    /// Like [`Replica::replicated`], and adds the transactions that the batches abort to `aborted`.
+    /// An error reports an unreadable marker; all other batches are applied.
+    pub fn apply_replicated(
+        &mut self,
+        replication: &Replication,
+        aborted: &mut Vec<AbortedTxn>,
+    ) -> Result<(), FetchedError> {
+        let mut result = Ok(());
         for batch in &replication.batches {
             let header = batch.header();
             let end = Offset(header.last_offset().0 + 1);
             self.log
                 .append(header.partition_leader_epoch, header.base_offset, end);
-            self.producers.replay(batch)?;
+            match self.producers.apply(batch) {
+                Ok(transaction) => aborted.extend(transaction),
+                Err(error) => result = Err(error.into()),
+            }
         }
-        self.follow_leader(&replication);
-        Ok(())
+        self.follow_leader(replication);
+        result
     }
 
     /// Applies the leader's high watermark and log start offset.

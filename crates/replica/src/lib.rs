@@ -25,6 +25,7 @@ mod follower;
 mod isr;
 mod leader;
 mod log_state;
+mod marker;
 mod output;
 mod produce;
 mod producers;
@@ -33,14 +34,17 @@ mod replica;
 mod settings;
 #[cfg(feature = "testing")]
 pub mod testing;
+mod verification;
 
-pub use error::{FetchedError, ProduceError, ReplicaError};
+pub use error::{AppendError, FetchedError, ProduceError, ReplicaError};
 pub use fetch::{FetchPosition, FetchReply, Isolation, Readable, Reader};
 pub use follower::{Fetch, FetchAnswer, Fetched, LeaderOffsets, Replication};
 pub use isr::{CommittedIsr, IsrMember, ProposalId, ProposedIsr};
 pub use log_state::LogState;
+pub use marker::TransactionMarker;
 pub use output::{Acked, Output};
-pub use produce::{Acks, Admission, Prepared, WaiterId};
+pub use produce::{Acks, Admission, AppendOrigin, Prepared, WaiterId};
 pub use producers::{Producer, ProducerBatch, ProducerId, Producers, SnapshotError};
 pub use replica::{Replica, RoleKind};
 pub use settings::{Brokers, Settings, Standing};
+pub use verification::VerificationGuard;

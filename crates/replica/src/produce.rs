@@ -3,11 +3,15 @@
 use core::time::Duration;
 
 use klamm_protocol::Offset;
+use klamm_protocol::data::clients::AbortedTxn;
 use klamm_protocol::records::{BatchHeader, Stamp};
 
 use crate::producers::Verdict;
 use crate::replica::Role;
-use crate::{Brokers, ProduceError, ProducerBatch, Replica, ReplicaError};
+use crate::{
+    AppendError, Brokers, ProduceError, ProducerBatch, Replica, ReplicaError, TransactionMarker,
+    VerificationGuard,
+};
 
 /// The `acks` setting of a Produce request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +36,18 @@ impl Acks {
     }
 }
 
+/// The source of a batch, which determines how the leader validates it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AppendOrigin {
+    /// A Produce request. The first batch of a transaction needs a guard.
+    Client(Option<VerificationGuard>),
+    /// A coordinator writing to its internal topic. Its batches have no sequence numbers.
+    Coordinator(Option<VerificationGuard>),
+    /// A transaction coordinator. The batch must be [`TransactionMarker::to_batch`].
+    Marker(TransactionMarker),
+}
+
 /// The result of validating a produced batch: it is either new or a duplicate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
@@ -48,6 +64,7 @@ pub enum Admission {
 pub struct Prepared {
     header: BatchHeader,
     end: Offset,
+    marker: Option<TransactionMarker>,
 }
 
 impl Prepared {
@@ -79,7 +96,50 @@ pub struct WaiterId(pub u64);
 impl Replica {
     /// Validates a produced batch without changing any state. The caller must have validated the
     /// records, and the header must be final except for its offset and leader epoch.
+    ///
+    /// Transactions are not verified; [`Replica::admit_from`] does that too.
     pub fn admit(&self, batch: &BatchHeader, acks: Acks) -> Result<Admission, ProduceError> {
+        self.check_writable(acks)?;
+        match self.producers.check(batch)? {
+            Verdict::Duplicate(batch) => Ok(Admission::Duplicate(batch)),
+            Verdict::Append => self.prepare(batch, None),
+        }
+    }
+
+    /// Like [`Replica::admit`], with the transaction checks that apply to the batch's origin.
+    pub fn admit_from(
+        &self,
+        batch: &BatchHeader,
+        acks: Acks,
+        origin: AppendOrigin,
+    ) -> Result<Admission, AppendError> {
+        let (admission, guard) = match origin {
+            AppendOrigin::Client(guard) => (self.admit(batch, acks)?, guard),
+            AppendOrigin::Coordinator(guard) => {
+                self.check_writable(acks)?;
+                (self.prepare(batch, None)?, guard)
+            }
+            AppendOrigin::Marker(marker) => {
+                self.check_writable(acks)?;
+                if let Some(producer) = self.producers.producer(marker.producer) {
+                    producer.check_marker(marker)?;
+                }
+                return Ok(self.prepare(batch, Some(marker))?);
+            }
+        };
+        if batch.attributes.is_transactional() && matches!(admission, Admission::Append(_)) {
+            self.check_verified(batch, guard)?;
+        }
+        Ok(admission)
+    }
+
+    /// The transaction that an admitted marker aborts, if any, for the log's transaction index.
+    /// Must be called before [`Replica::appended`].
+    pub fn aborted_by(&self, prepared: &Prepared) -> Option<AbortedTxn> {
+        self.producers.aborted_by(prepared.marker?, prepared.base())
+    }
+
+    fn check_writable(&self, acks: Acks) -> Result<(), ProduceError> {
         self.check(None, true)?;
         let Role::Leader(leader) = &self.role else {
             return Err(ReplicaError::NotLeader.into());
@@ -88,9 +148,14 @@ impl Replica {
         if acks == Acks::All && in_sync < needed {
             return Err(ProduceError::NotEnoughReplicas { in_sync, needed });
         }
-        if let Verdict::Duplicate(batch) = self.producers.check(batch)? {
-            return Ok(Admission::Duplicate(batch));
-        }
+        Ok(())
+    }
+
+    fn prepare(
+        &self,
+        batch: &BatchHeader,
+        marker: Option<TransactionMarker>,
+    ) -> Result<Admission, ProduceError> {
         let mut header = *batch;
         header.base_offset = self.log.end();
         header.partition_leader_epoch = self.leader_epoch;
@@ -100,12 +165,20 @@ impl Replica {
             .and_then(|records| header.base_offset.0.checked_add(records))
             .ok_or(ProduceError::Offsets)?;
         let end = Offset(end);
-        Ok(Admission::Append(Prepared { header, end }))
+        Ok(Admission::Append(Prepared {
+            header,
+            end,
+            marker,
+        }))
     }
 
     /// Reports that the batch was written. Must be the next input after [`Replica::admit`].
     pub fn appended(&mut self, prepared: Prepared, now: Duration, brokers: &dyn Brokers) {
-        let Prepared { header, end } = prepared;
+        let Prepared {
+            header,
+            end,
+            marker,
+        } = prepared;
         assert_eq!(
             (header.base_offset, header.partition_leader_epoch),
             (self.log.end(), self.leader_epoch),
@@ -113,7 +186,13 @@ impl Replica {
         );
         self.log
             .append(header.partition_leader_epoch, header.base_offset, end);
-        self.producers.append(&header);
+        match marker {
+            Some(marker) => self.producers.end_transaction(&header, marker),
+            None => self.producers.append(&header),
+        }
+        if header.attributes.is_transactional() {
+            self.verifications.finish(&header);
+        }
         self.advance(now, brokers);
     }
 

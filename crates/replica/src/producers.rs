@@ -4,12 +4,10 @@ use core::fmt;
 use std::collections::BTreeMap;
 
 use klamm_protocol::Offset;
-use klamm_protocol::records::{
-    BatchHeader, ControlKey, ControlType, DecompressLimit, NO_PRODUCER_ID, RecordBatch,
-    RecordsError,
-};
+use klamm_protocol::data::clients::AbortedTxn;
+use klamm_protocol::records::{BatchHeader, NO_PRODUCER_ID, RecordBatch, RecordsError};
 
-use crate::ProduceError;
+use crate::{ProduceError, TransactionMarker};
 
 mod producer;
 mod snapshot;
@@ -92,18 +90,40 @@ impl Producers {
 
     /// Applies a batch during recovery or replication. The leader has already validated it.
     pub fn replay(&mut self, batch: &RecordBatch) -> Result<(), RecordsError> {
+        self.apply(batch).map(drop)
+    }
+
+    /// Like [`Producers::replay`], and returns the transaction that the batch aborts, if any.
+    pub fn apply(&mut self, batch: &RecordBatch) -> Result<Option<AbortedTxn>, RecordsError> {
         let header = batch.header();
-        let marker = match ProducerId::of(header) {
-            Some(id) if header.attributes.is_control() => Marker::read(batch)?.map(|m| (id, m)),
-            _ => None,
-        };
-        match marker {
-            Some((id, marker)) => self.end_transaction(id, header, marker),
-            None if header.attributes.is_control() => {}
-            None => self.append(header),
+        if !header.attributes.is_control() {
+            self.append(header);
+            return Ok(None);
         }
         self.end = header.last_offset().next();
-        Ok(())
+        let Some(marker) = TransactionMarker::from_batch(batch)? else {
+            return Ok(None);
+        };
+        let aborted = self.aborted_by(marker, header.base_offset);
+        self.end_transaction(header, marker);
+        Ok(aborted)
+    }
+
+    /// The transaction index entry for a marker about to be applied at `offset`. Commits and empty
+    /// transactions have none.
+    pub(crate) fn aborted_by(
+        &self,
+        marker: TransactionMarker,
+        offset: Offset,
+    ) -> Option<AbortedTxn> {
+        let first = self.known.get(&marker.producer)?.transaction_start?;
+        let still_open = self.ongoing.keys().find(|start| **start != first);
+        (!marker.is_commit).then(|| AbortedTxn {
+            producer_id: marker.producer.0,
+            first_offset: first.0,
+            last_offset: offset.0,
+            last_stable_offset: still_open.map_or(offset.next().0, |start| start.0),
+        })
     }
 
     /// Validates a produced batch against its producer's state.
@@ -131,17 +151,19 @@ impl Producers {
         }
     }
 
-    fn end_transaction(&mut self, id: ProducerId, header: &BatchHeader, marker: Marker) {
-        let producer = self.known.entry(id).or_default();
+    /// Applies a marker whose offset has been assigned.
+    pub(crate) fn end_transaction(&mut self, header: &BatchHeader, marker: TransactionMarker) {
+        self.end = header.last_offset().next();
+        let producer = self.known.entry(marker.producer).or_default();
         if let Some(start) = producer.transaction_start.take() {
             self.ongoing.remove(&start);
             self.undecided.insert(start, header.base_offset);
         }
-        producer.end_transaction(header, marker.coordinator_epoch, marker.timestamp);
+        producer.end_transaction(header, marker.coordinator_epoch);
     }
 
     /// Drops the completed transactions whose markers are below the high watermark.
-    pub(crate) fn high_watermark(&mut self, offset: Offset) {
+    pub fn high_watermark(&mut self, offset: Offset) {
         self.undecided.retain(|_, marker| *marker >= offset);
     }
 
@@ -169,40 +191,6 @@ trait Next {
 impl Next for Offset {
     fn next(self) -> Self {
         Self(self.0.saturating_add(1))
-    }
-}
-
-/// The coordinator epoch and timestamp of a transaction marker.
-#[derive(Clone, Copy, Debug)]
-struct Marker {
-    coordinator_epoch: i32,
-    timestamp: i64,
-}
-
-impl Marker {
-    /// The decompression limit. A marker is only a few bytes.
-    const LIMIT: usize = 64 * 1024;
-
-    /// Reads the transaction marker from a control batch. Returns `None` if compaction has removed
-    /// the record, or if it is another type of control record, such as KRaft's.
-    fn read(batch: &RecordBatch) -> Result<Option<Self>, RecordsError> {
-        let limit = DecompressLimit(Self::LIMIT);
-        let records = batch.records(limit)?;
-        let Some(record) = (&records).into_iter().next().transpose()? else {
-            return Ok(None);
-        };
-        let key = ControlKey::parse(record.key())?;
-        if !matches!(key.kind, ControlType::Abort | ControlType::Commit) {
-            return Ok(None);
-        }
-        // A version in two bytes, then the epoch; later versions may have more.
-        let epoch = record
-            .value()
-            .and_then(|value| value.get(2..6)?.first_chunk());
-        Ok(Some(Self {
-            coordinator_epoch: epoch.map_or(-1, |bytes| i32::from_be_bytes(*bytes)),
-            timestamp: record.timestamp(),
-        }))
     }
 }
 

@@ -8,6 +8,7 @@ use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionEpoch};
 
 use crate::follower::Follower;
 use crate::leader::Leader;
+use crate::verification::Verifications;
 use crate::{
     Brokers, CommittedIsr, LogState, Output, Producers, ProposalId, ReplicaError, Settings,
 };
@@ -38,6 +39,7 @@ pub struct Replica {
     pub(crate) settings: Settings,
     pub(crate) log: LogState,
     pub(crate) producers: Producers,
+    pub(crate) verifications: Verifications,
     pub(crate) role: Role,
     pub(crate) leader: Option<BrokerId>,
     pub(crate) leader_epoch: LeaderEpoch,
@@ -69,12 +71,19 @@ pub enum RoleKind {
 impl Replica {
     /// Creates a replica from its recovered log, before its role is known. `producers` must cover
     /// the whole log.
-    pub fn new(broker: BrokerId, log: LogState, producers: Producers, settings: Settings) -> Self {
+    pub fn new(
+        broker: BrokerId,
+        log: LogState,
+        mut producers: Producers,
+        settings: Settings,
+    ) -> Self {
+        producers.high_watermark(log.high_watermark());
         Self {
             broker,
             settings,
             log,
             producers,
+            verifications: Verifications::default(),
             role: Role::Follower(Follower::default()),
             leader: None,
             leader_epoch: LeaderEpoch(-1),
@@ -135,7 +144,9 @@ impl Replica {
     pub fn last_stable(&self) -> Offset {
         let high_watermark = self.log.high_watermark();
         let unstable = self.producers.first_unstable();
-        unstable.map_or(high_watermark, |first| first.min(high_watermark))
+        unstable.map_or(high_watermark, |first| {
+            first.max(self.log.start()).min(high_watermark)
+        })
     }
 
     /// Updates the settings. They take effect at the next input or tick.
@@ -152,6 +163,7 @@ impl Replica {
     /// Removes idle producers; see [`Producers::expire`].
     pub fn expire_producers(&mut self, now_ms: i64, expiration_ms: i64) {
         self.producers.expire(now_ms, expiration_ms);
+        self.verifications.expire(now_ms, expiration_ms);
     }
 
     /// Applies the partition's state from the metadata log and returns whether it did. State older
@@ -209,6 +221,7 @@ impl Replica {
 
     fn follow(&mut self, is_new_epoch: bool) {
         self.refuse_waiters(ReplicaError::NotLeader);
+        self.verifications.clear();
         if is_new_epoch || !matches!(self.role, Role::Follower(_)) {
             self.role = Role::Follower(Follower::default());
         }

@@ -4,7 +4,7 @@ use klamm_protocol::records::{BatchHeader, NO_PRODUCER_EPOCH, NO_SEQUENCE, NO_TI
 use klamm_protocol::{Offset, SmallVec};
 
 use super::{ProducerId, Verdict};
-use crate::ProduceError;
+use crate::{AppendError, ProduceError, TransactionMarker};
 
 /// The state of one producer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,13 +84,7 @@ impl Producer {
         if let Some(duplicate) = self.duplicate(header) {
             return Ok(Verdict::Duplicate(duplicate));
         }
-        if header.producer_epoch < self.epoch {
-            return Err(ProduceError::InvalidProducerEpoch {
-                producer: id,
-                epoch: header.producer_epoch,
-                current: self.epoch,
-            });
-        }
+        self.check_epoch(id, header.producer_epoch)?;
         let last = match self.batches.last() {
             Some(batch) if header.producer_epoch == self.epoch => batch.last_sequence,
             _ => NO_SEQUENCE,
@@ -108,6 +102,42 @@ impl Producer {
             return Err(ProduceError::InvalidTransactionState(id));
         }
         Ok(Verdict::Append)
+    }
+
+    pub(crate) fn check_epoch(&self, id: ProducerId, epoch: i16) -> Result<(), ProduceError> {
+        if epoch < self.epoch {
+            return Err(self.fenced(id, epoch));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn check_marker(&self, marker: TransactionMarker) -> Result<(), AppendError> {
+        let epoch = marker.producer_epoch;
+        self.check_epoch(marker.producer, epoch)?;
+        // A version 2 marker with the open transaction's epoch is a late retry for the previous
+        // transaction, unless the epoch cannot be bumped any further.
+        if marker.bumps_epoch && self.has_open_transaction(epoch) && epoch != i16::MAX {
+            return Err(self.fenced(marker.producer, epoch).into());
+        }
+        if marker.coordinator_epoch < self.coordinator_epoch {
+            return Err(AppendError::CoordinatorFenced {
+                epoch: marker.coordinator_epoch,
+                current: self.coordinator_epoch,
+            });
+        }
+        Ok(())
+    }
+
+    fn fenced(&self, producer: ProducerId, epoch: i16) -> ProduceError {
+        ProduceError::InvalidProducerEpoch {
+            producer,
+            epoch,
+            current: self.epoch,
+        }
+    }
+
+    pub(crate) fn has_open_transaction(&self, epoch: i16) -> bool {
+        self.transaction_start.is_some() && self.epoch == epoch
     }
 
     fn duplicate(&self, header: &BatchHeader) -> Option<ProducerBatch> {
@@ -130,15 +160,10 @@ impl Producer {
         self.last_timestamp = header.max_timestamp;
     }
 
-    pub(super) fn end_transaction(
-        &mut self,
-        header: &BatchHeader,
-        coordinator_epoch: i32,
-        timestamp: i64,
-    ) {
+    pub(super) fn end_transaction(&mut self, header: &BatchHeader, coordinator_epoch: i32) {
         self.begin_epoch(header.producer_epoch);
         self.coordinator_epoch = coordinator_epoch;
-        self.last_timestamp = timestamp;
+        self.last_timestamp = header.max_timestamp;
     }
 
     fn begin_epoch(&mut self, epoch: i16) {

@@ -1,5 +1,5 @@
 use klamm_protocol::Bytes;
-use klamm_protocol::records::{BatchBuilder, BatchOptions, NewRecord};
+use klamm_protocol::records::{BatchBuilder, BatchOptions, ControlType, NewRecord};
 
 use super::*;
 

@@ -6,6 +6,8 @@ use klamm_protocol::{EpochEnd, LeaderEpochs};
 use super::*;
 use crate::{Acks, Admission, FetchPosition, Isolation, ProduceError, Readable, Reader, Standing};
 
+mod transactions;
+
 struct AllUp;
 
 impl Brokers for AllUp {

@@ -1,0 +1,141 @@
+//! Transaction verification (KIP-890).
+//!
+//! Before a leader appends the first batch of a transaction, the coordinator must confirm that the
+//! partition belongs to it. Otherwise no marker would follow, and the last stable offset would stop
+//! advancing. A marker can overtake that confirmation, so the batch also presents a guard that was
+//! issued before the request to the coordinator and that a marker revokes.
+
+use std::collections::BTreeMap;
+
+use klamm_protocol::LeaderEpoch;
+use klamm_protocol::records::{BatchHeader, NO_SEQUENCE};
+
+use crate::{AppendError, ProduceError, ProducerId, Replica};
+
+/// Permits a producer to start a transaction in a partition, unless a marker arrives first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct VerificationGuard {
+    leader_epoch: LeaderEpoch,
+    serial: u64,
+}
+
+/// A leader's verifications in progress, by producer.
+#[derive(Debug, Default)]
+pub(crate) struct Verifications {
+    pending: BTreeMap<ProducerId, Verification>,
+    last_serial: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Verification {
+    guard: VerificationGuard,
+    producer_epoch: i16,
+    /// The lowest sequence number that the producer has tried to write in this epoch.
+    lowest_sequence: i32,
+    /// Whether the producer uses transaction version 2, where every transaction has a new epoch.
+    bumps_epoch: bool,
+    started_ms: i64,
+}
+
+impl Verifications {
+    /// Ends the verification that an appended transactional batch or marker makes obsolete.
+    pub(crate) fn finish(&mut self, header: &BatchHeader) {
+        let producer = ProducerId(header.producer_id);
+        // In version 2, a marker with the epoch being verified ends the previous transaction.
+        let is_for_next_transaction = self.pending.get(&producer).is_some_and(|pending| {
+            pending.bumps_epoch
+                && header.attributes.is_control()
+                && header.producer_epoch == pending.producer_epoch
+        });
+        if !is_for_next_transaction {
+            self.pending.remove(&producer);
+        }
+    }
+
+    pub(crate) fn expire(&mut self, now_ms: i64, expiration_ms: i64) {
+        self.pending
+            .retain(|_, pending| now_ms.saturating_sub(pending.started_ms) < expiration_ms);
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.pending.clear();
+    }
+}
+
+impl Replica {
+    /// Starts verifying a transactional write. Returns `None` if the transaction is already open in
+    /// this partition. Otherwise the caller must obtain the coordinator's confirmation and then pass
+    /// the guard to [`Replica::admit_from`]. `bumps_epoch` is true for transaction version 2.
+    pub fn begin_verification(
+        &mut self,
+        producer: ProducerId,
+        producer_epoch: i16,
+        sequence: i32,
+        bumps_epoch: bool,
+        now_ms: i64,
+    ) -> Result<Option<VerificationGuard>, ProduceError> {
+        self.check(None, true)?;
+        if let Some(state) = self.producers.producer(producer) {
+            state.check_epoch(producer, producer_epoch)?;
+            if state.has_open_transaction(producer_epoch) {
+                return Ok(None);
+            }
+        }
+        self.verifications.last_serial += 1;
+        let new = Verification {
+            guard: VerificationGuard {
+                leader_epoch: self.leader_epoch,
+                serial: self.verifications.last_serial,
+            },
+            producer_epoch,
+            lowest_sequence: sequence,
+            bumps_epoch,
+            started_ms: now_ms,
+        };
+        let pending = self.verifications.pending.entry(producer).or_insert(new);
+        if producer_epoch > pending.producer_epoch {
+            *pending = Verification {
+                guard: pending.guard,
+                ..new
+            };
+        } else if producer_epoch == pending.producer_epoch {
+            pending.lowest_sequence = pending.lowest_sequence.min(sequence);
+        }
+        Ok(Some(pending.guard))
+    }
+
+    /// Checks that a transactional batch continues an open transaction or has a valid guard.
+    pub(crate) fn check_verified(
+        &self,
+        header: &BatchHeader,
+        guard: Option<VerificationGuard>,
+    ) -> Result<(), AppendError> {
+        let producer = ProducerId(header.producer_id);
+        let state = self.producers.producer(producer);
+        if let Some(state) = state {
+            state.check_epoch(producer, header.producer_epoch)?;
+            if state.has_open_transaction(header.producer_epoch) {
+                return Ok(());
+            }
+        }
+        let pending = self.verifications.pending.get(&producer);
+        let pending = pending
+            .filter(|pending| Some(pending.guard) == guard)
+            .ok_or(AppendError::Unverified(producer))?;
+        // An unknown producer may start at any sequence number, but must not skip a batch whose
+        // verification failed and will be retried.
+        let first_sequence = if pending.bumps_epoch {
+            0
+        } else {
+            pending.lowest_sequence
+        };
+        if state.is_none() && header.base_sequence > first_sequence {
+            return Err(AppendError::Produce(ProduceError::OutOfOrderSequence {
+                producer,
+                sequence: header.base_sequence,
+                last: NO_SEQUENCE,
+            }));
+        }
+        Ok(())
+    }
+}
