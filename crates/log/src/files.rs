@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use klamm_protocol::Offset;
 
-use crate::names::Kind;
+use crate::error::LogError;
+use crate::names::{Kind, PENDING};
 use crate::storage::{Dir, File, OpenMode};
 
 /// A bounded cache of open files, shared by all logs of a process.
@@ -152,13 +153,79 @@ pub(crate) struct LogFiles {
     pub(crate) dir: Arc<dyn Dir>,
     open: Arc<OpenFiles>,
     log: u64,
+    /// The files whose names still end in [`PENDING`].
+    pending: Vec<(Offset, Kind)>,
 }
 
 impl LogFiles {
     pub(crate) fn new(dir: Arc<dyn Dir>, open: Arc<OpenFiles>) -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let log = NEXT.fetch_add(1, Ordering::Relaxed);
-        Self { dir, open, log }
+        Self {
+            dir,
+            open,
+            log,
+            pending: Vec::new(),
+        }
+    }
+
+    /// The current name of a segment file.
+    pub(crate) fn name(&self, base: Offset, kind: Kind) -> String {
+        let is_pending = self.pending.contains(&(base, kind));
+        kind.name(base) + if is_pending { PENDING } else { "" }
+    }
+
+    /// Uses the [`PENDING`] suffix for a file until [`LogFiles::publish`].
+    pub(crate) fn set_pending(&mut self, base: Offset, kind: Kind) {
+        self.pending.push((base, kind));
+    }
+
+    /// Renames a pending file to its final name.
+    pub(crate) fn publish(&mut self, base: Offset, kind: Kind) -> Result<(), LogError> {
+        self.rename(&(kind.name(base) + PENDING), &kind.name(base))?;
+        self.pending.retain(|file| *file != (base, kind));
+        Ok(())
+    }
+
+    pub(crate) fn rename(&self, from: &str, to: &str) -> Result<(), LogError> {
+        self.dir
+            .rename(from, to)
+            .map_err(LogError::io("rename", self.dir.file(from)))
+    }
+
+    /// Deletes a file that is not in the cache, if it exists.
+    pub(crate) fn remove_named(&self, name: &str) -> Result<(), LogError> {
+        self.dir
+            .remove_if_there(name)
+            .map_err(LogError::io("remove", self.dir.file(name)))
+    }
+
+    pub(crate) fn names(&self) -> Result<Vec<String>, LogError> {
+        self.dir
+            .names()
+            .map_err(LogError::io("list", self.dir.path().to_owned()))
+    }
+
+    pub(crate) fn sync(&self, base: Offset, kind: Kind) -> Result<(), LogError> {
+        self.file(base, kind)
+            .and_then(|file| file.sync())
+            .map_err(self.error("flush", base, kind))
+    }
+
+    pub(crate) fn sync_dir(&self) -> Result<(), LogError> {
+        self.dir
+            .sync()
+            .map_err(LogError::io("flush", self.dir.path().to_owned()))
+    }
+
+    /// Returns a function that adds the failed action and the file's path to an I/O error.
+    pub(crate) fn error(
+        &self,
+        action: &'static str,
+        base: Offset,
+        kind: Kind,
+    ) -> impl Fn(io::Error) -> LogError {
+        move |error| LogError::io(action, self.dir.file(&self.name(base, kind)))(error)
     }
 
     fn key(&self, base: Offset, kind: Kind) -> Key {
@@ -184,7 +251,7 @@ impl LogFiles {
     }
 
     fn opened(&self, base: Offset, kind: Kind, mode: OpenMode) -> io::Result<Arc<dyn File>> {
-        let file = self.dir.open(&kind.name(base), mode)?;
+        let file = self.dir.open(&self.name(base, kind), mode)?;
         self.open.keep(self.key(base, kind), Arc::clone(&file));
         Ok(file)
     }
@@ -199,7 +266,7 @@ impl LogFiles {
     /// Removes a segment's file.
     pub(crate) fn remove(&self, base: Offset, kind: Kind) -> io::Result<()> {
         self.open.forget(self.key(base, kind));
-        self.dir.remove_if_there(&kind.name(base))
+        self.dir.remove_if_there(&self.name(base, kind))
     }
 }
 

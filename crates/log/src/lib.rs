@@ -37,6 +37,7 @@ mod storage;
 mod tail;
 #[cfg(feature = "testing")]
 pub mod testing;
+mod transaction_index;
 
 pub use error::{After, Damage, LogError};
 pub use files::OpenFiles;

@@ -1,5 +1,6 @@
 //! The partition log and its read path.
 
+use std::collections::VecDeque;
 use std::io::IoSlice;
 use std::sync::{Mutex, PoisonError};
 
@@ -14,14 +15,17 @@ use crate::names::Kind;
 use crate::options::LogOptions;
 use crate::scan::{Found, Step};
 use crate::segment::{Active, InvalidIndexEntry, SCAN_WINDOW, Segment};
+use crate::transaction_index::TransactionIndex;
 
 mod append;
 mod discovery;
 mod flush;
 mod open;
 mod producer_snapshots;
+mod roll;
 mod slice;
 mod times;
+mod transactions;
 mod truncate;
 
 pub use append::Appended;
@@ -76,6 +80,10 @@ pub struct Log {
     /// The segments before the active one, oldest first.
     closed: Vec<Segment>,
     active: Active,
+    transactions: TransactionIndex,
+    defers_rolls: bool,
+    /// The segment rolls that wait for a flush, oldest first.
+    rolls: VecDeque<roll::DeferredRoll>,
     epochs: LeaderEpochs,
     /// Whether the next append must first write the leader epoch checkpoint.
     has_unsaved_epoch: bool,
@@ -286,6 +294,8 @@ impl Log {
     /// Applies new options to future appends. Existing segments are unchanged.
     pub fn set_options(&mut self, options: LogOptions) {
         self.options = options;
+        self.active
+            .set_interval(options.index_interval_bytes.into());
     }
 
     fn write_epochs(&self) -> Result<(), LogError> {

@@ -5,6 +5,9 @@ use klamm_protocol::Offset;
 /// The number of digits in the zero-padded offset of a file name.
 pub(crate) const OFFSET_DIGITS: usize = 20;
 
+/// The extra suffix of a file whose segment roll is incomplete.
+pub(crate) const PENDING: &str = ".pending";
+
 /// The type of a segment file, which determines its suffix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Kind {
@@ -14,8 +17,7 @@ pub(crate) enum Kind {
     OffsetIndex,
     /// The index from timestamps to offsets.
     TimeIndex,
-    /// The index of aborted transactions. klamm never writes one, but deletes an existing one with
-    /// its segment.
+    /// The index of aborted transactions.
     TransactionIndex,
     /// The producer state as of the offset in the file name.
     ProducerSnapshot,

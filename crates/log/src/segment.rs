@@ -1,5 +1,6 @@
 //! Log segments and index maintenance.
 
+use std::fmt::Display;
 use std::io;
 
 use klamm_protocol::Offset;
@@ -70,12 +71,22 @@ impl Active {
 
     /// Creates the files of a new segment and fsyncs the directory.
     pub(crate) fn create(files: &LogFiles, base: Offset, interval: u64) -> Result<Self, LogError> {
+        let active = Self::create_unsynced(files, base, interval)?;
+        files.sync_dir()?;
+        Ok(active)
+    }
+
+    /// Creates the files of a new segment.
+    pub(crate) fn create_unsynced(
+        files: &LogFiles,
+        base: Offset,
+        interval: u64,
+    ) -> Result<Self, LogError> {
         for kind in [Kind::OffsetIndex, Kind::TimeIndex, Kind::Log] {
-            let made = files.empty(base, kind);
-            made.map_err(LogError::io("create", files.dir.file(&kind.name(base))))?;
+            files
+                .empty(base, kind)
+                .map_err(files.error("create", base, kind))?;
         }
-        let synced = files.dir.sync();
-        synced.map_err(LogError::io("flush", files.dir.path().to_owned()))?;
         Ok(Self::empty(base, interval))
     }
 
@@ -173,9 +184,9 @@ impl Active {
         Ok(())
     }
 
-    /// The approximate number of bytes between index entries (`index.interval.bytes`).
-    pub(crate) fn interval(&self) -> u64 {
-        self.interval
+    /// Sets `index.interval.bytes` for the batches added from now on.
+    pub(crate) fn set_interval(&mut self, interval: u64) {
+        self.interval = interval;
     }
 
     /// The byte position of the next append.
@@ -261,6 +272,17 @@ impl Active {
             .map_err(self.index_error(files, Kind::TimeIndex))
     }
 
+    /// Finalizes both indexes and writes their buffered entries, without an fsync.
+    pub(crate) fn store_indexes(&mut self, files: &LogFiles) -> Result<(), LogError> {
+        self.add_time();
+        self.offsets
+            .store(files)
+            .map_err(self.index_error(files, Kind::OffsetIndex))?;
+        self.times
+            .store(files)
+            .map_err(self.index_error(files, Kind::TimeIndex))
+    }
+
     /// Finalizes and fsyncs the indexes, and fsyncs the batches unless `is_flushed`.
     pub(crate) fn finish(&mut self, files: &LogFiles, is_flushed: bool) -> Result<(), LogError> {
         if !is_flushed {
@@ -281,9 +303,7 @@ impl Active {
 
     /// Makes the batches durable.
     pub(crate) fn sync(&self, files: &LogFiles) -> Result<(), LogError> {
-        let base = self.segment.base;
-        let synced = files.file(base, Kind::Log).and_then(|file| file.sync());
-        synced.map_err(LogError::io("flush", files.dir.file(&Kind::Log.name(base))))
+        files.sync(self.segment.base, Kind::Log)
     }
 }
 
@@ -333,6 +353,19 @@ impl Segment {
                 Step::End => return Ok(Ok(None)),
                 Step::Bad(damage) => return Err(self.bad(files, position, offset, damage)),
             }
+        }
+    }
+
+    /// The error for a stored batch whose records cannot be decoded.
+    pub(crate) fn unreadable(
+        &self,
+        files: &LogFiles,
+        offset: Offset,
+        error: &dyn Display,
+    ) -> LogError {
+        LogError::Unreadable {
+            file: self.path(files),
+            problem: format!("invalid batch at offset {offset}: {error}"),
         }
     }
 

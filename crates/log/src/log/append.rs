@@ -1,4 +1,4 @@
-//! Appends and segment rolling.
+//! Appends.
 
 use bytes::Bytes;
 use klamm_protocol::records::{
@@ -8,7 +8,6 @@ use klamm_protocol::{LeaderEpoch, Offset};
 
 use super::{Log, slices};
 use crate::error::{Damage, LogError};
-use crate::files::LogFiles;
 use crate::names::Kind;
 use crate::scan::Rules;
 use crate::segment::Active;
@@ -130,10 +129,11 @@ impl Log {
             if fit == 0 {
                 // Compaction can leave a gap that is wider than an index entry can express.
                 let header = &rest[0].header;
-                self.roll_at(match is_indexable(self.end, header) {
-                    true => self.end,
-                    false => header.base_offset,
-                })?;
+                if is_indexable(self.end, header) {
+                    self.roll_for_append()?;
+                } else {
+                    self.roll_at(header.base_offset)?;
+                }
                 self.active.created_ms = Some(now_ms);
                 continue;
             }
@@ -235,42 +235,11 @@ impl Log {
         self.epochs.truncate(self.end);
         LogError::io("write", segment.path(&self.files))(error)
     }
-
-    /// Rolls a new segment, unless the active one is empty. Rolling flushes the log.
-    pub fn roll(&mut self) -> Result<(), LogError> {
-        self.check()?;
-        if self.active.end() == 0 {
-            return Ok(());
-        }
-        self.roll_at(self.end)
-    }
-
-    /// Closes the active segment and continues at `base`, which is at or after the log end offset.
-    fn roll_at(&mut self, base: Offset) -> Result<(), LogError> {
-        let is_flushed = self.flushed >= self.end;
-        let rolled = roll(&mut self.active, &self.files, base, is_flushed);
-        let closed = self.active.segment;
-        self.active = self.or_failed(rolled)?;
-        self.closed.push(closed);
-        self.end = base;
-        self.flushed = base;
-        Ok(())
-    }
 }
 
 /// Whether a segment at `base` can hold the batch: indexes store 32-bit relative offsets.
 fn is_indexable(base: Offset, header: &BatchHeader) -> bool {
     header.last_offset().0 - base.0 <= i64::from(i32::MAX)
-}
-
-fn roll(
-    active: &mut Active,
-    files: &LogFiles,
-    base: Offset,
-    is_flushed: bool,
-) -> Result<Active, LogError> {
-    active.finish(files, is_flushed)?;
-    Active::create(files, base, active.interval())
 }
 
 /// Splits the data into batches and verifies their CRCs.

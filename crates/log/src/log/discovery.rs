@@ -6,18 +6,37 @@ use klamm_protocol::Offset;
 
 use crate::error::LogError;
 use crate::files::LogFiles;
-use crate::names::{Kind, OFFSET_DIGITS, number};
+use crate::names::{Kind, OFFSET_DIGITS, PENDING, number};
 use crate::segment::Segment;
+use crate::storage::OpenMode;
+use crate::transaction_index::TransactionIndex;
+
+/// The segment files in a log's directory.
+pub(super) struct Discovered {
+    /// The segments, oldest first.
+    pub(super) segments: Vec<Segment>,
+    /// The segments of incomplete rolls, oldest first.
+    pub(super) pending: Vec<Segment>,
+    pub(super) transactions: TransactionIndex,
+}
 
 /// Lists the segments, oldest first. Deletes orphaned files and files that Apache Kafka marked for
 /// deletion.
-pub(super) fn find_segments(files: &LogFiles) -> Result<Vec<Segment>, LogError> {
+pub(super) fn find_segments(files: &LogFiles) -> Result<Discovered, LogError> {
     let dir = &files.dir;
-    let names = dir.names();
-    let names = names.map_err(LogError::io("list", dir.path().to_owned()))?;
+    let names = files.names()?;
+    let mut pending = Vec::new();
     let mut found: BTreeMap<Offset, Vec<Kind>> = BTreeMap::new();
     let mut leftover = Vec::new();
     for name in names {
+        if let Some((base, Kind::Log)) = name.strip_suffix(PENDING).and_then(Kind::parse) {
+            let len = dir
+                .open(&name, OpenMode::Existing)
+                .and_then(|file| file.size());
+            let len = len.map_err(LogError::io("open", dir.file(&name)))?;
+            pending.push(Segment { base, len });
+            continue;
+        }
         match Kind::parse(&name) {
             Some((base, kind)) => found.entry(base).or_default().push(kind),
             None if name.ends_with(".log.swap") => {
@@ -32,6 +51,8 @@ pub(super) fn find_segments(files: &LogFiles) -> Result<Vec<Segment>, LogError> 
             None => {}
         }
     }
+    pending.sort_by_key(|segment| segment.base);
+    let mut transactions = TransactionIndex::default();
     let mut segments = Vec::new();
     for (base, kinds) in found {
         if !kinds.contains(&Kind::Log) {
@@ -43,12 +64,18 @@ pub(super) fn find_segments(files: &LogFiles) -> Result<Vec<Segment>, LogError> 
         let len = files.file(base, Kind::Log).and_then(|file| file.size());
         let len = len.map_err(LogError::io("open", dir.file(&Kind::Log.name(base))))?;
         segments.push(Segment { base, len });
+        if kinds.contains(&Kind::TransactionIndex) {
+            transactions.load(files, base)?;
+        }
     }
     for name in leftover {
-        let removed = dir.remove_if_there(&name);
-        removed.map_err(LogError::io("remove", dir.file(&name)))?;
+        files.remove_named(&name)?;
     }
-    Ok(segments)
+    Ok(Discovered {
+        segments,
+        pending,
+        transactions,
+    })
 }
 
 /// Whether a file is left over from an operation interrupted by a crash or shutdown.
@@ -56,7 +83,7 @@ fn is_leftover(name: &str) -> bool {
     let segment = name.split_once('.').is_some_and(|(offset, _)| {
         offset.len() == OFFSET_DIGITS && number::<i64>(offset).is_some()
     });
-    let is_temporary = [".deleted", ".cleaned", ".tmp"]
+    let is_temporary = [".deleted", ".cleaned", ".tmp", PENDING]
         .iter()
         .any(|suffix| name.ends_with(suffix));
     is_temporary && (segment || name == "leader-epoch-checkpoint.tmp")

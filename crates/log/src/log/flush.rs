@@ -6,36 +6,42 @@ use std::sync::Arc;
 use klamm_protocol::Offset;
 
 use super::Log;
+use super::roll::DeferredRoll;
 use super::slice::{LogPosition, LogPrefix};
 use crate::error::LogError;
 use crate::names::Kind;
-use crate::storage::File;
+use crate::storage::{Dir, File};
 
 /// A pending flush, which can run without a lock on the log.
 #[derive(Debug)]
 #[must_use = "nothing is durable before `flush`"]
 pub struct Unflushed {
-    file: Option<Arc<dyn File>>,
-    path: PathBuf,
-    end: Offset,
-    log: LogPrefix,
+    files: Vec<(Arc<dyn File>, PathBuf)>,
+    dir: Arc<dyn Dir>,
+    result: Flushed,
 }
 
 /// A completed flush, to pass to [`Log::note_flushed`].
 #[derive(Debug)]
 pub struct Flushed {
+    /// The roll that this flush advances, in which case it does not cover `end`.
+    roll: Option<DeferredRoll>,
     end: Offset,
     log: LogPrefix,
 }
 
 impl Unflushed {
-    /// Fsyncs the segment file.
+    /// Fsyncs the files.
     pub fn flush(self) -> Result<Flushed, LogError> {
-        if let Some(file) = self.file {
-            file.sync().map_err(LogError::io("flush", self.path))?;
+        for (file, path) in self.files {
+            file.sync().map_err(LogError::io("flush", path))?;
         }
-        let Self { end, log, .. } = self;
-        Ok(Flushed { end, log })
+        if self.result.roll.is_some() {
+            self.dir
+                .sync()
+                .map_err(LogError::io("flush", self.dir.path().to_owned()))?;
+        }
+        Ok(self.result)
     }
 }
 
@@ -43,38 +49,54 @@ impl Log {
     /// Fsyncs all appended batches and returns the flushed offset.
     pub fn flush(&mut self) -> Result<Offset, LogError> {
         self.check()?;
+        self.complete_rolls(self.end)?;
         let flushed = self.unflushed().and_then(Unflushed::flush);
         self.note_flushed(flushed)
     }
 
     /// Prepares a flush that runs without a lock on the log. Pass the result of
     /// [`Unflushed::flush`] to [`Log::note_flushed`].
+    ///
+    /// While [`Log::has_deferred_rolls`] is true, a flush only advances the oldest roll by one step.
     pub fn unflushed(&self) -> Result<Unflushed, LogError> {
-        let segment = self.active.segment;
-        let path = segment.path(&self.files);
-        // Closed segments are always flushed already.
-        let file = match self.flushed < self.end {
-            true => {
-                let file = self.files.file(segment.base, Kind::Log);
-                let error = LogError::io("open", segment.path(&self.files));
-                Some(file.map_err(error)?)
-            }
-            false => None,
+        let roll = self.rolls.front().copied();
+        let files = match roll {
+            Some(roll) => roll.unsynced_files(self),
+            None if self.flushed < self.end => vec![(self.active.segment.base, Kind::Log)],
+            None => Vec::new(),
+        };
+        let open = |(base, kind)| {
+            let file = self
+                .files
+                .file(base, kind)
+                .map_err(self.files.error("open", base, kind))?;
+            Ok((file, self.files.dir.file(&self.files.name(base, kind))))
         };
         Ok(Unflushed {
-            file,
-            path,
-            end: self.end,
-            log: self.truncations.part(LogPosition::END),
+            files: files
+                .into_iter()
+                .map(open)
+                .collect::<Result<_, LogError>>()?,
+            dir: Arc::clone(&self.files.dir),
+            result: Flushed {
+                roll,
+                end: self.end,
+                log: self.truncations.part(LogPosition::END),
+            },
         })
     }
 
     /// Records the result of a flush. An error marks the log as failed.
     pub fn note_flushed(&mut self, flushed: Result<Flushed, LogError>) -> Result<Offset, LogError> {
-        let Flushed { end, log } = self.or_failed(flushed)?;
-        // The flush does not cover data written after a truncation.
-        if !log.is_truncated() {
-            self.flushed = self.flushed.max(end);
+        let Flushed { roll, end, log } = self.or_failed(flushed)?;
+        match roll {
+            // The flush does not cover data written after a truncation.
+            _ if log.is_truncated() => {}
+            Some(roll) => {
+                let advanced = self.advance_roll(roll);
+                self.or_failed(advanced)?;
+            }
+            None => self.flushed = self.flushed.max(end),
         }
         Ok(self.flushed)
     }
@@ -88,6 +110,8 @@ impl Log {
     /// afterwards.
     pub fn finish(&mut self) -> Result<Offset, LogError> {
         self.check()?;
+        self.complete_rolls(self.end)?;
+        self.flush_transaction_index()?;
         let finished = self.active.finish(&self.files, self.flushed >= self.end);
         self.or_failed(finished)?;
         self.flushed = self.end;

@@ -2,18 +2,19 @@
 
 mod batches;
 
+use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use klamm_protocol::{EpochEntry, LeaderEpoch, LeaderEpochs, Offset};
 
-use super::discovery::find_segments;
+use super::discovery::{Discovered, find_segments};
 use super::slice::Truncations;
 use super::{EPOCHS_FILE, Log};
 use crate::checkpoint;
 use crate::error::{After, Damage, LogError};
 use crate::files::{LogFiles, OpenFiles};
-use crate::names::{Kind, number};
+use crate::names::{Kind, PENDING, number};
 use crate::options::LogOptions;
 use crate::scan::{Rules, Step};
 use crate::segment::{Active, Segment};
@@ -106,7 +107,11 @@ impl Log {
     ) -> Result<(Self, Recovery), LogError> {
         let files = LogFiles::new(dir, open_files);
         let mut recovery = Recovery::default();
-        let mut segments = find_segments(&files)?;
+        let Discovered {
+            mut segments,
+            pending,
+            transactions,
+        } = find_segments(&files)?;
         let known_to = recover.flushed();
         let (epochs, recover) = match read_epochs(&*files.dir) {
             Ok(Some(epochs)) => (epochs, recover),
@@ -152,11 +157,17 @@ impl Log {
         {
             opening.closed(*segment, next.base)?;
         }
-        let active = match made {
+        let mut active = match made {
             // Skip recovery, and its flush, for a new segment.
             Some(made) => made,
             None => opening.last(last)?,
         };
+        for segment in pending {
+            if let Some(next) = opening.pending(&mut active, segment)? {
+                segments.push(active.segment);
+                active = next;
+            }
+        }
         let Opening {
             next: end,
             mut epochs,
@@ -173,6 +184,9 @@ impl Log {
             options,
             closed: segments,
             active,
+            transactions,
+            defers_rolls: false,
+            rolls: VecDeque::new(),
             start,
             end,
             flushed: end,
@@ -299,6 +313,35 @@ impl Opening {
             rewritten.map_err(LogError::io("write", self.files.dir.path().to_owned()))?;
         }
         Ok(scanned)
+    }
+
+    /// Completes an interrupted roll and returns the new active segment. Deletes the pending segment
+    /// instead if it does not continue `previous`, as when a power failure lost records before it.
+    fn pending(
+        &mut self,
+        previous: &mut Active,
+        segment: Segment,
+    ) -> Result<Option<Active>, LogError> {
+        if segment.base == self.next && previous.end() > 0 {
+            previous.finish(&self.files, true)?;
+            self.files.publish(segment.base, Kind::Log)?;
+            self.has_closed = true;
+            return self.last(segment).map(Some);
+        }
+        let name = Kind::Log.name(segment.base) + PENDING;
+        self.files.remove_named(&name)?;
+        self.files.sync_dir()?;
+        self.recovery.cut.get_or_insert(Cut {
+            file: self.files.dir.file(&name),
+            position: 0,
+            bytes: segment.len,
+            offset: self.next,
+            damage: Damage::BaseOffset {
+                said: segment.base,
+                expected: self.next,
+            },
+        });
+        Ok(None)
     }
 
     /// Finds the end of a cleanly closed segment from its indexes. Returns `None` if a full scan is

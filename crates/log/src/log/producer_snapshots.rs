@@ -1,5 +1,7 @@
 //! Producer state snapshot files.
 
+use std::io::IoSlice;
+
 use bytes::Bytes;
 use klamm_protocol::Offset;
 
@@ -15,10 +17,7 @@ const MAX_LEN: usize = 128 * 1024 * 1024;
 impl Log {
     /// Lists the snapshot offsets in order. A snapshot covers all records before its offset.
     pub fn producer_snapshots(&self) -> Result<Vec<Offset>, LogError> {
-        let dir = &self.files.dir;
-        let names = dir
-            .names()
-            .map_err(LogError::io("list", dir.path().to_owned()))?;
+        let names = self.files.names()?;
         let offset = |name: &String| match Kind::parse(name) {
             Some((offset, Kind::ProducerSnapshot)) => Some(offset),
             _ => None,
@@ -51,6 +50,29 @@ impl Log {
         let dir = &self.files.dir;
         let written = dir.replace(&name, bytes);
         written.map_err(LogError::io("write", dir.file(&name)))
+    }
+
+    /// Writes a producer snapshot that becomes visible only once the transaction index before it is
+    /// durable. A snapshot at the offset of a deferred roll is fsynced with that roll.
+    pub fn save_producer_snapshot(&mut self, offset: Offset, bytes: &[u8]) -> Result<(), LogError> {
+        self.check()?;
+        let Some(roll) = self
+            .rolls
+            .iter_mut()
+            .find(|roll| roll.base == offset && !roll.is_renamed)
+        else {
+            self.complete_rolls(offset)?;
+            self.flush_transaction_index()?;
+            return self.write_producer_snapshot(offset, bytes);
+        };
+        roll.has_snapshot = true;
+        self.files.set_pending(offset, Kind::ProducerSnapshot);
+        let written = self
+            .files
+            .empty(offset, Kind::ProducerSnapshot)
+            .and_then(|file| file.write_all(&mut [IoSlice::new(bytes)], 0))
+            .map_err(self.files.error("write", offset, Kind::ProducerSnapshot));
+        self.or_failed(written)
     }
 
     /// Deletes the snapshots that `keep` rejects and returns their number.

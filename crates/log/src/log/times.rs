@@ -1,6 +1,6 @@
 //! Retention and timestamp lookups.
 
-use klamm_protocol::records::{DecompressLimit, NO_TIMESTAMP, RecordBatch};
+use klamm_protocol::records::{DecompressLimit, NO_TIMESTAMP, RecordBatch, RecordsError};
 use klamm_protocol::{LeaderEpoch, Offset};
 
 use super::Log;
@@ -160,11 +160,17 @@ impl Log {
             let file = self.files.file(segment.base, Kind::Log).map_err(read())?;
             let filled = file.read_full(&mut bytes, found.len as usize, found.position);
             filled.map_err(read())?;
-            let batch = RecordBatch::parse(bytes.into())?;
-            batch.verify_crc()?;
+            let invalid = |error: RecordsError| {
+                segment.unreadable(&self.files, found.header.base_offset, &error)
+            };
+            let batch = RecordBatch::parse(bytes.into()).map_err(invalid)?;
+            batch.verify_crc().map_err(invalid)?;
             // The leader enforced the topic's size limit when it accepted the batch.
-            for record in &batch.records(DecompressLimit(i32::MAX as usize))? {
-                let record = record?;
+            for record in &batch
+                .records(DecompressLimit(i32::MAX as usize))
+                .map_err(invalid)?
+            {
+                let record = record.map_err(invalid)?;
                 if record.timestamp() >= timestamp && record.offset() >= self.start {
                     return Ok(Some(Timestamped {
                         offset: record.offset(),

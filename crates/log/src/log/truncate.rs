@@ -31,6 +31,7 @@ impl Log {
     }
 
     fn truncate(&mut self, offset: Offset) -> Result<(), LogError> {
+        self.complete_rolls(self.end)?;
         // Producer snapshots must not outlive the records they cover.
         self.retain_producer_snapshots(|at| at <= offset)?;
         // Delete the newest segments first, so that a crash leaves no gap.
@@ -67,7 +68,8 @@ impl Log {
         }
         self.end = end;
         self.flushed = self.flushed.min(end);
-        self.synced_dir()?;
+        self.truncate_transaction_index(end)?;
+        self.files.sync_dir()?;
         self.truncate_epochs()
     }
 
@@ -88,6 +90,7 @@ impl Log {
     }
 
     fn reset(&mut self, offset: Offset) -> Result<(), LogError> {
+        self.complete_rolls(self.end)?;
         self.truncations.note(LogPosition::default());
         // Clear the epochs first: epochs without batches would look like data loss.
         self.epochs.truncate(Offset(i64::MIN));
@@ -97,8 +100,12 @@ impl Log {
         while let Some(segment) = self.closed.pop() {
             self.remove(segment)?;
         }
-        self.synced_dir()?;
-        self.active = Active::create(&self.files, offset, self.active.interval())?;
+        self.files.sync_dir()?;
+        self.active = Active::create(
+            &self.files,
+            offset,
+            self.options.index_interval_bytes.into(),
+        )?;
         self.start = offset;
         self.end = offset;
         self.flushed = offset;
@@ -125,6 +132,7 @@ impl Log {
         if offset == self.end {
             self.roll()?;
         }
+        self.complete_rolls(offset)?;
         let mut removed = 0;
         while !self.closed.is_empty() && self.second_base() <= offset {
             let first = self.closed[0];
@@ -136,7 +144,7 @@ impl Log {
         if removed > 0 {
             // Only the producer snapshots at segment boundaries were deleted with the segments.
             self.retain_producer_snapshots(|at| at >= offset)?;
-            let synced = self.synced_dir();
+            let synced = self.files.sync_dir();
             self.or_failed(synced)?;
         }
         if self.epochs.delete_before(offset) {
@@ -151,7 +159,8 @@ impl Log {
         self.closed.get(1).unwrap_or(&self.active.segment).base
     }
 
-    fn remove(&self, segment: Segment) -> Result<(), LogError> {
+    fn remove(&mut self, segment: Segment) -> Result<(), LogError> {
+        self.transactions.forget(segment.base);
         for kind in Kind::ALL {
             let removed = self.files.remove(segment.base, kind);
             removed.map_err(LogError::io("remove", segment.path(&self.files)))?;
@@ -159,15 +168,9 @@ impl Log {
         Ok(())
     }
 
-    fn synced_dir(&self) -> Result<(), LogError> {
-        let dir = &self.files.dir;
-        dir.sync()
-            .map_err(LogError::io("flush", dir.path().to_owned()))
-    }
-
     /// Reopens a closed segment as the active segment.
     fn reopen(&self, segment: Segment) -> Result<Active, LogError> {
-        let interval = self.active.interval();
+        let interval = self.options.index_interval_bytes.into();
         for _ in 0..2 {
             let loaded = Active::load(&self.files, segment, interval);
             let loaded = loaded.map_err(LogError::io("read", segment.path(&self.files)))?;

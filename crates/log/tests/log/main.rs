@@ -8,8 +8,10 @@ mod faults;
 mod indexes;
 mod model;
 mod replicas;
+mod rolls;
 #[cfg(target_os = "linux")]
 mod sending;
 mod state;
 mod support;
 mod times;
+mod transactions;
