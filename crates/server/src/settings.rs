@@ -15,6 +15,7 @@ pub(crate) mod effects;
 mod features;
 mod keys;
 mod listeners;
+pub(crate) mod logs;
 mod metadata_log;
 mod node;
 mod other_keys;

@@ -9,6 +9,7 @@ mod call;
 mod cluster_view;
 mod describe_cluster;
 mod describe_configs;
+mod describe_producers;
 mod describe_topic_partitions;
 mod forward;
 mod list_config_resources;
@@ -80,6 +81,7 @@ const ROUTES: &[Route<Call>] = &[
     forwarded::<api::describe_quorum::DescribeQuorumRequest>(),
     forwarded::<api::update_features::UpdateFeaturesRequest>(),
     local::<api::describe_cluster::DescribeClusterRequest>(Open),
+    local::<api::describe_producers::DescribeProducersRequest>(InHandler),
     forwarded::<api::unregister_broker::UnregisterBrokerRequest>(),
     on_cluster::<api::list_config_resources::ListConfigResourcesRequest>(DescribeConfigs),
     local::<api::describe_topic_partitions::DescribeTopicPartitionsRequest>(InHandler),
@@ -131,13 +133,29 @@ impl Service for BrokerService {
     }
 
     /// Consecutive Produce requests are appended in order and then wait together, so that followers
-    /// replicate them with one Fetch.
+    /// replicate them with one Fetch. A transactional one may wait for its coordinator before it
+    /// appends, so it runs alone.
     fn pipelining(&self, frame: &Bytes) -> Pipelining {
         match frame::peek_request(frame) {
-            Ok(api) if api.key == ApiKey::PRODUCE => Pipelining::Overlapping,
+            Ok(api) if api.key == ApiKey::PRODUCE && lacks_transactional_id(frame, api.version) => {
+                Pipelining::Overlapping
+            }
             _ => Pipelining::Exclusive,
         }
     }
+}
+
+/// Whether a Produce request is known, without decoding it, to have a null transactional id.
+fn lacks_transactional_id(frame: &[u8], version: i16) -> bool {
+    // The client id follows the API key, the version and the correlation id.
+    let Some([high, low, rest @ ..]) = frame.get(8..) else {
+        return false;
+    };
+    let client_id_len = usize::try_from(i16::from_be_bytes([*high, *low])).unwrap_or(0);
+    // Flexible versions continue with an empty list of tagged fields and a compact string.
+    let null = if version >= 9 { [0, 0] } else { [0xff, 0xff] };
+    rest.get(client_id_len..)
+        .is_some_and(|body| body.starts_with(&null))
 }
 
 #[cfg(test)]
@@ -194,6 +212,29 @@ mod tests {
             Route::find(ROUTES, ApiKey::ELECT_LEADERS)
                 .is_some_and(|route| route.authorization == Authorization::ByController)
         );
+    }
+
+    #[test]
+    fn transactional_id_is_detected_in_every_produce_version() {
+        let versions = Route::find(ROUTES, ApiKey::PRODUCE).unwrap().versions;
+        for version in versions.min..=versions.max {
+            for (client_id, id) in [
+                (None, None),
+                (Some("c"), None),
+                (None, Some("")),
+                (Some("c"), Some("t")),
+            ] {
+                let request = api::produce::ProduceRequest {
+                    transactional_id: id.map(Into::into),
+                    ..Default::default()
+                };
+                let frame =
+                    frame::encode_request(1, client_id.map(Into::into).as_ref(), version, &request)
+                        .unwrap();
+                let frame = frame.into_bytes();
+                assert_eq!(lacks_transactional_id(&frame[4..], version), id.is_none());
+            }
+        }
     }
 
     #[test]

@@ -14,6 +14,7 @@ mod backlog;
 mod closing;
 mod controller_requests;
 mod describe_log_dirs;
+mod describe_producers;
 mod dir_assignments;
 mod fetch;
 mod fetchers;
@@ -23,6 +24,8 @@ mod hosting;
 mod ignored_configs;
 mod incoming;
 mod isr;
+#[allow(dead_code, reason = "the coordinators are not wired in yet")]
+mod leader_log;
 mod list_offsets;
 mod log_dir;
 mod opening;
@@ -33,6 +36,8 @@ mod producers;
 mod records;
 mod removal;
 mod topic;
+#[allow(dead_code, reason = "the coordinators are not wired in yet")]
+mod verification;
 mod watchers;
 
 #[cfg(test)]
@@ -50,6 +55,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::os::{Clock, joined};
 use crate::settings::ReplicaSettings;
+use crate::settings::logs::LogSettings;
 use fetchers::Fetchers;
 use hosted::{HostedReplica, ReplicaContext, State, Unusable};
 use opening::UnassignedLog;
@@ -60,6 +66,11 @@ pub(crate) use log_dir::{FailedDir, LogDir};
 pub use opening::OpenError;
 pub(crate) use opening::ReplicasConfig;
 pub(crate) use produce::Produced;
+#[allow(unused_imports, reason = "the coordinators are not wired in yet")]
+pub(crate) use {
+    leader_log::{LeaderLog, PendingCommit},
+    verification::Verifications,
+};
 
 /// A handle to the replica manager. Clones share state.
 #[derive(Clone, Debug)]
@@ -69,6 +80,7 @@ pub(crate) struct Replicas(Arc<Shared>);
 struct Shared {
     broker: BrokerId,
     settings: ReplicaSettings,
+    log_settings: LogSettings,
     clock: Clock,
     dirs: Vec<Arc<LogDir>>,
     /// Configured directories that failed to open at startup.
@@ -99,8 +111,8 @@ struct Shared {
     /// Locked while a metadata update is applied. Shutdown sets it to `true` to block later
     /// updates.
     publishing_stopped: Mutex<bool>,
-    /// Locked while a periodic task runs. Shutdown sets it to `true` to block later runs.
-    periodic_stopped: Mutex<bool>,
+    /// Read-locked while a periodic task runs. Shutdown sets it to `true` to block later runs.
+    periodic_stopped: RwLock<bool>,
     /// Ensures that the warning about leading a group or transaction coordinator's internal topic
     /// is logged only once. klamm has no coordinators.
     has_no_coordinators: Once,

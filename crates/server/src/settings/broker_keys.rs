@@ -233,6 +233,12 @@ const OF_BROKERS: &[Key] = &[
         "Threads that open logs.",
     ),
     key(
+        "transaction.partition.verification.enable",
+        Kind::Bool,
+        "true",
+        "Whether Produce below version 12 verifies transactions with their coordinator.",
+    ),
+    key(
         "producer.id.expiration.ms",
         int(1),
         "86400000",

@@ -22,7 +22,7 @@ impl Shared {
     fn close(&self) {
         let over = self.publishing_stopped.lock();
         *over.unwrap_or_else(PoisonError::into_inner) = true;
-        let over = self.periodic_stopped.lock();
+        let over = self.periodic_stopped.write();
         *over.unwrap_or_else(PoisonError::into_inner) = true;
         for checkpoint in CHECKPOINTS {
             if checkpoint != OffsetCheckpoint::RecoveryPoint {
@@ -54,8 +54,9 @@ impl Shared {
         let mut points = Vec::new();
         for hosted in inside {
             let end = hosted.end(context, |state| {
-                producers::save(&state.log, state.replica.producers())?;
-                state.log.finish()
+                let end = state.log.finish()?;
+                producers::save(&mut state.log, state.replica.producers())?;
+                Ok(end)
             })?;
             points.push(periodic::entry(&hosted.name, end));
         }

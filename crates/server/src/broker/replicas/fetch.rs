@@ -29,6 +29,7 @@ pub(super) use region::RegionBudget;
 pub(super) use region::{MIN_REGION_BYTES, SegmentRegion};
 pub(crate) use response::Fetched;
 use scan::Limits;
+pub(super) use scan::unreadable;
 pub(super) use sessions::Sessions;
 
 /// The first version in which topics have ids in place of names.
@@ -98,7 +99,7 @@ impl Replicas {
                 let mut scanned = shared.scan(&mut session, reader, &access, limits, is_first);
                 let is_enough = is_last || session.is_empty() || scanned.is_enough(limits);
                 is_enough.then(|| {
-                    shared.read_records(&mut scanned, reader);
+                    shared.read_records(&mut scanned);
                     let is_incremental = begun.is_incremental;
                     if is_incremental && !is_over {
                         scanned.keep_waiting();

@@ -1,14 +1,16 @@
-//! Background fsyncs for topics with `flush.ms`.
+//! Background fsyncs for segment rolls and for topics with `flush.ms`.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use klamm_metadata::Place;
+use klamm_protocol::ErrorCode;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-use super::Shared;
+use super::hosted::HostedReplica;
+use super::{Shared, periodic};
 
 /// The partitions with unflushed records, by flush deadline. Idle partitions cost nothing.
 #[derive(Debug, Default)]
@@ -18,15 +20,18 @@ pub(super) struct FlushQueue {
 }
 
 impl FlushQueue {
-    pub(super) fn schedule(&self, place: Place, delay: Duration) {
-        if let Some(deadline) = Instant::now().checked_add(delay) {
-            self.deadlines().insert((deadline, place));
-            self.added.notify_one();
+    /// Queues a partition's flush, in place of its `previous` deadline.
+    pub(super) fn schedule(&self, place: Place, deadline: Instant, previous: Option<Instant>) {
+        let mut deadlines = self.deadlines();
+        if let Some(previous) = previous {
+            deadlines.remove(&(previous, place));
         }
+        deadlines.insert((deadline, place));
+        self.added.notify_one();
     }
 
-    /// Waits until a partition's `flush.ms` deadline has passed. Cancel safe.
-    pub(super) async fn due(&self) {
+    /// Waits until a partition's flush deadline has passed. Cancel safe.
+    async fn due(&self) {
         loop {
             let first = self.deadlines().first().copied();
             match first {
@@ -50,22 +55,53 @@ impl FlushQueue {
     }
 }
 
-/// Flushes the logs whose deadlines have passed. No replica is locked during its fsync.
-pub(super) fn flush_due(shared: &Shared) {
-    let now = Instant::now();
-    while let Some(place) = shared.flushes.pop_due(now) {
-        let Some(hosted) = shared.hosted(place) else {
-            continue;
-        };
-        // On an error, `with` logs it and takes the directory offline.
-        if let Ok(unflushed) =
-            shared.with(&hosted, &shared.context(), |state| state.log.unflushed())
-        {
-            let flushed = unflushed.flush();
-            let _ = shared.with(&hosted, &shared.context(), |state| {
-                state.is_flush_scheduled = false;
-                state.log.note_flushed(flushed)
-            });
+/// Returns the task that flushes logs at their deadlines, until the replica manager closes.
+pub(super) fn run(shared: &Arc<Shared>) -> impl Future<Output = ()> + use<> {
+    let mut closing = shared.closing.subscribe();
+    let queue = Arc::clone(&shared.flushes);
+    let shared = Arc::downgrade(shared);
+    async move {
+        loop {
+            tokio::select! {
+                _ = closing.wait_for(|closing| *closing) => return,
+                () = queue.due() => {}
+            }
+            periodic::run_blocking(&shared, flush_due).await;
         }
     }
+}
+
+fn flush_due(shared: &Shared) {
+    let now = Instant::now();
+    while let Some(place) = shared.flushes.pop_due(now) {
+        if let Some(hosted) = shared.hosted(place) {
+            // On an error, `with` logs it and takes the directory offline.
+            let _ = flush(shared, &hosted);
+        }
+    }
+}
+
+/// Advances a deferred roll by one step, or else flushes the active segment if the topic sets
+/// `flush.ms`. The replica is not locked during the fsyncs.
+fn flush(shared: &Shared, hosted: &HostedReplica) -> Result<(), ErrorCode> {
+    let (unflushed, is_roll) = shared.with(hosted, &shared.context(), |state| {
+        let is_roll = state.log.has_deferred_rolls();
+        let is_needed = is_roll || state.topic.flush_interval.is_some();
+        Ok((
+            is_needed.then(|| state.log.unflushed()).transpose()?,
+            is_roll,
+        ))
+    })?;
+    let flushed = unflushed.map(|unflushed| unflushed.flush());
+    shared.with(hosted, &shared.context(), |state| {
+        state.scheduled_flush = None;
+        if let Some(flushed) = flushed {
+            state.log.note_flushed(flushed)?;
+        }
+        // The step may have taken the place of a flush that `flush.ms` made due.
+        if is_roll && state.topic.flush_interval.is_some() {
+            state.flush_within(Duration::ZERO, hosted);
+        }
+        Ok(())
+    })
 }

@@ -1,17 +1,19 @@
 //! A local replica: connects the replication state machine to its log and waiting requests.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use klamm_log::{Log, LogError, PartitionDir};
 use klamm_metadata::{Image, Partition, Place};
 use klamm_protocol::records::RecordBatch;
-use klamm_protocol::{LeaderEpoch, Offset};
+use klamm_protocol::{ErrorCode, LeaderEpoch, Offset};
 use klamm_replica::{
-    Acked, Acks, Admission, Output, ProduceError, Replica, Replication, RoleKind, WaiterId,
+    Acked, Acks, Admission, AppendError, AppendOrigin, Output, ProduceError, Replica, Replication,
+    RoleKind, WaiterId,
 };
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 
 use super::flush::FlushQueue;
 use super::isr::Proposal;
@@ -30,8 +32,6 @@ pub(super) struct HostedReplica {
     pub(super) name: PartitionDir,
     pub(super) dir: Arc<LogDir>,
     flushes: Arc<FlushQueue>,
-    /// Limits the warning about refused `read_committed` fetches to one per partition.
-    pub(super) read_committed_warning: Once,
     state: Mutex<State>,
 }
 
@@ -54,8 +54,8 @@ pub(super) struct State {
     pub(super) replica: Replica,
     pub(super) log: Log,
     pub(super) topic: Arc<TopicSettings>,
-    /// Whether the flush queue has a deadline for the unflushed records.
-    pub(super) is_flush_scheduled: bool,
+    /// The replica's deadline in the flush queue.
+    pub(super) scheduled_flush: Option<Instant>,
     /// Produce requests waiting for their batches to be committed.
     acks: BTreeMap<WaiterId, oneshot::Sender<Result<(), ProduceError>>>,
     watchers: Watchers,
@@ -69,6 +69,8 @@ pub(super) struct State {
 #[derive(Debug)]
 pub(super) struct Written {
     pub(super) base: Offset,
+    /// The offset after the batch.
+    pub(super) end: Offset,
     pub(super) log_start: Offset,
     /// The commit to wait for before acknowledging; `None` unless the request has `acks=all` and
     /// the batch is still uncommitted.
@@ -87,9 +89,23 @@ pub(super) struct Commitment {
 pub(super) enum Refused {
     /// The replica rejected the batch, for example because it is not the leader or the producer's
     /// sequence number is wrong.
-    Replica(ProduceError),
+    Replica(AppendError),
     /// The log rejected the batch.
     Log(LogError),
+}
+
+impl Refused {
+    /// Returns the error code for the response, and logs an unexpected rejection by the log.
+    pub(super) fn report(&self, hosted: &HostedReplica) -> ErrorCode {
+        match self {
+            Self::Replica(error) => (*error).into(),
+            Self::Log(LogError::BatchTooLarge { .. }) => ErrorCode::RECORD_LIST_TOO_LARGE,
+            Self::Log(error) => {
+                tracing::error!(partition = %hosted.name.name(), %error, "failed to append batch");
+                ErrorCode::UNKNOWN_SERVER_ERROR
+            }
+        }
+    }
 }
 
 /// Why a replica cannot be used.
@@ -116,7 +132,7 @@ impl HostedReplica {
             replica,
             log,
             topic,
-            is_flush_scheduled: false,
+            scheduled_flush: None,
             acks: BTreeMap::new(),
             watchers: Watchers::default(),
             deletions: Vec::new(),
@@ -127,7 +143,6 @@ impl HostedReplica {
             name,
             dir,
             flushes,
-            read_committed_warning: Once::new(),
             state: Mutex::new(state),
         }
     }
@@ -206,7 +221,6 @@ impl State {
         if self.topic != *topic {
             self.replica.set_settings(topic.replication);
             self.log.set_options(topic.log);
-            self.is_flush_scheduled &= self.topic.flush_interval == topic.flush_interval;
             self.topic = Arc::clone(topic);
         }
     }
@@ -220,14 +234,26 @@ impl State {
         Ok(())
     }
 
-    /// Schedules a background flush of the unflushed records if the topic sets `flush.ms`.
+    /// Schedules a background flush after a segment roll, or if the topic sets `flush.ms`.
     fn schedule_flush(&mut self, hosted: &HostedReplica) {
-        if let Some(interval) = self.topic.flush_interval
-            && !self.is_flush_scheduled
+        if self.log.has_deferred_rolls() {
+            self.flush_within(Duration::ZERO, hosted);
+        } else if let Some(interval) = self.topic.flush_interval
             && self.log.flushed() < self.log.end()
         {
-            hosted.flushes.schedule(hosted.place, interval);
-            self.is_flush_scheduled = true;
+            self.flush_within(interval, hosted);
+        }
+    }
+
+    /// Schedules a background flush after `delay`, unless one is due sooner.
+    pub(super) fn flush_within(&mut self, delay: Duration, hosted: &HostedReplica) {
+        if let Some(deadline) = Instant::now().checked_add(delay)
+            && self
+                .scheduled_flush
+                .is_none_or(|scheduled| deadline < scheduled)
+        {
+            let previous = self.scheduled_flush.replace(deadline);
+            hosted.flushes.schedule(hosted.place, deadline, previous);
         }
     }
 
@@ -242,16 +268,17 @@ impl State {
         self.watchers.wake();
     }
 
-    /// Appends a producer's batch as the leader. The outer error is a disk error; the inner error
+    /// Appends a batch as the leader. The outer error is a disk error; the inner error
     /// fails only this batch.
     pub(super) fn produce(
         &mut self,
         batch: RecordBatch,
         acks: Acks,
+        origin: AppendOrigin,
         context: &ReplicaContext,
         hosted: &HostedReplica,
     ) -> Result<Result<Written, Refused>, LogError> {
-        let (base, end) = match self.replica.admit(batch.header(), acks) {
+        let (base, end) = match self.replica.admit_from(batch.header(), acks, origin) {
             Err(refused) => return Ok(Err(Refused::Replica(refused))),
             Ok(Admission::Duplicate(known)) => {
                 (known.first_offset(), Offset(known.last_offset.0 + 1))
@@ -273,7 +300,10 @@ impl State {
                     "the log and its replica end at the same offset"
                 );
                 if self.log.segments().next_back() != segment {
-                    producers::save(&self.log, self.replica.producers())?;
+                    producers::save(&mut self.log, self.replica.producers())?;
+                }
+                if let Some(aborted) = self.replica.aborted_by(&prepared) {
+                    self.log.index_aborted_transaction(&aborted)?;
                 }
                 self.flush_by_count()?;
                 let written = (prepared.base(), prepared.end());
@@ -288,21 +318,26 @@ impl State {
             }
         };
         let committed = match acks {
-            Acks::All => match self.replica.await_commit(end) {
-                Err(refused) => return Ok(Err(Refused::Replica(refused))),
-                Ok(None) => None,
-                Ok(Some(waiter)) => {
-                    let (sender, result) = oneshot::channel();
-                    self.acks.insert(waiter, sender);
-                    Some(Commitment { waiter, result })
-                }
+            Acks::All => match self.await_commit(end) {
+                Ok(committed) => committed,
+                Err(refused) => return Ok(Err(Refused::Replica(refused.into()))),
             },
             Acks::None | Acks::Leader => None,
         };
         Ok(Ok(Written {
             base,
+            end,
             log_start: self.replica.log().start(),
             committed,
+        }))
+    }
+
+    /// Starts waiting for the high watermark to reach `end`. Returns `None` if it already has.
+    pub(super) fn await_commit(&mut self, end: Offset) -> Result<Option<Commitment>, ProduceError> {
+        Ok(self.replica.await_commit(end)?.map(|waiter| {
+            let (sender, result) = oneshot::channel();
+            self.acks.insert(waiter, sender);
+            Commitment { waiter, result }
         }))
     }
 
@@ -324,14 +359,32 @@ impl State {
         if let Err(error) = split_disk_error(appended)? {
             return Ok(Err(error));
         }
-        self.flush_by_count()?;
-        if let Err(error) = self.replica.replicated(replication) {
+        let rolled_at = self
+            .log
+            .segments()
+            .next_back()
+            .filter(|base| Some(*base) != segment);
+        let snapshot = rolled_at.map(|base| {
+            let mut producers = self.replica.producers().clone();
+            let batches = replication.batches().iter();
+            for batch in batches.take_while(|batch| batch.header().base_offset < base) {
+                // An unreadable marker is logged below.
+                let _ = producers.replay(batch);
+            }
+            producers
+        });
+        let mut aborted = Vec::new();
+        if let Err(error) = self.replica.apply_replicated(&replication, &mut aborted) {
             // The records were appended, but the producer state does not reflect them.
             tracing::warn!(%error, "failed to update producer state from fetched records");
         }
-        if self.log.segments().next_back() != segment {
-            producers::save(&self.log, self.replica.producers())?;
+        for transaction in &aborted {
+            self.log.index_aborted_transaction(transaction)?;
         }
+        if let Some(snapshot) = snapshot {
+            producers::save(&mut self.log, &snapshot)?;
+        }
+        self.flush_by_count()?;
         Ok(Ok(()))
     }
 
@@ -393,7 +446,9 @@ impl State {
                     removal::truncate_fully(&mut self.log, &hosted.name, at)?;
                 }
                 Output::RebuildProducers => {
-                    let producers = producers::load(&self.log)?;
+                    let state = self.replica.log();
+                    let producers =
+                        producers::load(&mut self.log, state.end(), state.high_watermark())?;
                     self.replica.set_producers(producers);
                 }
                 Output::DeleteBefore(offset) => {

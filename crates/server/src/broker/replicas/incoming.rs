@@ -31,9 +31,6 @@ pub(super) enum Invalid {
     /// The batch header is invalid for a producer's batch, or does not match the records.
     #[error("{0}")]
     Header(&'static str),
-    /// The batch is transactional, and klamm has no transaction coordinator.
-    #[error("transactions are not supported by this broker")]
-    Transactional,
     /// The batch uses zstd, which this Produce version does not allow.
     #[error("zstd requires Produce version 7 or later")]
     Codec,
@@ -63,7 +60,6 @@ impl Invalid {
             ) => ErrorCode::INVALID_RECORD,
             Self::Records(_) => ErrorCode::CORRUPT_MESSAGE,
             Self::TooLarge { .. } => ErrorCode::MESSAGE_TOO_LARGE,
-            Self::Transactional => ErrorCode::INVALID_TXN_STATE,
             Self::Codec => ErrorCode::UNSUPPORTED_COMPRESSION_TYPE,
             Self::Some { code, .. } => *code,
         }
@@ -182,8 +178,10 @@ fn check_header(header: &BatchHeader) -> Result<(), Invalid> {
             "a batch's last offset delta must match its record count",
         ));
     }
-    if header.attributes.is_transactional() {
-        return Err(Invalid::Transactional);
+    if header.attributes.is_transactional() && header.producer_id == NO_PRODUCER_ID {
+        return Err(Invalid::Header(
+            "a transactional batch must have a producer id",
+        ));
     }
     if header.producer_id != NO_PRODUCER_ID {
         if header.producer_id < 0 || header.producer_epoch < 0 {

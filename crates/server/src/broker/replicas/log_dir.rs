@@ -6,10 +6,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use klamm_log::{
-    CleanShutdown, Dir, LogError, OffsetCheckpoint, OsDir, PartitionDir, PartitionDirs,
+    CleanShutdown, Dir, LogError, OffsetCheckpoint, OpenMode, OsDir, PartitionDir, PartitionDirs,
     PartitionOffset,
 };
 use klamm_protocol::{Offset, Uuid};
+
+/// An empty file which shows that the logs in its directory have complete transaction indexes.
+/// Earlier releases of klamm replicated transactions without indexing them.
+const TRANSACTIONS_INDEXED: &str = ".klamm_transactions_indexed";
 
 /// A log directory that this node has locked.
 #[derive(Debug)]
@@ -241,6 +245,22 @@ impl LogDir {
             _ => return Ok(()),
         }
         OffsetCheckpoint::RecoveryPoint.write(&*self.root, entries)
+    }
+
+    /// Whether the transaction indexes in this directory can be trusted.
+    pub(super) fn has_transaction_indexes(&self) -> bool {
+        self.path.join(TRANSACTIONS_INDEXED).exists()
+    }
+
+    /// Records that all transaction indexes are complete. This needs no fsync, because losing the
+    /// file only causes another rebuild.
+    pub(super) fn mark_transaction_indexes(&self) -> Result<(), LogError> {
+        let created = self.root.open(TRANSACTIONS_INDEXED, OpenMode::Create);
+        created.map(drop).map_err(|source| LogError::Io {
+            action: "create",
+            file: self.path.join(TRANSACTIONS_INDEXED),
+            source,
+        })
     }
 
     /// Writes the clean shutdown marker with this broker epoch.

@@ -27,6 +27,7 @@ use super::{
 use crate::format::METADATA_DIR;
 use crate::os::{Clock, Descriptors, random_id};
 use crate::settings::ReplicaSettings;
+use crate::settings::logs::LogSettings;
 
 /// The parameters for opening the replica manager.
 pub(crate) struct ReplicasConfig {
@@ -97,7 +98,7 @@ impl Opened {
             dir.lower_recovery_point(name, end)?;
             let reason = "the offset of the last unflushed batch cannot be verified";
             removal::truncate(&mut self.log, name, end, reason)?;
-            self.producers = producers::load(&self.log)?;
+            self.producers = producers::load(&mut self.log, end, self.high_watermark)?;
         }
         Ok(())
     }
@@ -168,6 +169,7 @@ impl Replicas {
         let sessions = fetch::Sessions::new(settings.max_fetch_sessions);
         let shared = Arc::new(Shared {
             broker,
+            log_settings: LogSettings::new(&settings.properties),
             settings,
             clock,
             dirs,
@@ -191,7 +193,7 @@ impl Replicas {
             producer_ids: producer_ids::ProducerIds::default(),
             closing: watch::Sender::new(false),
             publishing_stopped: Mutex::new(false),
-            periodic_stopped: Mutex::new(false),
+            periodic_stopped: RwLock::new(false),
             has_no_coordinators: Once::new(),
             _locked_dirs: locked_dirs,
         });
@@ -254,6 +256,7 @@ fn load(dir: &Arc<LogDir>, open_files: &Arc<OpenFiles>) -> Result<Loaded, LogErr
         let dir = Arc::clone(dir);
         logs.push((place, UnassignedLog { name, dir, opened }));
     }
+    dir.mark_transaction_indexes()?;
     let epoch = checkpoints.clean.and_then(|mark| mark.broker_epoch);
     let epoch = epoch.map(BrokerEpoch);
     Ok(Loaded { epoch, logs })
@@ -279,14 +282,21 @@ pub(super) fn open_log(
     let files = Arc::clone(open_files);
     // Use the topic defaults until metadata arrives; they affect only appends.
     let options = LogOptions::TOPIC;
-    let (log, recovery) = Log::open(root, files, options, recover, known.log_start)?;
+    let (mut log, recovery) = Log::open(root, files, options, recover, known.log_start)?;
     if let Some(cut) = recovery.cut {
         tracing::warn!(
             partition = %name.name(), to = %cut.offset, reason = "incomplete write before a crash", %cut,
             "truncated log"
         );
     }
-    let producers = producers::load(&log)?;
+    log.defer_rolls();
+    let indexed_to = match recover {
+        _ if !dir.has_transaction_indexes() => log.start(),
+        Recover::All => log.start(),
+        Recover::From(point) => point,
+        Recover::Closed(_) => log.end(),
+    };
+    let producers = producers::load(&mut log, indexed_to, known.high_watermark)?;
     Ok(Opened {
         log,
         producers,

@@ -9,9 +9,8 @@ use klamm_protocol::Offset;
 use klamm_replica::RoleKind;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
-use super::flush::flush_due;
 use super::hosted::{HostedReplica, ReplicaContext, State};
-use super::{Shared, removal};
+use super::{Shared, flush, removal};
 
 /// Interval between checks for expired producers.
 const PRODUCERS_EVERY: Duration = Duration::from_secs(600);
@@ -23,7 +22,8 @@ pub(super) async fn run(shared: Weak<Shared>) {
     };
     let settings = first.settings.clone();
     let mut closing = first.closing.subscribe();
-    let flushes = Arc::clone(&first.flushes);
+    // A slow disk must not delay the other tasks.
+    tokio::spawn(flush::run(&first));
     drop(first);
     let every = |period: Duration| {
         let period = period.max(Duration::from_millis(1));
@@ -44,24 +44,30 @@ pub(super) async fn run(shared: Weak<Shared>) {
             _ = high_watermarks.tick() => |it| checkpoint(it, OffsetCheckpoint::HighWatermark),
             _ = recovery_points.tick() => |it| checkpoint(it, OffsetCheckpoint::RecoveryPoint),
             _ = log_starts.tick() => |it| checkpoint(it, OffsetCheckpoint::LogStart),
-            () = flushes.due() => flush_due,
             _ = retention.tick() => retain,
             _ = producers.tick() => expire_producers,
         };
-        let Some(shared) = shared.upgrade() else {
-            return;
-        };
-        // The panic hook reports a panic, and later tasks should still run.
-        let _ = tokio::task::spawn_blocking(move || {
-            let are_over = shared.periodic_stopped.lock();
-            let are_over = are_over.unwrap_or_else(PoisonError::into_inner);
-            // A scan during shutdown would miss the closed logs.
-            if !*are_over {
-                round(&shared);
-            }
-        })
-        .await;
+        run_blocking(&shared, round).await;
     }
+}
+
+/// Runs a task on the blocking pool, unless shutdown has begun. Shutdown waits for a running task.
+pub(super) async fn run_blocking(shared: &Weak<Shared>, task: fn(&Shared)) {
+    let Some(shared) = shared.upgrade() else {
+        return;
+    };
+    // The panic hook reports a panic, and later tasks should still run.
+    let _ = tokio::task::spawn_blocking(move || {
+        let is_stopped = shared
+            .periodic_stopped
+            .read()
+            .unwrap_or_else(PoisonError::into_inner);
+        // A scan during shutdown would miss the closed logs.
+        if !*is_stopped {
+            task(&shared);
+        }
+    })
+    .await;
 }
 
 /// Writes the given kind of offset checkpoint file in every online log directory where it is stale.

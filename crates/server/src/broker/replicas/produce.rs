@@ -5,19 +5,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use klamm_metadata::{Image, Place, is_internal_topic};
+use klamm_metadata::{Image, Place, Topic, is_internal_topic};
 use klamm_protocol::messages::produce::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
     ProduceRequest, ProduceResponse, TopicProduceData, TopicProduceResponse,
 };
 use klamm_protocol::{BrokerId, ErrorCode, PartitionIndex, SmallString, Uuid};
-use klamm_replica::{Acks, ProduceError};
+use klamm_replica::{Acks, AppendError, AppendOrigin, ProduceError};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::hosted::{Commitment, HostedReplica, Refused, ReplicaContext};
 use super::incoming::{self, Invalid};
 use super::records::leader_hint;
+use super::verification::Verifications;
 use super::{Replicas, Shared};
 
 /// The first version in which topics have ids in place of names.
@@ -47,15 +48,47 @@ struct Outcome {
     waiting: Option<(Arc<HostedReplica>, Commitment)>,
 }
 
+/// The parameters that all partitions of a request share.
+struct AppendParameters<'a> {
+    acks: Acks,
+    version: i16,
+    verifications: &'a Verifications,
+}
+
+/// Looks up a request's topic by id or by name, depending on the version.
+pub(super) fn find_topic<'a>(
+    image: &'a Image,
+    topic: &TopicProduceData,
+    version: i16,
+) -> Option<&'a Topic> {
+    if version >= WITH_TOPIC_IDS {
+        image.topics().by_id(topic.topic_id)
+    } else {
+        image.topics().by_name(&topic.name)
+    }
+}
+
 impl Replicas {
+    /// Like [`Replicas::produce_verified`], for a request that starts no transaction.
+    pub(crate) async fn produce(
+        &self,
+        request: ProduceRequest,
+        version: i16,
+        listener: &str,
+    ) -> Produced {
+        self.produce_verified(request, Verifications::default(), version, listener)
+            .await
+    }
+
     /// Appends the batches and responds once `acks` is satisfied. Leader hints use the endpoints of
     /// `listener`.
     ///
     /// All appends happen in this future's first poll, so the connection can then start its next
     /// Produce without reordering batches.
-    pub(crate) async fn produce(
+    pub(crate) async fn produce_verified(
         &self,
         request: ProduceRequest,
+        verifications: Verifications,
         version: i16,
         listener: &str,
     ) -> Produced {
@@ -67,7 +100,9 @@ impl Replicas {
             .iter()
             .map(|topic| (topic.name.clone(), topic.topic_id))
             .collect();
-        let mut outcomes = self.0.write(request.topic_data, acks, version);
+        let mut outcomes = self
+            .0
+            .write(request.topic_data, &verifications, acks, version);
         if acks == Some(Acks::None) {
             let is_good = |outcome: &Outcome| outcome.answer.error_code == ErrorCode::NONE.0;
             return match outcomes.iter().all(is_good) {
@@ -142,16 +177,14 @@ impl Shared {
     fn write(
         &self,
         topics: Vec<TopicProduceData>,
+        verifications: &Verifications,
         acks: Option<Acks>,
         version: i16,
     ) -> Vec<Outcome> {
         let context = self.context();
         let mut outcomes = Vec::new();
         for (place, topic) in topics.into_iter().enumerate() {
-            let known = match version >= WITH_TOPIC_IDS {
-                true => context.image.topics().by_id(topic.topic_id),
-                false => context.image.topics().by_name(&topic.name),
-            };
+            let known = find_topic(&context.image, &topic, version);
             // Only coordinators may write to internal topics.
             let is_internal = known.is_some_and(|topic| is_internal_topic(topic.name()));
             for partition in topic.partition_data {
@@ -179,7 +212,12 @@ impl Shared {
                 match hosted {
                     Ok(hosted) => {
                         let records = partition.records;
-                        self.write_to(&hosted, records, acks, version, &context, &mut outcome);
+                        let parameters = AppendParameters {
+                            acks,
+                            version,
+                            verifications,
+                        };
+                        self.write_to(&hosted, records, parameters, &context, &mut outcome);
                     }
                     Err(error) => outcome.answer.error_code = error.0,
                 }
@@ -193,11 +231,15 @@ impl Shared {
         &self,
         hosted: &Arc<HostedReplica>,
         records: Option<Bytes>,
-        acks: Acks,
-        version: i16,
+        parameters: AppendParameters<'_>,
         context: &ReplicaContext,
         outcome: &mut Outcome,
     ) {
+        let AppendParameters {
+            acks,
+            version,
+            verifications,
+        } = parameters;
         let topic = self.with(hosted, context, |state| Ok(Arc::clone(&state.topic)));
         let topic = match topic {
             Ok(topic) => topic,
@@ -208,13 +250,13 @@ impl Shared {
             Ok(batch) => batch,
             Err(invalid) => return refuse(&mut outcome.answer, &invalid, version),
         };
-        if batch.bytes().len() as u64 > u64::from(topic.log.segment_bytes) {
-            outcome.answer.error_code = ErrorCode::RECORD_LIST_TOO_LARGE.0;
-            return;
-        }
+        let guard = match verifications.result(&hosted.name.topic, hosted.place.index.0) {
+            Ok(guard) => guard,
+            Err(error) => return outcome.answer.error_code = error.0,
+        };
         let append_time = batch.header().append_time();
         let written = self.with(hosted, context, |state| {
-            state.produce(batch, acks, context, hosted)
+            state.produce(batch, acks, AppendOrigin::Client(guard), context, hosted)
         });
         match written {
             Ok(Ok(written)) => {
@@ -225,16 +267,14 @@ impl Shared {
                     .committed
                     .map(|committed| (Arc::clone(hosted), committed));
             }
-            Ok(Err(Refused::Replica(error))) => {
-                let text = matches!(error, ProduceError::OutOfOrderSequence { .. });
-                if version >= WITH_MESSAGES && text {
+            Ok(Err(refused)) => {
+                outcome.answer.error_code = refused.report(hosted).0;
+                if version >= WITH_MESSAGES
+                    && let Refused::Replica(AppendError::Produce(error)) = refused
+                    && matches!(error, ProduceError::OutOfOrderSequence { .. })
+                {
                     outcome.answer.error_message = Some(error.to_string().into());
                 }
-                outcome.answer.error_code = ErrorCode::from(error).0;
-            }
-            Ok(Err(Refused::Log(error))) => {
-                tracing::error!(partition = %hosted.name.name(), %error, "failed to append batch");
-                outcome.answer.error_code = ErrorCode::UNKNOWN_SERVER_ERROR.0;
             }
             Err(error) => outcome.answer.error_code = error.0,
         }

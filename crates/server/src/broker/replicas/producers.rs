@@ -1,6 +1,6 @@
-//! Loads and snapshots a log's producer state.
+//! Loads and snapshots a log's producer state, and rebuilds the transaction index from it.
 
-use klamm_log::{Log, LogError};
+use klamm_log::{Damage, Log, LogError};
 use klamm_protocol::Offset;
 use klamm_protocol::records::{Batch, Batches};
 use klamm_replica::Producers;
@@ -8,31 +8,67 @@ use klamm_replica::Producers;
 /// How many bytes of the log are read at once when rebuilding producer state.
 const READ_BYTES: usize = 1 << 20;
 
-/// Rebuilds producer state from the latest readable snapshot and the batches after it.
-pub(super) fn load(log: &Log) -> Result<Producers, LogError> {
-    let mut producers = latest_snapshot(log)?;
+/// Rebuilds the producer state from the latest readable snapshot, and the transaction index from
+/// the latest one at or before `indexed_to`.
+pub(super) fn load(
+    log: &mut Log,
+    indexed_to: Offset,
+    high_watermark: Offset,
+) -> Result<Producers, LogError> {
+    let mut producers = latest_snapshot(log, log.end())?;
+    if indexed_to < producers.end() {
+        // This state serves only the index: it lacks producers whose records have been deleted.
+        let mut earlier = latest_snapshot(log, indexed_to.max(log.start()))?;
+        replay(log, &mut earlier, producers.end(), producers.end())?;
+    }
+    replay(log, &mut producers, log.end(), high_watermark)?;
+    log.flush_transaction_index()?;
+    Ok(producers)
+}
+
+/// Advances `producers` to `end`, and rewrites the transaction index for those batches.
+fn replay(
+    log: &mut Log,
+    producers: &mut Producers,
+    end: Offset,
+    high_watermark: Offset,
+) -> Result<(), LogError> {
     let mut next = producers.end();
-    while next < log.end() {
-        let bytes = log.read(next, log.end(), READ_BYTES)?.bytes()?;
+    log.truncate_transaction_index(next)?;
+    while next < end {
+        let bytes = match log.read(next, end, READ_BYTES) {
+            // Message formats v0 and v1 have no producer state, and klamm cannot scan them.
+            Err(LogError::Corrupt {
+                damage: Damage::Magic(0 | 1),
+                ..
+            }) => {
+                next = log.segments().find(|base| *base > next).unwrap_or(end);
+                continue;
+            }
+            slice => slice?.bytes()?,
+        };
         let before = next;
         for batch in Batches::new(bytes) {
             let batch = batch?;
             next = Offset(batch.last_offset().0 + 1);
-            if let Batch::V2(batch) = batch {
-                producers.replay(&batch)?;
+            if let Batch::V2(batch) = batch
+                && let Some(aborted) = producers.apply(&batch)?
+            {
+                log.index_aborted_transaction(&aborted)?;
             }
         }
+        producers.high_watermark(high_watermark);
         if next == before {
             // Compaction removed the remaining records.
             break;
         }
     }
-    Ok(producers)
+    Ok(())
 }
 
-fn latest_snapshot(log: &Log) -> Result<Producers, LogError> {
+fn latest_snapshot(log: &Log, at_most: Offset) -> Result<Producers, LogError> {
     let offsets = log.producer_snapshots()?;
-    let usable = |offset: &Offset| (log.start()..=log.end()).contains(offset);
+    let usable = |offset: &Offset| (log.start()..=at_most).contains(offset);
     for offset in offsets.into_iter().rev().filter(usable) {
         let Some(bytes) = log.read_producer_snapshot(offset)? else {
             continue;
@@ -48,19 +84,21 @@ fn latest_snapshot(log: &Log) -> Result<Producers, LogError> {
 }
 
 /// Writes a producer snapshot and deletes older ones that are not at a segment boundary.
-pub(super) fn save(log: &Log, producers: &Producers) -> Result<(), LogError> {
+pub(super) fn save(log: &mut Log, producers: &Producers) -> Result<(), LogError> {
     let at = producers.end();
     if log.is_empty() && producers.iter().next().is_none() {
         // Skip the fsync: a broker may have thousands of such logs.
         return Ok(());
     }
     match producers.to_snapshot() {
-        Ok(bytes) => log.write_producer_snapshot(at, &bytes)?,
+        Ok(bytes) => log.save_producer_snapshot(at, &bytes)?,
         // Unexpected, since the state came from valid batches.
         Err(error) => tracing::error!(%error, "failed to encode producer snapshot"),
     }
     let segments: Vec<Offset> = log.segments().collect();
-    log.retain_producer_snapshots(|offset| offset == at || segments.contains(&offset))?;
+    log.retain_producer_snapshots(|offset| {
+        offset == at || segments.binary_search(&offset).is_ok()
+    })?;
     Ok(())
 }
 
@@ -80,6 +118,10 @@ mod tests {
         let dir = OsDir::create(path).unwrap();
         let opened = Log::open(dir, OpenFiles::new(9), options, Recover::All, Offset(0));
         opened.unwrap().0
+    }
+
+    fn load(log: &mut Log) -> Result<Producers, LogError> {
+        super::load(log, log.end(), log.end())
     }
 
     fn append(log: &mut Log, sequence: i32) {
@@ -102,23 +144,23 @@ mod tests {
         for sequence in 0..20 {
             append(&mut log, sequence);
         }
-        let known = load(&log).unwrap();
-        save(&log, &known).unwrap();
+        let known = load(&mut log).unwrap();
+        save(&mut log, &known).unwrap();
         append(&mut log, 20);
         let last = |producers: &Producers| {
             let producer = producers.producer(ProducerId(7)).unwrap();
             producer.batches().last().unwrap().last_sequence
         };
-        let loaded = load(&log).unwrap();
+        let loaded = load(&mut log).unwrap();
         assert_eq!((last(&loaded), loaded.end()), (20, Offset(21)));
         // The snapshot holds only the last batch, and one more follows it.
         assert_eq!(loaded.producer(ProducerId(7)).unwrap().batches().len(), 2);
         // A corrupt snapshot is skipped.
         log.write_producer_snapshot(Offset(21), b"nonsense")
             .unwrap();
-        assert_eq!(last(&load(&log).unwrap()), 20);
+        assert_eq!(last(&load(&mut log).unwrap()), 20);
         assert_eq!(log.producer_snapshots().unwrap(), [Offset(20), Offset(21)]);
-        save(&log, &loaded).unwrap();
+        save(&mut log, &loaded).unwrap();
         assert_eq!(log.producer_snapshots().unwrap(), [Offset(21)]);
     }
 }

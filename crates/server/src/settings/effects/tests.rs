@@ -37,6 +37,9 @@ fn read(role: &str, lines: &str) -> Result<(String, Vec<Warning>), klamm_config:
         ServerSettings::Combined { controller, broker } => (Some(controller), Some(broker)),
     };
     let auto_creation = broker.as_ref().map(|broker| broker.auto_creation());
+    let logs = broker
+        .as_ref()
+        .map(|it| crate::settings::logs::LogSettings::new(&it.replicas.properties));
     let mut memory = 0;
     if let Some(controller) = &mut controller {
         memory = max_request_memory(&controller.controller.properties);
@@ -53,7 +56,7 @@ fn read(role: &str, lines: &str) -> Result<(String, Vec<Warning>), klamm_config:
     }
     let secret = controller.as_ref().map(|it| &it.tokens.config.secret_key);
     Ok((
-        format!("{controller:?} {broker:?} {secret:?} {memory} {auto_creation:?}"),
+        format!("{controller:?} {broker:?} {secret:?} {memory} {logs:?} {auto_creation:?}"),
         warnings,
     ))
 }

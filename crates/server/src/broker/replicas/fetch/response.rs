@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, HashMap};
 
 use klamm_metadata::Place;
 use klamm_protocol::messages::fetch::{
-    EpochEndOffset, FetchRequest, FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch,
-    NodeEndpoint, PartitionData,
+    AbortedTransaction, EpochEndOffset, FetchRequest, FetchResponse, FetchableTopicResponse,
+    LeaderIdAndEpoch, NodeEndpoint, PartitionData,
 };
 use klamm_protocol::messages::request_header::RequestHeader;
 use klamm_protocol::{BrokerId, ErrorCode, PartitionIndex, SmallString, Uuid};
@@ -153,6 +153,16 @@ fn data(
             data.high_watermark = reply.high_watermark.0;
             data.last_stable_offset = reply.last_stable.0;
             data.log_start_offset = reply.log_start.0;
+            data.aborted_transactions = found.aborted.map(|aborted| {
+                aborted
+                    .iter()
+                    .map(|transaction| AbortedTransaction {
+                        producer_id: transaction.producer_id,
+                        first_offset: transaction.first_offset,
+                        ..AbortedTransaction::default()
+                    })
+                    .collect()
+            });
             if let Readable::Diverging(end) = reply.found
                 && version >= WITH_DIVERGING
             {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use klamm_log::{LogError, Slice};
+use klamm_protocol::data::clients::AbortedTxn;
 use klamm_protocol::{ErrorCode, LeaderEpoch, Offset};
 use klamm_replica::{FetchPosition, FetchReply, Isolation, Readable, Reader};
 
@@ -46,6 +47,8 @@ pub(super) struct PartitionScan {
     /// would yield no more records.
     is_behind: bool,
     slice: Option<(Arc<HostedReplica>, Slice)>,
+    /// The aborted transactions among the records; `None` unless the reader is `read_committed`.
+    pub(super) aborted: Option<Vec<AbortedTxn>>,
     /// The records, if they were read into memory.
     pub(super) records: Bytes,
     /// The records, if they are sent directly from the segment file.
@@ -61,6 +64,7 @@ impl PartitionScan {
             is_early: matches!(reader, Reader::Replica { .. }) && is_metadata_lag(error),
             is_behind: false,
             slice: None,
+            aborted: None,
             records: Bytes::new(),
             region: None,
         }
@@ -192,15 +196,32 @@ impl Shared {
                 }
                 _ => None,
             };
-            Ok(Ok((reply, slice, has_joined, is_behind)))
+            let aborted = match scan.reader {
+                Reader::Consumer {
+                    isolation: Isolation::ReadCommitted,
+                    ..
+                } => {
+                    match slice
+                        .as_ref()
+                        .map(|slice| state.log.aborted_transactions(slice))
+                        .transpose()
+                    {
+                        Ok(aborted) => Some(aborted.unwrap_or_default()),
+                        Err(error) => return unreadable(error),
+                    }
+                }
+                _ => None,
+            };
+            Ok(Ok((reply, slice, aborted, has_joined, is_behind)))
         });
         match found {
-            Ok(Ok((reply, slice, has_joined, is_behind))) => PartitionScan {
+            Ok(Ok((reply, slice, aborted, has_joined, is_behind))) => PartitionScan {
                 slot: scan.slot,
                 is_up_to_date: has_joined && is_at_the_end(&reply),
                 is_early: false,
                 is_behind,
                 reply: Ok(reply),
+                aborted,
                 slice: slice
                     .filter(|slice| !slice.is_empty())
                     .map(|slice| (Arc::clone(hosted), slice)),
@@ -213,29 +234,12 @@ impl Shared {
 
     /// Reads the records of a Fetch response without holding replica locks. Large ranges stay in
     /// their segment files for zero-copy transfer.
-    pub(super) fn read_records(self: &Arc<Self>, scanned: &mut Scanned, reader: Reader) {
+    pub(super) fn read_records(self: &Arc<Self>, scanned: &mut Scanned) {
         let mut regions = 0;
         for found in &mut scanned.partitions {
             let Some((hosted, slice)) = found.slice.take() else {
                 continue;
             };
-            if let Reader::Consumer {
-                isolation: Isolation::ReadCommitted,
-                ..
-            } = reader
-            {
-                match slice.has_transactional_batch() {
-                    Ok(false) => {}
-                    Ok(true) => {
-                        found.reply = Err(refuse_read_committed(&hosted));
-                        continue;
-                    }
-                    Err(error) => {
-                        self.read_failed(found, &hosted, error);
-                        continue;
-                    }
-                }
-            }
             let region = match regions < self.regions.max_per_response() {
                 true => SegmentRegion::new(slice, self, &hosted),
                 false => Err(slice),
@@ -264,20 +268,6 @@ impl Shared {
             });
         }
     }
-}
-
-/// Returns the error for a `read_committed` fetch of transactional records, and warns once per
-/// partition. The broker keeps no index of aborted transactions, so the consumer would mistake
-/// aborted records for committed ones.
-fn refuse_read_committed(hosted: &HostedReplica) -> ErrorCode {
-    hosted.read_committed_warning.call_once(|| {
-        tracing::warn!(
-            partition = %hosted.name.name(),
-            "refusing read_committed fetches of transactional records: klamm does not support \
-             transactions; reassign the partition to Apache Kafka brokers"
-        );
-    });
-    ErrorCode::UNSUPPORTED_VERSION
 }
 
 /// Whether the error can mean that this broker's metadata is older than the follower's.
@@ -321,9 +311,9 @@ fn position(wanted: &SessionPartition) -> FetchPosition {
 
 /// Classifies a failed log read. Corrupt data and an out-of-range offset become the inner error
 /// code, for the response. Any other error is the outer one, which takes the log directory offline.
-fn unreadable<T>(error: LogError) -> Result<Result<T, ErrorCode>, LogError> {
+pub(crate) fn unreadable<T>(error: LogError) -> Result<Result<T, ErrorCode>, LogError> {
     match error {
-        LogError::Corrupt { .. } => {
+        LogError::Corrupt { .. } | LogError::Unreadable { .. } => {
             tracing::error!(%error, "failed to read log");
             Ok(Err(ErrorCode::CORRUPT_MESSAGE))
         }

@@ -102,17 +102,14 @@ fn inconsistent_headers_are_rejected() {
         let codes = [ErrorCode::INVALID_RECORD, ErrorCode::CORRUPT_MESSAGE];
         assert!(codes.contains(&code), "{what}: {code}");
     }
-    let transactional = BatchOptions {
-        producer_id: 3,
-        producer_epoch: 0,
-        base_sequence: 0,
+    let without_producer = BatchOptions {
         transactional: true,
         ..BatchOptions::default()
     };
-    let records = batch(transactional, &[NOW]).into_bytes();
+    let records = batch(without_producer, &[NOW]).into_bytes();
     assert_eq!(
         refused(Some(records), &topic(), 13).0,
-        ErrorCode::INVALID_TXN_STATE
+        ErrorCode::INVALID_RECORD
     );
 }
 

@@ -1,83 +1,206 @@
-//! Logs that contain transactions written by Apache Kafka.
+//! Transactions in partitions: verification, markers and `read_committed` fetches.
 
-use klamm_protocol::records::{BatchBuilder, BatchOptions, ControlType};
-use klamm_protocol::{ErrorCode, LeaderEpoch, Offset};
+use std::fs;
 
-use super::clients::{FETCH, batch, batch_of, fetch, fetch_request, produce, values};
-use super::cluster::{Cluster, LISTENER, TOPIC};
+use klamm_protocol::messages::produce::ProduceRequest;
+use klamm_protocol::records::BatchOptions;
+use klamm_protocol::{ErrorCode, LeaderEpoch};
+use klamm_replica::TransactionMarker;
 
-/// A plain record, a transactional record and its abort marker, at offsets 0 to 2.
-fn segment_with_aborted_transaction() -> Vec<u8> {
-    let plain = BatchOptions {
-        partition_leader_epoch: LeaderEpoch(0),
-        ..BatchOptions::default()
-    };
-    let transactional = BatchOptions {
-        base_offset: Offset(1),
-        producer_id: 7,
+use super::clients::{FETCH, PRODUCE, batch, batch_of, fetch_request, produce, produce_request};
+use super::cluster::{Cluster, LISTENER, TOPIC, eventually};
+use crate::broker::replicas::{PendingCommit, Produced, Replicas};
+
+fn request(producer_id: i64, value: &str) -> ProduceRequest {
+    let options = BatchOptions {
+        producer_id,
         producer_epoch: 0,
         base_sequence: 0,
         transactional: true,
-        ..plain
+        ..BatchOptions::default()
     };
-    let mut marker = BatchBuilder::new(BatchOptions {
-        base_offset: Offset(2),
-        base_sequence: -1,
-        control: true,
-        ..transactional
-    });
-    marker
-        .append_control(ControlType::Abort, 0, &[0; 6])
-        .unwrap();
-    [
-        batch_of(plain, &["before"]),
-        batch_of(transactional, &["aborted"]),
-        marker.finish().unwrap().into_bytes(),
-    ]
-    .concat()
+    let mut request = produce_request(0, -1, batch_of(options, &[value]));
+    request.transactional_id = Some("transfers".into());
+    request.topic_data[0].name = TOPIC.into();
+    request
 }
 
-async fn assert_aborted_record_is_withheld(cluster: &Cluster, id: i32) {
+/// Produces with this verification result from the coordinator, and returns the partition's error.
+async fn send(
+    broker: &Replicas,
+    request: ProduceRequest,
+    version: i16,
+    verdict: ErrorCode,
+) -> ErrorCode {
+    let mut verifications = broker.begin_verification(&request, version);
+    verifications.complete(TOPIC, 0, verdict);
+    let Produced::Response(response) = broker
+        .produce_verified(request, verifications, version, LISTENER)
+        .await
+    else {
+        panic!("no response");
+    };
+    ErrorCode(response.responses[0].partition_responses[0].error_code)
+}
+
+/// Opens a transaction with a batch that fills more than half of a 1 MiB segment.
+async fn begin(broker: &Replicas, producer_id: i64) {
+    let request = request(producer_id, &"x".repeat(600_000));
+    assert_eq!(
+        send(broker, request, PRODUCE, ErrorCode::NONE).await,
+        ErrorCode::NONE
+    );
+}
+
+fn end(broker: &Replicas, producer_id: i64, is_commit: bool) -> PendingCommit {
+    let marker = TransactionMarker::new(producer_id, 1, 0, is_commit, 2);
+    broker
+        .partition(TOPIC, 0, None)
+        .unwrap()
+        .append_marker(marker)
+        .unwrap()
+}
+
+/// The last stable offset, and the producers and first offsets of the aborted transactions that a
+/// `read_committed` fetch from offset 0 returns.
+async fn read_committed(cluster: &Cluster, id: i32) -> (i64, Vec<(i64, i64)>) {
     cluster.hosts(id, 0).await;
-    let broker = cluster.replicas(id);
-    for (offset, error, expected) in [
-        (0, ErrorCode::UNSUPPORTED_VERSION, &[][..]),
-        (1, ErrorCode::UNSUPPORTED_VERSION, &[]),
-        (3, ErrorCode::NONE, &["after"]),
-    ] {
-        let mut read_committed = fetch_request(0, offset);
-        read_committed.isolation_level = 1;
-        let response = broker.fetch(read_committed, FETCH, LISTENER).await.read();
-        let partition = &response.responses[0].partitions[0];
-        assert_eq!(ErrorCode(partition.error_code), error, "offset {offset}");
-        assert_eq!(values(partition), expected, "offset {offset}");
-    }
-    let read_uncommitted = fetch(broker, 0, 0).await;
-    assert_eq!(values(&read_uncommitted)[..2], ["before", "aborted"]);
+    let mut request = fetch_request(0, 0);
+    request.isolation_level = 1;
+    let response = cluster
+        .replicas(id)
+        .fetch(request, FETCH, LISTENER)
+        .await
+        .read();
+    let partition = &response.responses[0].partitions[0];
+    assert_eq!(partition.error_code, 0);
+    let aborted = partition.aborted_transactions.iter().flatten();
+    (
+        partition.last_stable_offset,
+        aborted
+            .map(|it| (it.producer_id, it.first_offset))
+            .collect(),
+    )
+}
+
+async fn start(replicas: &[i32], properties: &str) -> Cluster {
+    let cluster = Cluster::start(replicas.len(), properties).await;
+    cluster.create(&[replicas]);
+    cluster.hosts(1, 0).await;
+    cluster
 }
 
 #[tokio::test]
-async fn read_committed_fetch_of_transactional_records_is_refused() {
-    let mut cluster = Cluster::start(2, "").await;
-    cluster.create(&[&[1, 2]]);
-    cluster.hosts(1, 0).await;
+async fn transactions_survive_failover_restarts_and_missing_indexes() {
+    let mut cluster = start(&[1, 2], "log.segment.bytes=1048576").await;
+    begin(cluster.replicas(1), 7).await;
+    begin(cluster.replicas(1), 8).await;
+    assert_eq!(read_committed(&cluster, 1).await, (0, vec![]));
+    end(cluster.replicas(1), 7, false).await.unwrap();
+    let expected = (1, vec![(7, 0)]);
+    assert_eq!(read_committed(&cluster, 1).await, expected);
 
-    // Broker 1 finds the transaction in its directory.
-    cluster.kill(1).await;
-    let segment = cluster.dir(1).join(format!("{TOPIC}-0/{:020}.log", 0));
-    std::fs::write(segment, segment_with_aborted_transaction()).unwrap();
-    cluster.start_broker(1).await;
-    cluster.hosts(1, 0).await;
-    produce(cluster.replicas(1), 0, -1, batch(&["after"])).await;
-    assert_aborted_record_is_withheld(&cluster, 1).await;
-
-    // Broker 2 has replicated it.
+    // The follower completes its roll in the background.
+    let file = |suffix| cluster.dir(2).join(format!("{TOPIC}-0/{:020}.{suffix}", 1));
+    eventually("the snapshot of the roll", || {
+        file("snapshot").exists().then_some(())
+    })
+    .await;
+    let index = file("txnindex");
     cluster.stop(1).await;
     cluster.controller.elect(0, 2, &[2]);
-    assert_aborted_record_is_withheld(&cluster, 2).await;
+    assert_eq!(read_committed(&cluster, 2).await, expected);
 
-    // After a clean shutdown, start-up does not scan the log.
+    cluster.kill(2).await;
+    fs::write(&index, [0; 50]).unwrap();
+    cluster.start_broker(2).await;
+    assert_eq!(read_committed(&cluster, 2).await, expected);
+
     cluster.stop(2).await;
     cluster.start_broker(2).await;
-    assert_aborted_record_is_withheld(&cluster, 2).await;
+    assert_eq!(read_committed(&cluster, 2).await, expected);
+
+    // Earlier releases wrote neither of these files.
+    cluster.stop(2).await;
+    fs::remove_file(index).unwrap();
+    fs::remove_file(cluster.dir(2).join(".klamm_transactions_indexed")).unwrap();
+    cluster.start_broker(2).await;
+    assert_eq!(read_committed(&cluster, 2).await, expected);
+
+    let producers = cluster.replicas(2).active_producers(TOPIC, 0).unwrap();
+    let open = producers
+        .iter()
+        .map(|it| (it.producer_id, it.current_txn_start_offset));
+    assert_eq!(Vec::from_iter(open), [(7, -1), (8, 1)]);
+    end(cluster.replicas(2), 8, true).await.unwrap();
+    assert_eq!(read_committed(&cluster, 2).await, (4, vec![(7, 0)]));
+}
+
+#[tokio::test]
+async fn truncating_a_marker_reopens_its_transaction() {
+    let mut cluster = start(&[1, 2], "").await;
+    begin(cluster.replicas(1), 7).await;
+    cluster.stop(2).await;
+    let unreplicated = end(cluster.replicas(1), 7, false);
+    cluster.controller.elect(0, 2, &[1, 2]);
+    assert_eq!(unreplicated.await, Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+    cluster.start_broker(2).await;
+    cluster.hosts(2, 0).await;
+    produce(cluster.replicas(2), 0, -1, batch(&["plain"])).await;
+
+    cluster.controller.elect(0, 1, &[1]);
+    assert_eq!(read_committed(&cluster, 1).await, (0, vec![]));
+    assert!(
+        cluster
+            .replicas(1)
+            .partition(TOPIC, 0, Some(LeaderEpoch(0)))
+            .is_err()
+    );
+    end(cluster.replicas(1), 7, true).await.unwrap();
+    assert_eq!(read_committed(&cluster, 1).await, (3, vec![]));
+}
+
+#[tokio::test]
+async fn unverified_batch_is_not_appended() {
+    let cluster = start(&[1], "").await;
+    for (version, verdict, expected) in [
+        (
+            10,
+            ErrorCode::TRANSACTION_ABORTABLE,
+            ErrorCode::INVALID_TXN_STATE,
+        ),
+        (
+            11,
+            ErrorCode::CONCURRENT_TRANSACTIONS,
+            ErrorCode::NOT_ENOUGH_REPLICAS,
+        ),
+        (
+            12,
+            ErrorCode::CONCURRENT_TRANSACTIONS,
+            ErrorCode::CONCURRENT_TRANSACTIONS,
+        ),
+        (
+            13,
+            ErrorCode::PRODUCER_FENCED,
+            ErrorCode::INVALID_PRODUCER_EPOCH,
+        ),
+    ] {
+        assert_eq!(
+            send(cluster.replicas(1), request(7, "a"), version, verdict).await,
+            expected
+        );
+    }
+    assert!(cluster.log_bytes(1, 0).is_empty());
+}
+
+#[tokio::test]
+async fn verification_can_be_disabled_only_for_transaction_version_1() {
+    let cluster = start(&[1], "transaction.partition.verification.enable=false").await;
+    let rejected = ErrorCode::INVALID_TXN_STATE;
+    for (version, expected) in [(12, rejected), (11, ErrorCode::NONE)] {
+        assert_eq!(
+            send(cluster.replicas(1), request(7, "a"), version, rejected).await,
+            expected
+        );
+    }
 }

@@ -1,0 +1,237 @@
+//! The coordinators' access to the partitions that this broker leads.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use klamm_log::LogError;
+use klamm_protocol::records::RecordBatch;
+use klamm_protocol::{ErrorCode, LeaderEpoch, Offset};
+use klamm_replica::{
+    Acks, AppendOrigin, ProducerId, RoleKind, TransactionMarker, VerificationGuard,
+};
+use tokio::sync::oneshot::error::TryRecvError;
+
+use super::fetch::unreadable;
+use super::hosted::{Commitment, HostedReplica, ReplicaContext, State};
+use super::{Replicas, Shared};
+
+/// A partition that this broker leads. Every operation fails with NOT_LEADER_OR_FOLLOWER once the
+/// broker is no longer its leader in the required epoch.
+#[derive(Clone, Debug)]
+pub(crate) struct LeaderLog {
+    shared: Arc<Shared>,
+    hosted: Arc<HostedReplica>,
+    /// The required leader epoch; `None` accepts any.
+    epoch: Option<LeaderEpoch>,
+}
+
+/// A partition's log start offset, high watermark and log end offset.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LogOffsets {
+    pub(crate) start: Offset,
+    pub(crate) high_watermark: Offset,
+    pub(crate) end: Offset,
+}
+
+/// Resolves when the high watermark reaches `end`, or fails if leadership is lost first. It has no
+/// timeout; dropping it cancels the wait.
+#[derive(Debug)]
+pub(crate) struct PendingCommit {
+    /// The first offset of the appended batch.
+    pub(crate) base: Offset,
+    /// The offset after the appended batch.
+    pub(crate) end: Offset,
+    log: LeaderLog,
+    commitment: Option<Commitment>,
+}
+
+impl Replicas {
+    /// Returns a partition that this broker leads, in `epoch` if one is given.
+    pub(crate) fn partition(
+        &self,
+        topic: &str,
+        index: i32,
+        epoch: Option<LeaderEpoch>,
+    ) -> Result<LeaderLog, ErrorCode> {
+        let log = LeaderLog {
+            hosted: self.0.find_by_name(&self.0.image(), topic, index)?,
+            shared: Arc::clone(&self.0),
+            epoch,
+        };
+        log.inspect(|_| ())?;
+        Ok(log)
+    }
+}
+
+impl LeaderLog {
+    /// Appends a coordinator's batch. Below `min.insync.replicas` the batch is still appended, and
+    /// its commit waits for the ISR to grow.
+    pub(crate) fn append(
+        &self,
+        batch: RecordBatch,
+        guard: Option<VerificationGuard>,
+    ) -> Result<PendingCommit, ErrorCode> {
+        if batch.bytes().len() > self.max_batch_bytes()? {
+            return Err(ErrorCode::MESSAGE_TOO_LARGE);
+        }
+        self.write(batch, Acks::Leader, AppendOrigin::Coordinator(guard))
+    }
+
+    /// Appends a transaction marker, unless its producer epoch or coordinator epoch is fenced.
+    pub(crate) fn append_marker(
+        &self,
+        marker: TransactionMarker,
+    ) -> Result<PendingCommit, ErrorCode> {
+        let batch = marker.to_batch(self.shared.clock.now().timestamp_ms);
+        if ProducerId::of(batch.header()).is_none() {
+            return Err(ErrorCode::INVALID_RECORD);
+        }
+        self.write(batch, Acks::All, AppendOrigin::Marker(marker))
+    }
+
+    fn write(
+        &self,
+        batch: RecordBatch,
+        acks: Acks,
+        origin: AppendOrigin,
+    ) -> Result<PendingCommit, ErrorCode> {
+        let written = self.with(|state, context| {
+            let written = state.produce(batch, acks, origin, context, &self.hosted)?;
+            Ok(written
+                .map_err(|refused| refused.report(&self.hosted))
+                .and_then(|mut written| {
+                    if acks != Acks::All {
+                        written.committed = state.await_commit(written.end)?;
+                    }
+                    Ok(written)
+                }))
+        })?;
+        Ok(PendingCommit {
+            base: written.base,
+            end: written.end,
+            log: self.clone(),
+            commitment: written.committed,
+        })
+    }
+
+    /// Starts waiting for the high watermark to reach `end`.
+    pub(crate) fn await_commit(&self, end: Offset) -> Result<PendingCommit, ErrorCode> {
+        let commitment = self.with(|state, _| {
+            // Records that are already committed stay so, however small the ISR is now.
+            if state.replica.log().high_watermark() >= end {
+                return Ok(Ok(None));
+            }
+            Ok(state.await_commit(end).map_err(ErrorCode::from))
+        })?;
+        Ok(PendingCommit {
+            base: end,
+            end,
+            log: self.clone(),
+            commitment,
+        })
+    }
+
+    /// See [`klamm_replica::Replica::begin_verification`].
+    pub(crate) fn begin_verification(
+        &self,
+        producer_id: i64,
+        epoch: i16,
+        sequence: i32,
+        bumps_epoch: bool,
+    ) -> Result<Option<VerificationGuard>, ErrorCode> {
+        self.with(|state, context| {
+            let producer = ProducerId(producer_id);
+            let guard = state.replica.begin_verification(
+                producer,
+                epoch,
+                sequence,
+                bumps_epoch,
+                context.now_ms,
+            );
+            Ok(guard.map_err(ErrorCode::from))
+        })
+    }
+
+    pub(crate) fn offsets(&self) -> Result<LogOffsets, ErrorCode> {
+        self.inspect(|state| LogOffsets {
+            start: state.log.start(),
+            high_watermark: state.replica.log().high_watermark(),
+            end: state.log.end(),
+        })
+    }
+
+    /// Reads batches, including uncommitted ones. The first is complete even if it exceeds
+    /// `max_bytes`; the last may be partial.
+    pub(crate) fn read(&self, from: Offset, max_bytes: usize) -> Result<Bytes, ErrorCode> {
+        self.with(|state, _| {
+            let slice = state.log.read(from, state.log.end(), max_bytes);
+            slice
+                .and_then(|slice| slice.bytes())
+                .map(Ok)
+                .or_else(unreadable)
+        })
+    }
+
+    /// The topic's `max.message.bytes`.
+    pub(crate) fn max_batch_bytes(&self) -> Result<usize, ErrorCode> {
+        self.inspect(|state| state.topic.max_batch_bytes)
+    }
+
+    /// Reads from the locked replica.
+    fn inspect<T>(&self, read: impl FnOnce(&State) -> T) -> Result<T, ErrorCode> {
+        self.with(|state, _| Ok(Ok(read(state))))
+    }
+
+    /// Runs `act` on the locked replica. Its outer error takes the log directory offline.
+    fn with<T>(
+        &self,
+        act: impl FnOnce(&mut State, &ReplicaContext) -> Result<Result<T, ErrorCode>, LogError>,
+    ) -> Result<T, ErrorCode> {
+        let context = self.shared.context();
+        self.shared.with(&self.hosted, &context, |state| {
+            let is_leader = state.replica.role() == RoleKind::Leader
+                && self
+                    .epoch
+                    .is_none_or(|epoch| epoch == state.replica.leader_epoch());
+            if !is_leader {
+                return Ok(Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+            }
+            act(state, &context)
+        })?
+    }
+}
+
+impl Future for PendingCommit {
+    type Output = Result<(), ErrorCode>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let Some(commitment) = &mut self.commitment else {
+            return Poll::Ready(Ok(()));
+        };
+        let result = ready!(Pin::new(&mut commitment.result).poll(context));
+        self.commitment = None;
+        Poll::Ready(match result {
+            Ok(result) => result.map_err(ErrorCode::from),
+            Err(_) => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+        })
+    }
+}
+
+impl Drop for PendingCommit {
+    fn drop(&mut self) {
+        let Some(mut commitment) = self.commitment.take() else {
+            return;
+        };
+        let LeaderLog { shared, hosted, .. } = &self.log;
+        // An offline replica has no waiters left.
+        let _ = shared.with(hosted, &shared.context(), |state| {
+            // The id of a completed waiter may have been reused after a leader change.
+            if commitment.result.try_recv() == Err(TryRecvError::Empty) {
+                state.stop_waiting(commitment.waiter);
+            }
+            Ok(())
+        });
+    }
+}
