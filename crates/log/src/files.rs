@@ -153,6 +153,8 @@ pub(crate) struct LogFiles {
     pub(crate) dir: Arc<dyn Dir>,
     open: Arc<OpenFiles>,
     log: u64,
+    /// The extra suffix of all other files, such as `.cleaned`.
+    suffix: &'static str,
     /// The files whose names still end in [`PENDING`].
     pending: Vec<(Offset, Kind)>,
 }
@@ -165,14 +167,22 @@ impl LogFiles {
             dir,
             open,
             log,
+            suffix: "",
             pending: Vec::new(),
         }
+    }
+
+    /// Returns separately cached access to the files in this directory that have an extra suffix.
+    pub(crate) fn view(&self, suffix: &'static str) -> Self {
+        let mut view = Self::new(Arc::clone(&self.dir), Arc::clone(&self.open));
+        view.suffix = suffix;
+        view
     }
 
     /// The current name of a segment file.
     pub(crate) fn name(&self, base: Offset, kind: Kind) -> String {
         let is_pending = self.pending.contains(&(base, kind));
-        kind.name(base) + if is_pending { PENDING } else { "" }
+        kind.name(base) + if is_pending { PENDING } else { self.suffix }
     }
 
     /// Uses the [`PENDING`] suffix for a file until [`LogFiles::publish`].

@@ -10,6 +10,7 @@
 //! rebuilt if a lookup finds no batch at an entry's position. State files are replaced atomically.
 //!
 //! - [`Log`]: append, flush, read, truncation, deletion and crash recovery.
+//! - [`Compaction`]: a compaction pass over a log.
 //! - [`Snapshots`]: snapshots of the metadata log.
 //! - [`PartitionDirs`]: the partition directories in a log directory.
 //! - [`MetaProperties`], [`QuorumState`], [`PartitionMetadata`], [`OffsetCheckpoint`],
@@ -42,13 +43,14 @@ mod transaction_index;
 pub use error::{After, Damage, LogError};
 pub use files::OpenFiles;
 pub use log::{
-    Appended, Cut, Flushed, Log, Recover, Recovery, Retention, Slice, Timestamped, Unflushed,
+    Appended, CleanedSegment, Compaction, CompactionPolicy, Cut, Flushed, Log, Recover, Recovery,
+    Retention, Slice, Timestamped, Unflushed,
 };
 pub use options::LogOptions;
 pub use partition_dirs::{PartitionDir, PartitionDirs, SetAside, Space};
 pub use snapshots::{Snapshot, SnapshotId, SnapshotWriter, Snapshots};
 pub use state::{
-    CleanShutdown, DirLock, LockError, MetaProperties, OffsetCheckpoint, PartitionMetadata,
-    PartitionOffset, QuorumState, Vote,
+    CleanShutdown, CleanerCheckpoint, DirLock, LockError, MetaProperties, OffsetCheckpoint,
+    PartitionMetadata, PartitionOffset, QuorumState, Vote,
 };
 pub use storage::{Dir, File, OpenMode, OsDir};

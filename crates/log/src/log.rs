@@ -18,6 +18,7 @@ use crate::segment::{Active, InvalidIndexEntry, SCAN_WINDOW, Segment};
 use crate::transaction_index::TransactionIndex;
 
 mod append;
+mod compaction;
 mod discovery;
 mod flush;
 mod open;
@@ -29,6 +30,7 @@ mod transactions;
 mod truncate;
 
 pub use append::Appended;
+pub use compaction::{CleanedSegment, Compaction, CompactionPolicy};
 pub use flush::{Flushed, Unflushed};
 pub use open::{Cut, Recover, Recovery};
 pub use slice::Slice;

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::io;
 
 use klamm_protocol::Offset;
-use klamm_protocol::records::{BatchHeader, NO_TIMESTAMP};
+use klamm_protocol::records::{BatchHeader, DecompressLimit, NO_TIMESTAMP};
 
 use crate::error::{Damage, LogError};
 use crate::files::LogFiles;
@@ -16,6 +16,8 @@ use crate::scan::{Found, Scanner, Step};
 pub(crate) const LOOKUP_WINDOW: usize = 4096;
 /// The read size for full segment scans.
 pub(crate) const SCAN_WINDOW: usize = 256 * 1024;
+/// The decompression limit for stored batches. The leader enforced the topic's limit on append.
+pub(crate) const STORED_BATCH_LIMIT: DecompressLimit = DecompressLimit(i32::MAX as usize);
 
 /// A segment's base offset and size.
 #[derive(Clone, Copy, Debug)]
@@ -320,7 +322,7 @@ impl Segment {
     }
 
     pub(crate) fn path(&self, files: &LogFiles) -> std::path::PathBuf {
-        files.dir.file(&Kind::Log.name(self.base))
+        files.dir.file(&files.name(self.base, Kind::Log))
     }
 
     /// Finds the first batch that ends at or after an offset, scanning from `hint`, a position from

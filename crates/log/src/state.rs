@@ -7,7 +7,7 @@ mod meta_properties;
 mod partition_metadata;
 mod quorum_state;
 
-pub use checkpoints::{OffsetCheckpoint, PartitionOffset};
+pub use checkpoints::{CleanerCheckpoint, OffsetCheckpoint, PartitionOffset};
 pub use clean_shutdown::CleanShutdown;
 pub use lock::{DirLock, LockError};
 pub use meta_properties::MetaProperties;

@@ -137,6 +137,7 @@ impl MemDir {
             Crash::Process => return,
             Crash::Lose => disk.names.clone_from(&disk.durable_names),
             Crash::Random => {
+                let latest = disk.names.clone();
                 let all: Vec<String> = disk
                     .names
                     .keys()
@@ -151,6 +152,15 @@ impl MemDir {
                             None => disk.names.remove(&name),
                         };
                     }
+                }
+                // A rename is atomic, so a durable file keeps exactly one of its two names.
+                for (old, place) in &disk.durable_names {
+                    let renamed = latest.iter().find(|(new, it)| *it == place && *new != old);
+                    match renamed.map(|(new, _)| disk.names.get(new) == Some(place)) {
+                        Some(true) if disk.names.get(old) == Some(place) => disk.names.remove(old),
+                        Some(false) => disk.names.insert(old.clone(), *place),
+                        _ => None,
+                    };
                 }
             }
         }

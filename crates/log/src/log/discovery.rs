@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use klamm_protocol::Offset;
 
+use super::compaction::swap;
 use crate::error::LogError;
 use crate::files::LogFiles;
 use crate::names::{Kind, OFFSET_DIGITS, PENDING, number};
@@ -20,11 +21,14 @@ pub(super) struct Discovered {
     pub(super) transactions: TransactionIndex,
 }
 
-/// Lists the segments, oldest first. Deletes orphaned files and files that Apache Kafka marked for
-/// deletion.
+/// Lists the segments, after completing any interrupted compaction. Deletes orphaned and temporary
+/// files.
 pub(super) fn find_segments(files: &LogFiles) -> Result<Discovered, LogError> {
     let dir = &files.dir;
-    let names = files.names()?;
+    let mut names = files.names()?;
+    if swap::recover(files, &names)? {
+        names = files.names()?;
+    }
     let mut pending = Vec::new();
     let mut found: BTreeMap<Offset, Vec<Kind>> = BTreeMap::new();
     let mut leftover = Vec::new();
@@ -39,14 +43,6 @@ pub(super) fn find_segments(files: &LogFiles) -> Result<Discovered, LogError> {
         }
         match Kind::parse(&name) {
             Some((base, kind)) => found.entry(base).or_default().push(kind),
-            None if name.ends_with(".log.swap") => {
-                return Err(LogError::Unreadable {
-                    file: dir.file(&name),
-                    problem: "Apache Kafka was stopped while swapping in compacted segments; \
-                              start it on this directory again to complete the swap"
-                        .into(),
-                });
-            }
             None if is_leftover(&name) => leftover.push(name),
             None => {}
         }

@@ -1,6 +1,6 @@
 //! Retention and timestamp lookups.
 
-use klamm_protocol::records::{DecompressLimit, NO_TIMESTAMP, RecordBatch, RecordsError};
+use klamm_protocol::records::{NO_TIMESTAMP, RecordBatch, RecordsError};
 use klamm_protocol::{LeaderEpoch, Offset};
 
 use super::Log;
@@ -8,7 +8,7 @@ use crate::error::LogError;
 use crate::index::Index;
 use crate::names::Kind;
 use crate::scan::Step;
-use crate::segment::{SCAN_WINDOW, Segment};
+use crate::segment::{SCAN_WINDOW, STORED_BATCH_LIMIT, Segment};
 
 /// Retention limits: `retention.ms` and `retention.bytes`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -69,7 +69,7 @@ impl Log {
     }
 
     /// A segment's largest timestamp, or its modification time if its records have none.
-    fn latest_ms(&self, segment: Segment) -> Result<i64, LogError> {
+    pub(super) fn latest_ms(&self, segment: Segment) -> Result<i64, LogError> {
         let latest = self.latest(segment)?;
         if latest > NO_TIMESTAMP {
             return Ok(latest);
@@ -165,11 +165,7 @@ impl Log {
             };
             let batch = RecordBatch::parse(bytes.into()).map_err(invalid)?;
             batch.verify_crc().map_err(invalid)?;
-            // The leader enforced the topic's size limit when it accepted the batch.
-            for record in &batch
-                .records(DecompressLimit(i32::MAX as usize))
-                .map_err(invalid)?
-            {
+            for record in &batch.records(STORED_BATCH_LIMIT).map_err(invalid)? {
                 let record = record.map_err(invalid)?;
                 if record.timestamp() >= timestamp && record.offset() >= self.start {
                     return Ok(Some(Timestamped {

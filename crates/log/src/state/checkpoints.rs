@@ -25,7 +25,7 @@ pub struct PartitionOffset {
     pub topic: String,
     /// The partition.
     pub partition: PartitionIndex,
-    /// The recovery point, high watermark or log start offset, depending on the file.
+    /// The checkpointed offset, whose meaning depends on the file.
     pub offset: Offset,
 }
 
@@ -41,27 +41,49 @@ impl OffsetCheckpoint {
 
     /// Reads the entries. A missing file has none.
     pub fn read(self, dir: &dyn Dir) -> Result<Vec<PartitionOffset>, LogError> {
-        checkpoint::read(dir, self.file_name(), |line| {
-            let mut words = line.split_whitespace();
-            let entry = PartitionOffset {
-                topic: words.next()?.to_owned(),
-                partition: PartitionIndex(number(words.next()?)?),
-                offset: Offset(number(words.next()?)?),
-            };
-            words.next().is_none().then_some(entry)
-        })
+        read(dir, self.file_name())
     }
 
     /// Atomically replaces the checkpoint file with `entries`.
     pub fn write(self, dir: &dyn Dir, entries: &[PartitionOffset]) -> Result<(), LogError> {
-        let lines = entries.iter().map(|entry| {
-            let PartitionOffset {
-                topic,
-                partition,
-                offset,
-            } = entry;
-            format!("{topic} {partition} {offset}")
-        });
-        checkpoint::write(dir, self.file_name(), lines)
+        write(dir, self.file_name(), entries)
     }
+}
+
+/// The checkpoint file with the first dirty offset of each compacted log in a log directory.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct CleanerCheckpoint;
+
+impl CleanerCheckpoint {
+    const FILE_NAME: &str = "cleaner-offset-checkpoint";
+
+    /// Reads the entries. A missing file has none.
+    pub fn read(dir: &dyn Dir) -> Result<Vec<PartitionOffset>, LogError> {
+        read(dir, Self::FILE_NAME)
+    }
+
+    /// Atomically replaces the checkpoint file with `entries`.
+    pub fn write(dir: &dyn Dir, entries: &[PartitionOffset]) -> Result<(), LogError> {
+        write(dir, Self::FILE_NAME, entries)
+    }
+}
+
+fn read(dir: &dyn Dir, name: &str) -> Result<Vec<PartitionOffset>, LogError> {
+    checkpoint::read(dir, name, |line| {
+        let mut words = line.split_whitespace();
+        let entry = PartitionOffset {
+            topic: words.next()?.to_owned(),
+            partition: PartitionIndex(number(words.next()?)?),
+            offset: Offset(number(words.next()?)?),
+        };
+        words.next().is_none().then_some(entry)
+    })
+}
+
+fn write(dir: &dyn Dir, name: &str, entries: &[PartitionOffset]) -> Result<(), LogError> {
+    let lines = entries
+        .iter()
+        .map(|entry| format!("{} {} {}", entry.topic, entry.partition, entry.offset));
+    checkpoint::write(dir, name, lines)
 }

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "it is a test")]
 
 mod apache;
+mod compaction;
 mod crash;
 mod faults;
 mod indexes;

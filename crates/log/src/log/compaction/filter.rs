@@ -1,0 +1,144 @@
+//! Decides which batches and records compaction retains. Performs no I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
+
+use klamm_protocol::Offset;
+use klamm_protocol::data::clients::AbortedTxn;
+use klamm_protocol::records::{BatchBuilder, BatchHeader, BatchOptions, Record, RecordBatch};
+
+use super::offset_map::OffsetMap;
+use crate::segment::STORED_BATCH_LIMIT;
+
+/// The aborted transactions that overlap a segment, by producer id and marker offset.
+pub(super) struct AbortedTransactions(BTreeMap<(i64, i64), AbortedTxn>);
+
+impl AbortedTransactions {
+    pub(super) fn new(entries: Vec<AbortedTxn>) -> Self {
+        Self(
+            entries
+                .into_iter()
+                .map(|entry| ((entry.producer_id, entry.last_offset), entry))
+                .collect(),
+        )
+    }
+
+    /// The aborted transaction that a data batch or a marker belongs to, if any.
+    pub(super) fn containing(&self, batch: &BatchHeader) -> Option<&AbortedTxn> {
+        let (producer, offset) = (batch.producer_id, batch.last_offset().0);
+        let (_, next) = self
+            .0
+            .range((producer, offset)..=(producer, i64::MAX))
+            .next()?;
+        (batch.attributes.is_transactional() && next.first_offset <= offset).then_some(next)
+    }
+}
+
+/// The retention rules of one pass. It must see every batch, in order.
+#[derive(Debug, Default)]
+pub(super) struct Filter {
+    now_ms: i64,
+    /// The time after which a later pass may remove the tombstones and markers that this one finds.
+    delete_horizon_ms: i64,
+    /// The epoch and last data offset of each active producer.
+    pub(super) producers: BTreeMap<i64, (i16, Option<Offset>)>,
+    /// The producers with a transactional batch since their last marker.
+    in_transaction: BTreeSet<i64>,
+}
+
+impl Filter {
+    pub(super) fn new(now_ms: i64, delete_retention_ms: i64) -> Self {
+        Self {
+            now_ms,
+            delete_horizon_ms: now_ms.saturating_add(delete_retention_ms),
+            ..Self::default()
+        }
+    }
+
+    /// Whether this pass has read a batch of the transaction that `marker` ends.
+    pub(super) fn has_data(&self, marker: &BatchHeader) -> bool {
+        self.in_transaction.contains(&marker.producer_id)
+    }
+
+    /// Notes the start or end of a transaction. [`Filter::apply`] includes this.
+    pub(super) fn track_transaction(&mut self, batch: &BatchHeader) {
+        if batch.attributes.is_control() {
+            self.in_transaction.remove(&batch.producer_id);
+        } else if batch.attributes.is_transactional() {
+            self.in_transaction.insert(batch.producer_id);
+        }
+    }
+
+    /// Returns what remains of a batch. With `is_boundary`, at least its header remains.
+    pub(super) fn apply(
+        &mut self,
+        batch: RecordBatch,
+        map: &OffsetMap,
+        is_aborted: bool,
+        is_boundary: bool,
+    ) -> Result<Option<RecordBatch>, Box<dyn Error>> {
+        let header = *batch.header();
+        let is_marker = header.attributes.is_control();
+        let is_producers_last = match self.producers.get(&header.producer_id) {
+            Some((_, Some(last_offset))) => *last_offset == header.last_offset(),
+            Some((epoch, None)) => is_marker && *epoch == header.producer_epoch,
+            None => false,
+        };
+        let is_needed_marker = is_marker && (is_producers_last || self.has_data(&header));
+        self.track_transaction(&header);
+        if is_needed_marker {
+            return Ok(Some(batch));
+        }
+        let retained = if is_aborted && !is_marker {
+            None
+        } else {
+            self.retain_records(&batch, map)?
+        };
+        Ok(
+            retained
+                .or_else(|| (is_producers_last || is_boundary).then(|| batch.without_records())),
+        )
+    }
+
+    /// Removes superseded and expired records. A tombstone, or a marker whose transaction has no
+    /// data left, first gets a delete horizon, so that a consumer has time to read it (KIP-534).
+    fn retain_records(
+        &self,
+        batch: &RecordBatch,
+        map: &OffsetMap,
+    ) -> Result<Option<RecordBatch>, Box<dyn Error>> {
+        let header = batch.header();
+        let is_marker = header.attributes.is_control();
+        let is_past_horizon = header
+            .delete_horizon()
+            .is_some_and(|time| time <= self.now_ms);
+        let can_expire = |record: &Record<'_>| is_marker || record.value().is_none();
+        let records = batch.records(STORED_BATCH_LIMIT)?;
+        let mut options = BatchOptions::like(header)?;
+        let mut retained = Vec::new();
+        for record in &records {
+            let record = record?;
+            let is_latest = is_marker
+                || record
+                    .key()
+                    .is_some_and(|key| !map.supersedes(key, record.offset()));
+            if is_latest && can_expire(&record) {
+                options.delete_horizon.get_or_insert(self.delete_horizon_ms);
+            }
+            retained.push(is_latest && !(is_past_horizon && can_expire(&record)));
+        }
+        if !retained.contains(&true) {
+            return Ok(None);
+        }
+        if !retained.contains(&false) && options.delete_horizon == header.delete_horizon() {
+            return Ok(Some(batch.clone()));
+        }
+        let mut builder = BatchBuilder::new(options);
+        for (record, is_retained) in records.iter().zip(retained) {
+            if is_retained {
+                builder.append_record(&record?)?;
+            }
+        }
+        Ok(Some(builder.finish()?))
+    }
+}

@@ -1,0 +1,61 @@
+//! The latest offset of each key in the dirty part of a log.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
+
+use klamm_protocol::Offset;
+use klamm_protocol::records::{BatchHeader, RecordBatch, RecordsError};
+
+use crate::segment::STORED_BATCH_LIMIT;
+
+/// The peak memory per hash table bucket: 25 bytes, and half as much again while the table grows.
+const BUCKET_BYTES: usize = 38;
+
+/// Stores 128-bit digests in place of keys, so its size does not depend on theirs. The digests are
+/// randomly keyed, so a producer cannot construct a collision that would delete another key.
+#[derive(Debug)]
+pub(super) struct OffsetMap {
+    offsets: HashMap<[u64; 2], Offset>,
+    hasher: RandomState,
+    max_keys: usize,
+}
+
+impl OffsetMap {
+    /// Creates a map that grows on demand, up to `max_bytes`.
+    pub(super) fn new(max_bytes: usize) -> Self {
+        // A table has a power of two of buckets, and fills seven eighths of them.
+        let buckets = 1 << (max_bytes / BUCKET_BYTES).max(8).ilog2();
+        Self {
+            offsets: HashMap::new(),
+            hasher: RandomState::new(),
+            max_keys: buckets / 8 * 7,
+        }
+    }
+
+    /// Whether all keys of a batch fit. An empty map accepts any batch, so every pass progresses.
+    pub(super) fn has_room_for(&self, batch: &BatchHeader) -> bool {
+        let keys = self.offsets.len();
+        keys == 0 || keys + batch.record_count.unsigned_abs() as usize <= self.max_keys
+    }
+
+    pub(super) fn insert(&mut self, batch: &RecordBatch) -> Result<(), RecordsError> {
+        for record in &batch.records(STORED_BATCH_LIMIT)? {
+            let record = record?;
+            if let Some(key) = record.key() {
+                self.offsets.insert(self.digest(key), record.offset());
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether `key` has a record after `offset`.
+    pub(super) fn supersedes(&self, key: &[u8], offset: Offset) -> bool {
+        self.offsets
+            .get(&self.digest(key))
+            .is_some_and(|latest| *latest > offset)
+    }
+
+    fn digest(&self, key: &[u8]) -> [u64; 2] {
+        [0u8, 1].map(|half| self.hasher.hash_one((half, key)))
+    }
+}
