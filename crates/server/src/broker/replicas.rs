@@ -11,6 +11,7 @@
 //!   the snapshot written at the last segment roll or clean shutdown.
 
 mod backlog;
+mod cleaner;
 mod closing;
 mod controller_requests;
 mod describe_log_dirs;

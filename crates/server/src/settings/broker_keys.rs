@@ -197,6 +197,29 @@ const OF_BROKERS: &[Key] = &[
     ),
     // Logs.
     key(
+        "log.cleaner.enable",
+        Kind::Bool,
+        "true",
+        "Whether logs are compacted.",
+    ),
+    key(
+        "log.cleaner.backoff.ms",
+        long(0),
+        "15000",
+        "Pause when no log needs compaction.",
+    ),
+    key(
+        "log.cleaner.dedupe.buffer.size",
+        long(1),
+        "134217728",
+        "Memory limit of the log cleaner's key map.",
+    ),
+    without_default(
+        "log.cleaner.io.max.bytes.per.second",
+        Kind::String,
+        "Limit on the log cleaner's reads and writes.",
+    ),
+    key(
         "log.retention.check.interval.ms",
         long(1),
         "300000",

@@ -8,6 +8,7 @@ use klamm_security::server::SecurityReader;
 
 use super::broker_keys::BROKER_KEYS;
 use super::keys::KEYS;
+use super::logs::{CLEANER_RATE, check_cleaner_rate};
 use super::other_keys::SILENT;
 use super::{NodeSettings, Role};
 
@@ -17,6 +18,10 @@ pub(super) const TOPIC_DEFAULTS: &[&str] = &[
     "compression.gzip.level",
     "compression.type",
     "compression.zstd.level",
+    "log.cleaner.delete.retention.ms",
+    "log.cleaner.max.compaction.lag.ms",
+    "log.cleaner.min.cleanable.ratio",
+    "log.cleaner.min.compaction.lag.ms",
     "log.cleanup.policy",
     "log.flush.interval.messages",
     "log.flush.interval.ms",
@@ -71,7 +76,6 @@ const NOT_ON_CONTROLLER: &str =
 const SECURITY_FROM_FILE: &str =
     "is not dynamic: listeners read the node's file, and reload key stores that change";
 const STATIC_ONLY: &str = "is read only at startup: set it in the node's file and restart";
-const NO_COMPACTION: &str = "includes compact, but klamm's brokers do not compact logs";
 
 /// Validates the topic defaults in `server.properties`, and warns about entries that `table`
 /// accepts but that have no effect on this node.
@@ -83,6 +87,8 @@ pub(super) fn check_file(node: &NodeSettings, table: &KeyTable, reading: &mut Re
         let key = entry.key.as_str();
         if table.key(key).is_none() {
             check_topic_default(entry, reading);
+        } else if key == CLEANER_RATE {
+            check_cleaner_rate(reading);
         }
         if PARSED_ONLY.contains(&key) {
             reading.warn(entry, "has no effect here: ignored");
@@ -97,8 +103,6 @@ pub(super) fn check_file(node: &NodeSettings, table: &KeyTable, reading: &mut Re
             );
         } else if !has_authorizer && AUTHORIZER_KEYS.contains(&key) {
             reading.warn(entry, "has no effect without authorizer.class.name");
-        } else if enables_compaction(key, &entry.value) {
-            reading.warn(entry, NO_COMPACTION);
         }
     }
 }
@@ -168,7 +172,6 @@ pub(crate) fn ignored_reason(resource: &ConfigResource, key: &str, value: &str) 
             "applies only while this node is the active controller"
         }
         Some(UNCLEAN_ELECTION) => return None,
-        Some(name) if enables_compaction(name, value) => NO_COMPACTION,
         Some(name) if TOPIC_DEFAULTS.contains(&name) => return None,
         _ if BROKER_KEYS.key(key).is_some() && !PARSED_ONLY.contains(&key) => STATIC_ONLY,
         _ if SecurityReader::reads_key(key) => SECURITY_FROM_FILE,
@@ -208,10 +211,6 @@ fn controller_reason(id: BrokerId, node: &str, key: &str, value: &str) -> Option
         // Other cluster defaults are meant for the brokers.
         Ok(()) => (scope == Scope::Node).then(|| format!("{key} {NOT_ON_CONTROLLER}")),
     }
-}
-
-fn enables_compaction(node_key: &str, value: &str) -> bool {
-    node_key == "log.cleanup.policy" && value.contains("compact")
 }
 
 #[cfg(test)]

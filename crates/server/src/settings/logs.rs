@@ -1,14 +1,26 @@
 //! Broker settings for transactions in partitions and for the log cleaner.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use klamm_config::Reading;
 use klamm_metadata::config_keys::{ConfigValue, broker_key};
+
+pub(super) const CLEANER_RATE: &str = "log.cleaner.io.max.bytes.per.second";
 
 /// The settings that apply to all of a broker's logs and have no topic-level equivalent.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct LogSettings {
     /// `transaction.partition.verification.enable`.
     pub(crate) verifies_transactions: bool,
+    /// `log.cleaner.enable`.
+    pub(crate) is_cleaner_enabled: bool,
+    /// `log.cleaner.backoff.ms`: the pause when no log needs compaction.
+    pub(crate) cleaner_backoff: Duration,
+    /// `log.cleaner.dedupe.buffer.size`: the memory limit of the cleaner's key map.
+    pub(crate) dedupe_buffer_bytes: usize,
+    /// `log.cleaner.io.max.bytes.per.second`: the limit on the cleaner's reads and writes.
+    pub(crate) cleaner_bytes_per_second: f64,
 }
 
 impl LogSettings {
@@ -20,8 +32,35 @@ impl LogSettings {
                 .ok()
         };
         let is_enabled = |name| value(name) != Some(ConfigValue::Bool(false));
+        let number = |name| match value(name) {
+            Some(ConfigValue::Number(number)) => number.unsigned_abs(),
+            _ => unreachable!("{name} is a numeric key with a default"),
+        };
         Self {
             verifies_transactions: is_enabled("transaction.partition.verification.enable"),
+            is_cleaner_enabled: is_enabled("log.cleaner.enable"),
+            cleaner_backoff: Duration::from_millis(number("log.cleaner.backoff.ms")),
+            dedupe_buffer_bytes: usize::try_from(number("log.cleaner.dedupe.buffer.size"))
+                .unwrap_or(usize::MAX),
+            cleaner_bytes_per_second: properties
+                .get(CLEANER_RATE)
+                .and_then(|text| parse_rate(text))
+                .unwrap_or(f64::INFINITY),
         }
     }
+}
+
+/// Validates a broker's cleaner rate, for which the key table has no type.
+pub(super) fn check_cleaner_rate(reading: &mut Reading<'_>) {
+    if reading
+        .values()
+        .string(CLEANER_RATE)
+        .is_some_and(|text| parse_rate(text).is_none())
+    {
+        reading.wrong(CLEANER_RATE, "must be a number greater than 0");
+    }
+}
+
+fn parse_rate(text: &str) -> Option<f64> {
+    text.trim().parse().ok().filter(|rate| *rate > 0.0)
 }

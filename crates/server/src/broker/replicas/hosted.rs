@@ -56,6 +56,8 @@ pub(super) struct State {
     pub(super) topic: Arc<TopicSettings>,
     /// The replica's deadline in the flush queue.
     pub(super) scheduled_flush: Option<Instant>,
+    /// Whether compaction has stopped because it found invalid data.
+    pub(super) is_uncleanable: bool,
     /// Produce requests waiting for their batches to be committed.
     acks: BTreeMap<WaiterId, oneshot::Sender<Result<(), ProduceError>>>,
     watchers: Watchers,
@@ -133,6 +135,7 @@ impl HostedReplica {
             log,
             topic,
             scheduled_flush: None,
+            is_uncleanable: false,
             acks: BTreeMap::new(),
             watchers: Watchers::default(),
             deletions: Vec::new(),
@@ -505,7 +508,9 @@ impl State {
 
 /// Splits a log result: the outer error is a disk error, which takes the log directory offline; the
 /// inner error fails only the request.
-fn split_disk_error<T>(outcome: Result<T, LogError>) -> Result<Result<T, LogError>, LogError> {
+pub(super) fn split_disk_error<T>(
+    outcome: Result<T, LogError>,
+) -> Result<Result<T, LogError>, LogError> {
     match outcome {
         Err(error @ (LogError::Io { .. } | LogError::Failed { .. })) => Err(error),
         other => Ok(other),

@@ -11,6 +11,8 @@ use klamm_log::{
 };
 use klamm_protocol::{Offset, Uuid};
 
+use super::cleaner::checkpoint::FirstDirtyOffsets;
+
 /// An empty file which shows that the logs in its directory have complete transaction indexes.
 /// Earlier releases of klamm replicated transactions without indexing them.
 const TRANSACTIONS_INDEXED: &str = ".klamm_transactions_indexed";
@@ -24,6 +26,7 @@ pub(crate) struct LogDir {
     partitions: PartitionDirs,
     /// The number of replicas hosted in this directory, for placing new ones.
     pub(super) replica_count: AtomicUsize,
+    pub(super) first_dirty: FirstDirtyOffsets,
     failed: AtomicBool,
     written: Mutex<CheckpointCache>,
     /// Incremented before each log truncation, so that a concurrent checkpoint does not write a
@@ -110,6 +113,7 @@ impl LogDir {
         Ok(Arc::new(Self {
             path: path.to_owned(),
             id,
+            first_dirty: FirstDirtyOffsets::new(root.clone()),
             root,
             partitions: PartitionDirs::of(path),
             replica_count: AtomicUsize::new(0),
@@ -151,6 +155,7 @@ impl LogDir {
 
     /// Reads the checkpoints and deletes the clean shutdown marker, since the logs will now change.
     pub(super) fn load_checkpoints(&self) -> Result<Checkpoints, LogError> {
+        self.first_dirty.load()?;
         let clean = CleanShutdown::read(&*self.root)?;
         if clean.is_some() {
             CleanShutdown::remove(&*self.root)?;
@@ -221,7 +226,10 @@ impl LogDir {
 
     /// Resets any checkpointed recovery point of a new log to 0, because the log may reuse the name
     /// of a longer, deleted one.
+    ///
+    /// The same applies to its first dirty offset.
     pub(super) fn forget_recovery_point(&self, partition: &PartitionDir) -> Result<(), LogError> {
+        self.first_dirty.truncate(partition, Offset(0))?;
         let is_known = find(&mut self.written().recovery_points.entries, partition).is_some();
         match is_known {
             true => self.lower_recovery_point(partition, Offset(0)),
@@ -231,11 +239,14 @@ impl LogDir {
 
     /// Lowers a recovery point before truncation, so that it never exceeds the log end after a
     /// crash.
+    ///
+    /// The same applies to the first dirty offset.
     pub(super) fn lower_recovery_point(
         &self,
         partition: &PartitionDir,
         end: Offset,
     ) -> Result<(), LogError> {
+        self.first_dirty.truncate(partition, end)?;
         let mut written = self.written();
         self.lowered.fetch_add(1, Ordering::AcqRel);
         let CachedCheckpoint { entries, at } = &mut written.recovery_points;

@@ -10,7 +10,7 @@ use klamm_replica::RoleKind;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use super::hosted::{HostedReplica, ReplicaContext, State};
-use super::{Shared, flush, removal};
+use super::{Shared, cleaner, flush, removal};
 
 /// Interval between checks for expired producers.
 const PRODUCERS_EVERY: Duration = Duration::from_secs(600);
@@ -24,6 +24,9 @@ pub(super) async fn run(shared: Weak<Shared>) {
     let mut closing = first.closing.subscribe();
     // A slow disk must not delay the other tasks.
     tokio::spawn(flush::run(&first));
+    if first.log_settings.is_cleaner_enabled {
+        tokio::spawn(cleaner::run(&first));
+    }
     drop(first);
     let every = |period: Duration| {
         let period = period.max(Duration::from_millis(1));

@@ -3,6 +3,7 @@
 mod backlog;
 mod clients;
 mod cluster;
+mod compaction;
 mod configs;
 mod controller;
 mod directories;

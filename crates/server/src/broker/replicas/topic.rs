@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use klamm_log::{LogOptions, Retention};
+use klamm_log::{CompactionPolicy, LogOptions, Retention};
 use klamm_metadata::config_keys::{ConfigValue, Explicit, NodeConfig, config_key, topic_config};
 use klamm_metadata::{ConfigResource, Image};
 use klamm_protocol::BrokerId;
@@ -11,6 +11,9 @@ use klamm_protocol::records::{Codec, Compression, DecompressLimit};
 
 /// The keys that decide which records retention deletes.
 const RETENTION_KEYS: [&str; 3] = ["cleanup.policy", "retention.ms", "retention.bytes"];
+
+/// The keys that protect records from compaction.
+const COMPACTION_KEYS: [&str; 2] = ["min.compaction.lag.ms", "delete.retention.ms"];
 
 /// The default limit on a batch's decompressed size, needed because batches are decompressed in
 /// memory. It equals the default `socket.request.max.bytes`, which limits uncompressed batches.
@@ -20,7 +23,7 @@ const DECOMPRESSED_BATCH_BYTES: usize = 100 << 20;
 const MAX_LENGTH_PREFIX: usize = 5;
 
 /// The effective configuration of a topic on this broker.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct TopicSettings {
     pub(super) replication: klamm_replica::Settings,
     pub(super) log: LogOptions,
@@ -37,6 +40,9 @@ pub(super) struct TopicSettings {
     pub(super) deletes: bool,
     /// Whether `cleanup.policy` includes `compact`, which requires record keys.
     pub(super) compacts: bool,
+    /// The compaction settings. `None` suspends compaction, because one is set but has no valid
+    /// value.
+    pub(super) compaction: Option<CompactionPolicy>,
     /// `max.message.bytes`: the largest batch.
     pub(super) max_batch_bytes: usize,
     /// `max.decompressed.message.bytes`: the largest record in a compressed batch.
@@ -104,6 +110,18 @@ impl TopicSettings {
             }
             _ => DECOMPRESSED_BATCH_BYTES,
         };
+        let mut compaction = CompactionPolicy::default();
+        compaction.min_lag_ms = number("min.compaction.lag.ms");
+        compaction.max_lag_ms = number("max.compaction.lag.ms");
+        compaction.delete_retention_ms = number("delete.retention.ms");
+        if let Some(ConfigValue::Double(ratio)) = value("min.cleanable.dirty.ratio") {
+            compaction.min_dirty_ratio = ratio;
+        }
+        let mut segment_ms = number("segment.ms");
+        if has("compact") {
+            // Only closed segments are compacted.
+            segment_ms = segment_ms.min(compaction.max_lag_ms);
+        }
         Self {
             replication: klamm_replica::Settings {
                 min_insync_replicas: bounded("min.insync.replicas") as usize,
@@ -111,10 +129,10 @@ impl TopicSettings {
             },
             log: LogOptions {
                 segment_bytes: bounded("segment.bytes"),
-                segment_ms: Some(number("segment.ms")),
+                segment_ms: Some(segment_ms),
                 index_interval_bytes: bounded("index.interval.bytes"),
                 index_bytes: bounded("segment.index.bytes"),
-                // Logs compacted by Apache Kafka have offset gaps.
+                // Compacted logs have offset gaps.
                 contiguous: false,
                 refuse_emptied: false,
             },
@@ -132,6 +150,10 @@ impl TopicSettings {
             },
             deletes: has("delete"),
             compacts: has("compact"),
+            compaction: COMPACTION_KEYS
+                .iter()
+                .all(|key| explicit(key) != Explicit::Invalid)
+                .then_some(compaction),
             max_batch_bytes: bounded("max.message.bytes") as usize,
             max_record_bytes,
             decompress_limit: DecompressLimit(decompress_limit),

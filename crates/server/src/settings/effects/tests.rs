@@ -128,12 +128,27 @@ fn negative_retention_is_accepted() {
 }
 
 #[test]
-fn overridden_units_and_compaction_are_reported() {
-    let lines = "log.retention.hours=0\nlog.retention.minutes=5\nlog.cleanup.policy=compact";
+fn overridden_units_are_reported() {
+    let lines = "log.retention.hours=0\nlog.retention.minutes=5";
     let (_, warnings) = read(BROKER, lines).unwrap();
     let keys: Vec<_> = warnings.iter().map(|it| &it.key).collect();
-    assert_eq!(keys, ["log.retention.hours", "log.cleanup.policy"]);
-    assert!(ignored_reason(&ConfigResource::topic("t"), "cleanup.policy", "compact").is_some());
+    assert_eq!(keys, ["log.retention.hours"]);
+}
+
+#[test]
+fn cleaner_rate_must_be_a_positive_number() {
+    for (rate, is_valid) in [
+        ("1.5E7", true),
+        ("0", false),
+        ("NaN", false),
+        ("10MB", false),
+    ] {
+        assert_eq!(
+            read(BROKER, &format!("{CLEANER_RATE}={rate}")).is_ok(),
+            is_valid,
+            "{rate}"
+        );
+    }
 }
 
 #[test]

@@ -1,0 +1,81 @@
+//! The first dirty offsets of the compacted logs in a log directory.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use klamm_log::{CleanerCheckpoint, Dir, LogError, PartitionDir};
+use klamm_protocol::Offset;
+
+use crate::broker::replicas::periodic::entry;
+
+/// The contents of `cleaner-offset-checkpoint`.
+///
+/// An offset that is too low only repeats work. One that is too high would let the cleaner remove a
+/// tombstone and keep the value that it deletes, so lowering an offset is durable at once.
+#[derive(Debug)]
+pub(crate) struct FirstDirtyOffsets {
+    root: Arc<dyn Dir>,
+    offsets: Mutex<BTreeMap<PartitionDir, Offset>>,
+}
+
+impl FirstDirtyOffsets {
+    pub(crate) fn new(root: Arc<dyn Dir>) -> Self {
+        Self {
+            root,
+            offsets: Mutex::default(),
+        }
+    }
+
+    /// Reads the file at startup.
+    pub(crate) fn load(&self) -> Result<(), LogError> {
+        match CleanerCheckpoint::read(&*self.root) {
+            Err(error @ LogError::Unreadable { .. }) => {
+                tracing::warn!(%error, "ignoring unreadable checkpoint file")
+            }
+            entries => {
+                for entry in entries? {
+                    self.set(
+                        &PartitionDir {
+                            topic: entry.topic,
+                            partition: entry.partition,
+                        },
+                        entry.offset,
+                    );
+                }
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn get(&self, partition: &PartitionDir) -> Offset {
+        self.offsets().get(partition).copied().unwrap_or_default()
+    }
+
+    /// Sets an offset in memory.
+    pub(super) fn set(&self, partition: &PartitionDir, offset: Offset) {
+        self.offsets().insert(partition.clone(), offset);
+    }
+
+    /// Marks a whole log as dirty if it is about to be truncated to `end`, inside its clean part.
+    pub(crate) fn truncate(&self, partition: &PartitionDir, end: Offset) -> Result<(), LogError> {
+        if self.get(partition) <= end {
+            return Ok(());
+        }
+        self.offsets().remove(partition);
+        self.write()
+    }
+
+    /// Writes the file, without the logs that have been deleted.
+    pub(super) fn write(&self) -> Result<(), LogError> {
+        let mut offsets = self.offsets();
+        offsets.retain(|partition, _| self.root.file(&partition.name()).exists());
+        let entries = offsets
+            .iter()
+            .map(|(partition, offset)| entry(partition, *offset));
+        CleanerCheckpoint::write(&*self.root, &Vec::from_iter(entries))
+    }
+
+    fn offsets(&self) -> MutexGuard<'_, BTreeMap<PartitionDir, Offset>> {
+        self.offsets.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
