@@ -14,6 +14,8 @@
 mod coordinator;
 mod record;
 mod runtime;
+#[cfg(test)]
+mod tests;
 
 pub use coordinator::{Context, Coordinator, Outbox, RequestId, partition_for};
 pub use record::{Marker, Producer, Record, ReplayError, replay};

@@ -84,6 +84,11 @@ impl<C: Coordinator> Runtime<C> {
         runtime
     }
 
+    /// The log end offset, while the high watermark has yet to reach it.
+    pub fn uncommitted_end(&self) -> Option<Offset> {
+        (self.high_watermark < self.log_end).then_some(self.log_end)
+    }
+
     /// The coordinator, whose state includes uncommitted records.
     pub fn coordinator(&self) -> &C {
         &self.coordinator

@@ -71,6 +71,7 @@ const PURE: &[&str] = &[
     "replica",
     "explain",
     "plan",
+    "transaction",
 ];
 
 /// Files of pure crates that read schemas at build time.

@@ -15,6 +15,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("klamm-coordinator", &["klamm-metadata"]),
     ("klamm-raft", &["klamm-protocol"]),
     ("klamm-replica", &["klamm-metadata"]),
+    ("klamm-transaction", &["klamm-coordinator"]),
     ("klamm-log", &["klamm-protocol", "klamm-config"]),
     ("klamm-explain", &["klamm-metadata"]),
     ("klamm-plan", &["klamm-metadata"]),

@@ -1,0 +1,27 @@
+//! The transaction coordinator for one partition of `__transaction_state`.
+//!
+//! A transaction is a two-phase commit. Its outcome is decided when a PrepareCommit or PrepareAbort
+//! record commits. The coordinator then writes a marker to each of the transaction's partitions,
+//! retrying until all are acknowledged, and records CompleteCommit or CompleteAbort. A coordinator
+//! that loads a prepared transaction sends all of its markers again.
+//!
+//! Sources: KIP-98 (transactions), KIP-360 (epoch bumps), KIP-664 (describing transactions),
+//! KIP-890 (verification, and version 2 with an epoch per transaction). Records and error codes
+//! match Apache Kafka's.
+//!
+//! This crate is pure; a [`klamm_coordinator::Runtime`] drives it.
+
+mod coordinator;
+mod markers;
+mod partition;
+mod record;
+mod request;
+#[cfg(test)]
+mod tests;
+mod transaction;
+
+pub use coordinator::{Config, TransactionCoordinator};
+pub use markers::MarkerRequest;
+pub use partition::{TopicPartition, by_topic};
+pub use request::{Effect, Operation, Reply, Request};
+pub use transaction::is_state_name;
