@@ -5,6 +5,7 @@ use klamm_protocol::records::{
     NewRecord, RecordBatch, RecordsError,
 };
 use klamm_protocol::{Bytes, DecodeError, EncodeError, Message, decode, encode};
+use klamm_replica::TransactionMarker;
 
 use crate::Coordinator;
 
@@ -87,6 +88,18 @@ pub struct Marker {
     pub coordinator_epoch: i32,
     /// The transaction's protocol version. From version 2, a marker must bump the producer epoch.
     pub transaction_version: i8,
+}
+
+impl From<Marker> for TransactionMarker {
+    fn from(marker: Marker) -> Self {
+        Self::new(
+            marker.producer.id,
+            marker.producer.epoch,
+            marker.coordinator_epoch,
+            marker.is_commit,
+            marker.transaction_version.into(),
+        )
+    }
 }
 
 /// Why a coordinator's log cannot be replayed.

@@ -12,7 +12,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("klamm-config", &[]),
     ("klamm-metadata", &["klamm-protocol"]),
     ("klamm-controller", &["klamm-metadata", "klamm-raft"]),
-    ("klamm-coordinator", &["klamm-metadata"]),
+    ("klamm-coordinator", &["klamm-replica"]),
     ("klamm-raft", &["klamm-protocol"]),
     ("klamm-replica", &["klamm-metadata"]),
     ("klamm-transaction", &["klamm-coordinator"]),
@@ -30,12 +30,18 @@ const LAYERS: &[(&str, &[&str])] = &[
             "klamm-controller",
             "klamm-raft",
             "klamm-replica",
+            "klamm-transaction",
             "klamm-log",
         ],
     ),
     (
         "klamm-sim",
-        &["klamm-controller", "klamm-raft", "klamm-replica"],
+        &[
+            "klamm-controller",
+            "klamm-raft",
+            "klamm-replica",
+            "klamm-transaction",
+        ],
     ),
     (
         "klamm-cli",

@@ -11,12 +11,15 @@ mod describe_cluster;
 mod describe_configs;
 mod describe_producers;
 mod describe_topic_partitions;
+mod describe_transactions;
+mod find_coordinator;
 mod forward;
 mod list_config_resources;
 mod metadata;
 mod record_access;
 mod records;
 mod tokens;
+mod transactions;
 mod versions;
 
 use std::sync::Arc;
@@ -28,7 +31,7 @@ use klamm_protocol::{ApiKey, BrokerId, frame, messages as api};
 use tokio::sync::watch;
 
 use super::replicas::Replicas;
-use super::{ControllerChannel, Published};
+use super::{ControllerChannel, Published, Transactions};
 use crate::rpc::Authorization::{InHandler, Open};
 use crate::rpc::{
     Account, AccountQuery, Authorizer, Origin, Pipelining, RequestResult, Route, Service, dispatch,
@@ -46,6 +49,7 @@ const ROUTES: &[Route<Call>] = &[
     records::fetch(InHandler),
     local::<api::list_offsets::ListOffsetsRequest>(InHandler),
     local::<api::metadata::MetadataRequest>(InHandler),
+    local::<api::find_coordinator::FindCoordinatorRequest>(InHandler),
     reject_sasl::<api::sasl_handshake::SaslHandshakeRequest, _>(),
     local::<api::api_versions::ApiVersionsRequest>(Open),
     forwarded_and_awaited::<api::create_topics::CreateTopicsRequest>(),
@@ -53,6 +57,10 @@ const ROUTES: &[Route<Call>] = &[
     local::<api::delete_records::DeleteRecordsRequest>(InHandler),
     local::<api::init_producer_id::InitProducerIdRequest>(InHandler),
     local::<api::offset_for_leader_epoch::OffsetForLeaderEpochRequest>(InHandler),
+    local::<api::add_partitions_to_txn::AddPartitionsToTxnRequest>(InHandler),
+    local::<api::add_offsets_to_txn::AddOffsetsToTxnRequest>(InHandler),
+    local::<api::end_txn::EndTxnRequest>(InHandler),
+    local::<api::write_txn_markers::WriteTxnMarkersRequest>(InHandler),
     on_cluster::<api::describe_acls::DescribeAclsRequest>(Describe),
     forwarded::<api::create_acls::CreateAclsRequest>(),
     forwarded::<api::delete_acls::DeleteAclsRequest>(),
@@ -83,6 +91,8 @@ const ROUTES: &[Route<Call>] = &[
     local::<api::describe_cluster::DescribeClusterRequest>(Open),
     local::<api::describe_producers::DescribeProducersRequest>(InHandler),
     forwarded::<api::unregister_broker::UnregisterBrokerRequest>(),
+    local::<api::describe_transactions::DescribeTransactionsRequest>(InHandler),
+    local::<api::list_transactions::ListTransactionsRequest>(InHandler),
     on_cluster::<api::list_config_resources::ListConfigResourcesRequest>(DescribeConfigs),
     local::<api::describe_topic_partitions::DescribeTopicPartitionsRequest>(InHandler),
     forwarded::<api::add_raft_voter::AddRaftVoterRequest>(),
@@ -102,6 +112,7 @@ pub(crate) struct ApiContext {
     /// The latest metadata.
     pub(crate) published: watch::Receiver<Published>,
     pub(crate) replicas: Replicas,
+    pub(crate) transactions: Transactions,
     /// The channel for requests forwarded to the active controller.
     pub(crate) forwarding: ControllerChannel,
 }

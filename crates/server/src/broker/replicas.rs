@@ -25,7 +25,6 @@ mod hosting;
 mod ignored_configs;
 mod incoming;
 mod isr;
-#[allow(dead_code, reason = "the coordinators are not wired in yet")]
 mod leader_log;
 mod list_offsets;
 mod log_dir;
@@ -37,7 +36,6 @@ mod producers;
 mod records;
 mod removal;
 mod topic;
-#[allow(dead_code, reason = "the coordinators are not wired in yet")]
 mod verification;
 mod watchers;
 
@@ -47,7 +45,7 @@ mod tests;
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use klamm_log::{LogError, OpenFiles};
 use klamm_metadata::{BrokerEpoch, Image, Place};
@@ -114,9 +112,6 @@ struct Shared {
     publishing_stopped: Mutex<bool>,
     /// Read-locked while a periodic task runs. Shutdown sets it to `true` to block later runs.
     periodic_stopped: RwLock<bool>,
-    /// Ensures that the warning about leading a group or transaction coordinator's internal topic
-    /// is logged only once. klamm has no coordinators.
-    has_no_coordinators: Once,
     /// Keeps the directories locked while any task can still write to them.
     _locked_dirs: Option<Arc<dyn std::fmt::Debug + Send + Sync>>,
 }

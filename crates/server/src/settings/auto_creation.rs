@@ -3,7 +3,7 @@
 use klamm_config::Values;
 use klamm_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 
-use super::{flag, int};
+use super::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC, flag, int};
 
 /// In CreateTopics, selects the controller's default partition count or replication factor.
 const CONTROLLER_DEFAULT: i32 = -1;
@@ -26,7 +26,7 @@ impl AutoCreationSettings {
             false => CONTROLLER_DEFAULT,
         };
         let offsets = topic(
-            "__consumer_offsets",
+            OFFSETS_TOPIC,
             int(values, "offsets.topic.num.partitions"),
             int(values, "offsets.topic.replication.factor"),
             &[
@@ -36,7 +36,7 @@ impl AutoCreationSettings {
             ],
         );
         let transactions = topic(
-            "__transaction_state",
+            TRANSACTIONS_TOPIC,
             int(values, "transaction.state.log.num.partitions"),
             int(values, "transaction.state.log.replication.factor"),
             &[

@@ -195,6 +195,61 @@ const OF_BROKERS: &[Key] = &[
         "1000",
         "Maximum number of fetch sessions.",
     ),
+    // Coordinators and transactions.
+    key(
+        "offsets.commit.timeout.ms",
+        millis(1),
+        "5000",
+        "Timeout for replicating a group coordinator's write.",
+    ),
+    key(
+        "offsets.load.buffer.size",
+        int(1),
+        "5242880",
+        "Bytes read at once when loading a group coordinator.",
+    ),
+    key(
+        "transaction.state.log.load.buffer.size",
+        int(1),
+        "5242880",
+        "Bytes read at once when loading a transaction coordinator.",
+    ),
+    key(
+        "transaction.max.timeout.ms",
+        int(1),
+        "900000",
+        "Maximum transaction timeout that a producer may request.",
+    ),
+    key(
+        "transactional.id.expiration.ms",
+        int(1),
+        "604800000",
+        "Idle time after which a transactional id expires.",
+    ),
+    key(
+        "transaction.abort.timed.out.transaction.cleanup.interval.ms",
+        millis(1),
+        "10000",
+        "Interval between checks for timed-out transactions.",
+    ),
+    key(
+        "transaction.remove.expired.transaction.cleanup.interval.ms",
+        millis(1),
+        "3600000",
+        "Interval between checks for expired transactional ids.",
+    ),
+    key(
+        "add.partitions.to.txn.retry.backoff.ms",
+        millis(1),
+        "20",
+        "Retry backoff for a write that waits for its producer's previous transaction.",
+    ),
+    key(
+        "add.partitions.to.txn.retry.backoff.max.ms",
+        millis(0),
+        "100",
+        "How long a write waits for its producer's previous transaction.",
+    ),
     // Logs.
     key(
         "log.cleaner.enable",

@@ -19,4 +19,5 @@ mod secured;
 mod settings;
 mod stops;
 mod support;
+mod transactions;
 mod versions;

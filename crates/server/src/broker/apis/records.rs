@@ -3,13 +3,12 @@
 use klamm_protocol::messages::delete_records::DeleteRecordsRequest;
 use klamm_protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
 use klamm_protocol::messages::fetch::FetchRequest;
-use klamm_protocol::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 use klamm_protocol::messages::list_offsets::ListOffsetsRequest;
 use klamm_protocol::messages::offset_for_leader_epoch::OffsetForLeaderEpochRequest;
 use klamm_protocol::messages::produce::ProduceRequest;
 
 use super::call::{Call, Handler, Outcome};
-use super::record_access::{PerTopic, authorize_producer};
+use super::record_access::PerTopic;
 use crate::broker::replicas::Produced;
 use crate::rpc::{Authorization, RequestError, Route, decode, respond};
 
@@ -22,7 +21,15 @@ pub(super) const fn produce(authorization: Authorization) -> Route<Call> {
             drop(frame);
             let denied = request.remove_denied(&call.access());
             let (listener, replicas) = (&call.origin.listener, &call.broker.replicas);
-            match replicas.produce(request, call.version, listener).await {
+            let verified = call
+                .broker
+                .transactions
+                .verify_produce(&request, call.version)
+                .await;
+            match replicas
+                .produce_verified(request, verified, call.version, listener)
+                .await
+            {
                 Produced::Response(mut response) => {
                     response.responses.extend(denied);
                     respond::<ProduceRequest>(&header, &response)
@@ -78,18 +85,5 @@ impl Handler for DeleteRecordsRequest {
 impl Handler for DescribeLogDirsRequest {
     async fn handle(self, call: Call) -> Outcome<Self> {
         Ok(call.broker.replicas.describe_log_dirs(self).await)
-    }
-}
-
-impl Handler for InitProducerIdRequest {
-    async fn handle(self, call: Call) -> Outcome<Self> {
-        if let Err(error) = authorize_producer(&call.access(), self.transactional_id.as_deref()) {
-            return Ok(InitProducerIdResponse {
-                error_code: error.0,
-                producer_epoch: -1,
-                ..Default::default()
-            });
-        }
-        Ok(call.broker.replicas.init_producer_id(self).await)
     }
 }

@@ -220,17 +220,6 @@ impl Shared {
             state.update(partition, context);
             Ok(state.replica.role() == RoleKind::Follower)
         });
-        if partition.leader() == self.broker && is_internal_topic(topic.name()) {
-            self.has_no_coordinators.call_once(|| {
-                tracing::warn!(
-                    topic = topic.name(),
-                    partition = place.index.0,
-                    "this broker leads an internal partition but has no coordinators: its \
-                     groups or transactions are unavailable; reassign the topic to Apache \
-                     Kafka brokers"
-                );
-            });
-        }
         match partition.leader().known() {
             Some(leader) if leader != self.broker && updated == Ok(true) => Some((leader, hosted)),
             _ => {

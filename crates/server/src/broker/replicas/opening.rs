@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicI64;
-use std::sync::{Arc, Mutex, Once, RwLock};
+use std::sync::{Arc, Mutex, RwLock};
 use std::thread;
 
 use klamm_log::{
@@ -194,7 +194,6 @@ impl Replicas {
             closing: watch::Sender::new(false),
             publishing_stopped: Mutex::new(false),
             periodic_stopped: RwLock::new(false),
-            has_no_coordinators: Once::new(),
             _locked_dirs: locked_dirs,
         });
         tokio::spawn(isr::send(Arc::downgrade(&shared), to_propose));

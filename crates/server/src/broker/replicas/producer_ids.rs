@@ -1,8 +1,7 @@
-//! InitProducerId: assigns producer ids from blocks that the controller allocates.
+//! Assigns producer ids from blocks that the controller allocates.
 
 use klamm_protocol::ErrorCode;
 use klamm_protocol::messages::allocate_producer_ids::AllocateProducerIdsRequest;
-use klamm_protocol::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 use tokio::sync::{Mutex, oneshot};
 
 use super::{ControllerRequest, Replicas, Shared};
@@ -18,45 +17,20 @@ struct Block {
 }
 
 impl Replicas {
-    /// Assigns a unique id to an idempotent producer.
-    pub(crate) async fn init_producer_id(
-        &self,
-        request: InitProducerIdRequest,
-    ) -> InitProducerIdResponse {
-        let given = match request.transactional_id {
-            Some(id) if id.is_empty() => Err(ErrorCode::INVALID_REQUEST),
-            // There is no transaction coordinator, so return a non-retriable error.
-            Some(_) => Err(ErrorCode::UNSUPPORTED_VERSION),
-            None => self.0.producer_id().await,
-        };
-        let mut response = InitProducerIdResponse {
-            producer_id: -1,
-            producer_epoch: -1,
-            ..InitProducerIdResponse::default()
-        };
-        match given {
-            Ok(id) => {
-                response.producer_id = id;
-                response.producer_epoch = 0;
-            }
-            Err(error) => response.error_code = error.0,
-        }
-        response
-    }
-}
-
-impl Shared {
-    async fn producer_id(&self) -> Result<i64, ErrorCode> {
-        let mut block = self.producer_ids.0.lock().await;
+    /// Returns a producer id that is unique in the cluster.
+    pub(crate) async fn next_producer_id(&self) -> Result<i64, ErrorCode> {
+        let mut block = self.0.producer_ids.0.lock().await;
         if block.left == 0 {
-            *block = self.allocate().await?;
+            *block = self.0.allocate().await?;
         }
         let id = block.next;
         block.next += 1;
         block.left -= 1;
         Ok(id)
     }
+}
 
+impl Shared {
     async fn allocate(&self) -> Result<Block, ErrorCode> {
         let request = AllocateProducerIdsRequest {
             broker_id: self.broker.0,

@@ -23,7 +23,8 @@ use crate::broker::publisher::Publisher;
 use crate::broker::replicas::{ControllerRequest, LogDir, Replicas, ReplicasConfig};
 use crate::broker::status::Status;
 use crate::broker::{
-    ApiContext, AutoCreation, BrokerService, Controllers, Published, controller_requests,
+    ApiContext, AutoCreation, BrokerService, Controllers, Peers, Published, Transactions,
+    controller_requests,
 };
 use crate::node::dirs::{LockedDir, LockedDirs};
 use crate::node::endpoint::Endpoint as HttpEndpoint;
@@ -165,6 +166,16 @@ pub(super) async fn start(
         offline_dirs: replicas.offline_dirs(),
     });
     let lifecycle = spawn_lifecycle(lifecycle, closing.clone())?;
+    let transactions = Transactions::start(
+        settings.coordinators(),
+        replicas.clone(),
+        published.subscribe(),
+        Peers::new(
+            settings,
+            Arc::clone(&startup.connector),
+            published.subscribe(),
+        ),
+    );
     let publisher = Publisher {
         feed,
         signals: Arc::clone(&signals),
@@ -177,6 +188,7 @@ pub(super) async fn start(
             tokens: security.tokens,
             published: published.subscribe(),
             replicas: replicas.clone(),
+            transactions,
             forwarding: controllers.channel(),
         })),
         published,

@@ -40,6 +40,7 @@ fn read(role: &str, lines: &str) -> Result<(String, Vec<Warning>), klamm_config:
     let logs = broker
         .as_ref()
         .map(|it| crate::settings::logs::LogSettings::new(&it.replicas.properties));
+    let coordinators = broker.as_ref().map(|broker| broker.coordinators());
     let mut memory = 0;
     if let Some(controller) = &mut controller {
         memory = max_request_memory(&controller.controller.properties);
@@ -56,7 +57,7 @@ fn read(role: &str, lines: &str) -> Result<(String, Vec<Warning>), klamm_config:
     }
     let secret = controller.as_ref().map(|it| &it.tokens.config.secret_key);
     Ok((
-        format!("{controller:?} {broker:?} {secret:?} {memory} {logs:?} {auto_creation:?}"),
+        format!("{controller:?} {broker:?} {secret:?} {memory} {logs:?} {auto_creation:?} {coordinators:?}"),
         warnings,
     ))
 }

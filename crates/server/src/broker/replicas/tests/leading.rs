@@ -4,7 +4,6 @@ use std::future::Future;
 
 use klamm_protocol::ErrorCode;
 use klamm_protocol::messages::fetch::FetchPartition;
-use klamm_protocol::messages::init_producer_id::InitProducerIdRequest;
 use klamm_protocol::records::Batches;
 
 use super::clients::{
@@ -19,13 +18,6 @@ async fn alone() -> Cluster {
     cluster.hosts(1, 0).await;
     cluster.hosts(1, 1).await;
     cluster
-}
-
-fn idempotent() -> InitProducerIdRequest {
-    InitProducerIdRequest {
-        transactional_id: None,
-        ..InitProducerIdRequest::default()
-    }
 }
 
 fn code(code: i16) -> ErrorCode {
@@ -309,27 +301,11 @@ async fn only_the_first_batch_may_exceed_fetch_limits() {
 async fn producer_ids_are_unique() {
     let cluster = alone().await;
     let broker = cluster.replicas(1);
-    let mut ids = Vec::new();
-    for _ in 0..5 {
-        let given = broker.init_producer_id(idempotent()).await;
-        assert_eq!(
-            (code(given.error_code), given.producer_epoch),
-            (ErrorCode::NONE, 0)
-        );
-        ids.push(given.producer_id);
+    for id in 0..5 {
+        assert_eq!(broker.next_producer_id().await, Ok(id));
     }
-    assert_eq!(ids, [0, 1, 2, 3, 4]);
     cluster.controller.set_deaf(true);
-    broker.init_producer_id(idempotent()).await;
-    let none = broker.init_producer_id(idempotent()).await;
-    assert_eq!(
-        code(none.error_code),
-        ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
-    );
-    let transactional = InitProducerIdRequest {
-        transactional_id: Some("t".into()),
-        ..InitProducerIdRequest::default()
-    };
-    let refused = broker.init_producer_id(transactional).await;
-    assert_eq!(code(refused.error_code), ErrorCode::UNSUPPORTED_VERSION);
+    assert_eq!(broker.next_producer_id().await, Ok(5));
+    let exhausted = broker.next_producer_id().await;
+    assert_eq!(exhausted, Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS));
 }

@@ -1,0 +1,113 @@
+//! FindCoordinator, which also creates the coordinators' internal topics on first use.
+
+use klamm_metadata::{Operation, ResourceType};
+use klamm_protocol::messages::find_coordinator::{
+    Coordinator, FindCoordinatorRequest, FindCoordinatorResponse,
+};
+use klamm_protocol::{ErrorCode, SmallString};
+
+use super::call::{Call, Handler, Outcome};
+use crate::broker::coordinator::coordinator_of;
+use crate::settings::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+
+/// The first version with several keys.
+const BATCHED: i16 = 4;
+
+const GROUP: i8 = 0;
+const TRANSACTION: i8 = 1;
+
+impl Handler for FindCoordinatorRequest {
+    async fn handle(self, call: Call) -> Outcome<Self> {
+        if call.version >= BATCHED {
+            let coordinators = find_all(&call, self.key_type, self.coordinator_keys).await;
+            return Ok(FindCoordinatorResponse {
+                coordinators,
+                ..Default::default()
+            });
+        }
+        let found = find_all(&call, self.key_type, vec![self.key])
+            .await
+            .remove(0);
+        Ok(FindCoordinatorResponse {
+            error_code: found.error_code,
+            error_message: found.error_message,
+            node_id: found.node_id,
+            host: found.host,
+            port: found.port,
+            ..Default::default()
+        })
+    }
+}
+
+async fn find_all(call: &Call, key_type: i8, keys: Vec<SmallString>) -> Vec<Coordinator> {
+    let (topic, resource, denied) = match key_type {
+        GROUP => (
+            OFFSETS_TOPIC,
+            ResourceType::Group,
+            ErrorCode::GROUP_AUTHORIZATION_FAILED,
+        ),
+        TRANSACTION => (
+            TRANSACTIONS_TOPIC,
+            ResourceType::TransactionalId,
+            ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+        ),
+        _ => {
+            let unsupported = |key| Coordinator {
+                error_message: Some("only group and transaction coordinators are supported".into()),
+                ..not_found(key, ErrorCode::INVALID_REQUEST)
+            };
+            return keys.into_iter().map(unsupported).collect();
+        }
+    };
+    let access = call.access();
+    if keys
+        .iter()
+        .any(|key| access.allows_quietly(Operation::Describe, resource, key))
+    {
+        create_if_missing(call, topic).await;
+    }
+    let image = call.broker.published().image;
+    let find = |key: SmallString| {
+        if !access.allows(Operation::Describe, resource, &key) {
+            return not_found(key, denied);
+        }
+        if let Some(id) = coordinator_of(&image, topic, &key)
+            && let Some(broker) = image.cluster().broker(id).filter(|it| !it.fenced)
+            && let Some(endpoint) = broker.listeners.get(&*call.origin.listener)
+        {
+            return Coordinator {
+                key,
+                node_id: id.0,
+                host: (&*endpoint.host).into(),
+                port: endpoint.port.into(),
+                ..Default::default()
+            };
+        }
+        not_found(key, ErrorCode::COORDINATOR_NOT_AVAILABLE)
+    };
+    keys.into_iter().map(find).collect()
+}
+
+/// Creates an internal topic unless it exists, and waits briefly until it does.
+pub(super) async fn create_if_missing(call: &Call, topic: &str) {
+    if call
+        .broker
+        .published()
+        .image
+        .topics()
+        .by_name(topic)
+        .is_none()
+    {
+        call.broker.auto_create(&[topic], None).await;
+    }
+}
+
+fn not_found(key: SmallString, error: ErrorCode) -> Coordinator {
+    Coordinator {
+        key,
+        error_code: error.0,
+        node_id: -1,
+        port: -1,
+        ..Default::default()
+    }
+}

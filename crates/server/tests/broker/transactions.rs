@@ -1,0 +1,401 @@
+//! Transactions over the wire, with the coordinator and the partition on different brokers.
+
+use std::time::Duration;
+
+use klamm_metadata::{Operation, PatternType, Permission, ResourceType};
+use klamm_protocol::messages::add_offsets_to_txn::AddOffsetsToTxnRequest;
+use klamm_protocol::messages::add_partitions_to_txn::{
+    AddPartitionsToTxnRequest, AddPartitionsToTxnTopic,
+};
+use klamm_protocol::messages::create_acls::{AclCreation, CreateAclsRequest};
+use klamm_protocol::messages::describe_transactions::{
+    DescribeTransactionsRequest, TransactionState,
+};
+use klamm_protocol::messages::end_txn::EndTxnRequest;
+use klamm_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use klamm_protocol::messages::find_coordinator::FindCoordinatorRequest;
+use klamm_protocol::messages::init_producer_id::InitProducerIdRequest;
+use klamm_protocol::messages::list_transactions::ListTransactionsRequest;
+use klamm_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use klamm_protocol::messages::write_txn_markers::{
+    WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
+};
+use klamm_protocol::records::{BatchBuilder, BatchOptions, NewRecord};
+use klamm_protocol::{ErrorCode, Request};
+use tokio::time::{Instant, sleep};
+
+use crate::cluster::{Cluster, PATIENCE};
+use crate::versions::{ask, connect};
+
+const ID: &str = "payments";
+const TOPIC: &str = "orders";
+/// The leader of `TOPIC`, and the standby for the coordinator on broker 2.
+const LEADER: i32 = 1;
+
+/// A cluster and one transactional producer.
+struct Fixture {
+    cluster: Cluster,
+    coordinator: i32,
+    producer_id: i64,
+    producer_epoch: i16,
+}
+
+impl Fixture {
+    async fn start(timeout_ms: i32) -> Self {
+        let mut cluster = Cluster::new();
+        let class = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+        cluster.set("authorizer.class.name", class);
+        cluster.set("allow.everyone.if.no.acl.found", "true");
+        cluster.set(
+            "transaction.abort.timed.out.transaction.cleanup.interval.ms",
+            "20",
+        );
+        cluster.set("transaction.state.log.load.buffer.size", "1");
+        cluster.prepare_combined();
+        cluster.start_combined().await;
+        cluster.add(2).await;
+        cluster.create(LEADER, TOPIC, &[LEADER]).await;
+        cluster.create(2, "__transaction_state", &[2, LEADER]).await;
+        let mut fixture = Self {
+            cluster,
+            coordinator: 2,
+            producer_id: -1,
+            producer_epoch: -1,
+        };
+        (fixture.producer_id, fixture.producer_epoch) = fixture.init(timeout_ms).await;
+        fixture
+    }
+
+    /// Repeats a request until `is_final` accepts its response.
+    async fn until<R: Request>(
+        &self,
+        broker: i32,
+        version: i16,
+        request: R,
+        is_final: impl Fn(&R::Response) -> bool,
+    ) -> R::Response {
+        let (connection, start) = (connect(&self.cluster, broker).await, Instant::now());
+        loop {
+            let response = ask(&connection, version, &request).await;
+            if is_final(&response) {
+                return response;
+            }
+            assert!(start.elapsed() < PATIENCE, "{response:?}");
+            sleep(Duration::from_millis(10)).await;
+        }
+    }
+
+    /// Returns the first error code from the coordinator that is not retriable.
+    async fn call<R: Request>(
+        &self,
+        version: i16,
+        request: R,
+        code: fn(&R::Response) -> i16,
+    ) -> ErrorCode {
+        let response = self.until(self.coordinator, version, request, |it| {
+            !ErrorCode(code(it)).is_retriable()
+        });
+        ErrorCode(code(&response.await))
+    }
+
+    async fn init(&self, transaction_timeout_ms: i32) -> (i64, i16) {
+        let request = InitProducerIdRequest {
+            transactional_id: Some(ID.into()),
+            transaction_timeout_ms,
+            ..Default::default()
+        };
+        let response = self
+            .until(self.coordinator, 5, request, |it| it.error_code == 0)
+            .await;
+        (response.producer_id, response.producer_epoch)
+    }
+
+    async fn add(&self, topic: &str) -> ErrorCode {
+        let request = AddPartitionsToTxnRequest {
+            v3_and_below_transactional_id: ID.into(),
+            v3_and_below_producer_id: self.producer_id,
+            v3_and_below_producer_epoch: self.producer_epoch,
+            v3_and_below_topics: vec![AddPartitionsToTxnTopic {
+                name: topic.into(),
+                partitions: vec![0].into(),
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        self.call(3, request, |it| {
+            it.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
+        })
+        .await
+    }
+
+    async fn produce(&self, version: i16, base_sequence: i32) -> ErrorCode {
+        let mut batch = BatchBuilder::new(BatchOptions {
+            producer_id: self.producer_id,
+            producer_epoch: self.producer_epoch,
+            base_sequence,
+            transactional: true,
+            ..Default::default()
+        });
+        batch.append(&NewRecord::default()).unwrap();
+        let records = Some(batch.finish().unwrap().into_bytes());
+        let request = ProduceRequest {
+            transactional_id: Some(ID.into()),
+            acks: -1,
+            topic_data: vec![TopicProduceData {
+                name: TOPIC.into(),
+                partition_data: vec![PartitionProduceData {
+                    records,
+                    ..Default::default()
+                }],
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let code = |it: &<ProduceRequest as Request>::Response| {
+            ErrorCode(it.responses[0].partition_responses[0].error_code)
+        };
+        code(
+            &self
+                .until(LEADER, version, request, |it| !code(it).is_retriable())
+                .await,
+        )
+    }
+
+    async fn commit(&self, version: i16) -> ErrorCode {
+        let request = EndTxnRequest {
+            transactional_id: ID.into(),
+            producer_id: self.producer_id,
+            producer_epoch: self.producer_epoch,
+            committed: true,
+            ..Default::default()
+        };
+        self.call(version, request, |it| it.error_code).await
+    }
+
+    /// Waits for the last stable offset to reach `end`, and counts the aborted transactions.
+    async fn aborted_before(&self, end: i64) -> usize {
+        let request = FetchRequest {
+            isolation_level: 1,
+            topics: vec![FetchTopic {
+                topic: TOPIC.into(),
+                partitions: vec![FetchPartition {
+                    partition_max_bytes: 1 << 20,
+                    ..Default::default()
+                }],
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let response = self
+            .until(LEADER, 12, request, |it| {
+                it.responses[0].partitions[0].last_stable_offset >= end
+            })
+            .await;
+        response.responses[0].partitions[0]
+            .aborted_transactions
+            .iter()
+            .flatten()
+            .count()
+    }
+
+    async fn describe(&self) -> TransactionState {
+        let request = DescribeTransactionsRequest {
+            transactional_ids: vec![ID.into()],
+            ..Default::default()
+        };
+        self.until(self.coordinator, 0, request, |_| true)
+            .await
+            .transaction_states
+            .remove(0)
+    }
+
+    async fn list(&self, pattern: &str) -> (ErrorCode, usize) {
+        let request = ListTransactionsRequest {
+            transactional_id_pattern: Some(pattern.into()),
+            ..Default::default()
+        };
+        let response = self.until(self.coordinator, 2, request, |_| true).await;
+        (
+            ErrorCode(response.error_code),
+            response.transaction_states.len(),
+        )
+    }
+
+    /// Gives a resource an ACL for another user, which closes it to this test's client.
+    async fn deny(&self, resource: ResourceType, name: &str) {
+        let acl = AclCreation {
+            resource_type: resource.to_wire(),
+            resource_name: name.into(),
+            resource_pattern_type: PatternType::Literal.to_wire(),
+            principal: "User:other".into(),
+            host: "*".into(),
+            operation: Operation::All.to_wire(),
+            permission_type: Permission::Allow.to_wire(),
+            ..Default::default()
+        };
+        let request = CreateAclsRequest {
+            creations: vec![acl],
+            ..Default::default()
+        };
+        assert_eq!(
+            self.call(3, request, |it| it.results[0].error_code).await,
+            ErrorCode::NONE
+        );
+        if resource != ResourceType::Cluster {
+            // Metadata is applied in order, and the broker waits for a topic that it creates.
+            self.cluster
+                .create(self.coordinator, &format!("after-{name}"), &[LEADER])
+                .await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn open_transaction_commits_after_a_coordinator_failover() {
+    let mut fixture = Fixture::start(600_000).await;
+    assert_eq!(fixture.produce(12, 0).await, ErrorCode::NONE);
+    fixture.cluster.kill(2).await;
+    let find = FindCoordinatorRequest {
+        key: ID.into(),
+        key_type: 1,
+        ..Default::default()
+    };
+    fixture
+        .until(LEADER, 3, find, |it| it.node_id == LEADER)
+        .await;
+    fixture.coordinator = LEADER;
+    assert_eq!(fixture.commit(5).await, ErrorCode::NONE);
+    assert_eq!(fixture.aborted_before(2).await, 0);
+    assert_eq!(
+        fixture.produce(12, 1).await,
+        ErrorCode::INVALID_PRODUCER_EPOCH
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn version_1_writes_are_verified_and_fenced() {
+    let fixture = Fixture::start(600_000).await;
+    assert_eq!(fixture.produce(10, 0).await, ErrorCode::INVALID_TXN_STATE);
+    assert_eq!(
+        fixture.produce(11, 0).await,
+        ErrorCode::TRANSACTION_ABORTABLE
+    );
+    assert_eq!(fixture.add(TOPIC).await, ErrorCode::NONE);
+    assert_eq!(fixture.produce(11, 0).await, ErrorCode::NONE);
+    assert_eq!(fixture.init(600_000).await, (fixture.producer_id, 2));
+    assert_eq!(fixture.aborted_before(2).await, 1);
+    assert_eq!(fixture.commit(1).await, ErrorCode::INVALID_PRODUCER_EPOCH);
+    assert_eq!(fixture.commit(4).await, ErrorCode::PRODUCER_FENCED);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn abandoned_transaction_gets_an_abort_marker() {
+    let fixture = Fixture::start(1).await;
+    assert_eq!(fixture.add(TOPIC).await, ErrorCode::NONE);
+    fixture.aborted_before(1).await;
+    assert!(
+        fixture
+            .describe()
+            .await
+            .transaction_state
+            .ends_with("Abort")
+    );
+    assert_eq!(fixture.commit(4).await, ErrorCode::PRODUCER_FENCED);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn transaction_apis_are_authorized() {
+    let fixture = Fixture::start(600_000).await;
+    assert_eq!(fixture.add(TOPIC).await, ErrorCode::NONE);
+    assert_eq!(fixture.describe().await.topics.len(), 1);
+    assert_eq!(fixture.list("pay.*").await, (ErrorCode::NONE, 1));
+    assert_eq!(fixture.list("pay").await, (ErrorCode::NONE, 0));
+    assert_eq!(
+        fixture.list("a)(b").await,
+        (ErrorCode::INVALID_REGULAR_EXPRESSION, 0)
+    );
+
+    fixture.deny(ResourceType::Topic, TOPIC).await;
+    for topic in [TOPIC, "__transaction_state"] {
+        assert_eq!(
+            fixture.add(topic).await,
+            ErrorCode::TOPIC_AUTHORIZATION_FAILED
+        );
+    }
+    assert_eq!(fixture.describe().await.topics, []);
+
+    let offsets = AddOffsetsToTxnRequest {
+        transactional_id: ID.into(),
+        group_id: "g".into(),
+        ..Default::default()
+    };
+    for (resource, key, key_type, denied) in [
+        (
+            ResourceType::Group,
+            "g",
+            0,
+            ErrorCode::GROUP_AUTHORIZATION_FAILED,
+        ),
+        (
+            ResourceType::TransactionalId,
+            ID,
+            1,
+            ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+        ),
+    ] {
+        fixture.deny(resource, key).await;
+        let find = FindCoordinatorRequest {
+            key: key.into(),
+            key_type,
+            ..Default::default()
+        };
+        assert_eq!(fixture.call(3, find, |it| it.error_code).await, denied);
+        assert_eq!(
+            fixture.call(4, offsets.clone(), |it| it.error_code).await,
+            denied
+        );
+    }
+    let denied = ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED;
+    assert_eq!(
+        [fixture.add(TOPIC).await, fixture.commit(5).await],
+        [denied; 2]
+    );
+    assert_eq!(fixture.describe().await.error_code, denied.0);
+    assert_eq!(fixture.list("").await, (ErrorCode::NONE, 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn inter_broker_apis_require_a_cluster_acl() {
+    let mut fixture = Fixture::start(600_000).await;
+    // Only the combined node keeps receiving metadata without CLUSTER_ACTION.
+    fixture.coordinator = LEADER;
+    fixture
+        .deny(ResourceType::Cluster, klamm_metadata::CLUSTER_NAME)
+        .await;
+    let denied = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
+    fixture
+        .until(LEADER, 5, AddPartitionsToTxnRequest::default(), |it| {
+            it.error_code == denied.0
+        })
+        .await;
+    let topics = vec![WritableTxnMarkerTopic {
+        name: TOPIC.into(),
+        partition_indexes: vec![0].into(),
+        ..Default::default()
+    }];
+    let markers = vec![WritableTxnMarker {
+        topics,
+        ..Default::default()
+    }];
+    let request = WriteTxnMarkersRequest {
+        markers,
+        ..Default::default()
+    };
+    assert_eq!(
+        fixture
+            .call(2, request, |it| it.markers[0].topics[0].partitions[0]
+                .error_code)
+            .await,
+        denied
+    );
+}
