@@ -38,6 +38,7 @@ mod disk;
 mod plan;
 mod records;
 mod requests;
+pub mod transactions;
 mod wire;
 
 use std::time::Duration;

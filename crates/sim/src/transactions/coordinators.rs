@@ -1,0 +1,213 @@
+//! Drives the production coordinator runtime on a modelled log.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use klamm_coordinator::{
+    Context, Coordinator, Marker, Output, PartitionWriter, Record, RequestId, Runtime, replay,
+};
+use klamm_metadata::Image;
+use klamm_protocol::data::transaction_coordinator::{TransactionLogKey, TransactionLogValue};
+use klamm_protocol::records::{Batch, RecordBatch};
+use klamm_protocol::{ErrorCode, LeaderEpoch, Offset};
+use klamm_transaction::{Config, Effect, Reply, Request, TransactionCoordinator};
+
+use super::{Caller, Fault, Message, TRANSACTIONAL_IDS, World};
+
+const COMMIT_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// One load of the coordinator.
+pub(super) struct Instance {
+    id: u64,
+    epoch: i32,
+    runtime: Runtime<TransactionCoordinator>,
+    log: Log,
+    waiting: BTreeMap<RequestId, (Caller, Request)>,
+}
+
+/// A log in which each batch takes one offset.
+struct Log {
+    batches: Vec<Batch>,
+    is_failing: bool,
+}
+
+impl PartitionWriter for Log {
+    fn append(&mut self, batch: RecordBatch) -> Result<Offset, ErrorCode> {
+        if self.is_failing {
+            return Err(ErrorCode::KAFKA_STORAGE_ERROR);
+        }
+        self.batches.push(Batch::V2(batch));
+        Ok(Offset(self.batches.len() as i64))
+    }
+
+    fn append_marker(&mut self, _: Marker) -> Result<Offset, ErrorCode> {
+        Err(ErrorCode::INVALID_REQUEST)
+    }
+}
+
+impl World {
+    pub(super) fn load_coordinator(&mut self, batches: Vec<Batch>, epoch: i32) {
+        let mut config = Config::default();
+        config.timeout_check_interval = Duration::from_millis(100);
+        let mut coordinator = TransactionCoordinator::new(config, LeaderEpoch(epoch));
+        for (producer_id, id) in (0..).zip(TRANSACTIONAL_IDS) {
+            let record = nearly_exhausted(id, producer_id);
+            coordinator
+                .replay(Offset(0), &record, None)
+                .expect("the record is valid");
+        }
+        for batch in &batches {
+            replay(&mut coordinator, batch).expect("the coordinator wrote the batch");
+        }
+        let end = Offset(batches.len() as i64);
+        let mut log = Log {
+            batches,
+            is_failing: false,
+        };
+        let context = context(self.now, &self.image);
+        let runtime = Runtime::activate(coordinator, end, COMMIT_TIMEOUT, &context, &mut log);
+        let instance = Instance {
+            id: self.random.u64(..),
+            epoch,
+            runtime,
+            log,
+            waiting: BTreeMap::new(),
+        };
+        self.coordinators.insert(0, instance);
+    }
+
+    pub(super) fn fail_over_coordinator(&mut self) {
+        if self.coordinators.len() > 1 {
+            self.unload(1);
+        }
+        let Instance { log, epoch, .. } = &self.coordinators[0];
+        let kept = self.random.usize(self.committed..=log.batches.len());
+        self.statistics.truncated += (log.batches.len() - kept) as u64;
+        self.load_coordinator(log.batches[..kept].to_vec(), epoch + 1);
+    }
+
+    /// Advances the current coordinator's high watermark, and runs all timers.
+    pub(super) fn run_coordinators(&mut self) {
+        let end = self.coordinators[0].log.batches.len();
+        if !self.strikes(2) {
+            self.committed = self.random.usize(self.committed..=end);
+        }
+        let ignored = self.fault == Some(Fault::IgnoreHighWatermark);
+        let high_watermark = if ignored { end } else { self.committed };
+        self.coordinators[0]
+            .runtime
+            .set_high_watermark(Offset(high_watermark as i64));
+        for position in 0..self.coordinators.len() {
+            let Instance { runtime, log, .. } = &mut self.coordinators[position];
+            if runtime.deadline().is_some_and(|due| due <= self.now) {
+                runtime.tick(&context(self.now, &self.image), log);
+            }
+            self.drain(position);
+        }
+    }
+
+    pub(super) fn call_coordinator(&mut self, caller: Caller, request: Request) {
+        // A caller with stale metadata reaches the deposed coordinator.
+        let position = usize::from(self.coordinators.len() > 1 && self.strikes(25));
+        self.submit(position, Some(caller), request);
+    }
+
+    /// Delivers the result of an effect, unless its coordinator has been unloaded.
+    pub(super) fn report(&mut self, instance: Option<u64>, request: Request) {
+        if let Some(position) = self
+            .coordinators
+            .iter()
+            .position(|it| Some(it.id) == instance)
+        {
+            self.submit(position, None, request);
+        }
+    }
+
+    fn submit(&mut self, position: usize, caller: Option<Caller>, request: Request) {
+        let (id, is_failing) = (RequestId(self.random.u64(..)), self.strikes(100));
+        let Instance {
+            runtime,
+            log,
+            waiting,
+            ..
+        } = &mut self.coordinators[position];
+        waiting.extend(caller.map(|caller| (id, (caller, request.clone()))));
+        log.is_failing = is_failing;
+        runtime.handle(id, request, &context(self.now, &self.image), log);
+        log.is_failing = false;
+        self.drain(position);
+    }
+
+    fn drain(&mut self, position: usize) {
+        while let Some(output) = self.coordinators[position].runtime.poll_output() {
+            match output {
+                Output::Response(id, result) => self.respond(position, id, result),
+                Output::Failed(id, error) => self.respond(position, id, Err(error)),
+                Output::Effect(Effect::WriteMarkers(request)) => {
+                    self.send(Message::Markers(
+                        Some(self.coordinators[position].id),
+                        request,
+                    ));
+                }
+                Output::Effect(Effect::TimedOut(_)) => self.statistics.timeouts += 1,
+                Output::Reload(_) => return self.reload(position),
+                Output::MarkerCommitted(_) => unreachable!("the coordinator's log gets no markers"),
+            }
+        }
+    }
+
+    fn respond(&mut self, position: usize, id: RequestId, result: Result<Reply, ErrorCode>) {
+        let Some((caller, mut request)) = self.coordinators[position].waiting.remove(&id) else {
+            return;
+        };
+        if let (
+            Ok(Reply::NeedsProducerId),
+            Request::Transaction {
+                new_producer_id, ..
+            },
+        ) = (&result, &mut request)
+        {
+            self.statistics.overflows += 1;
+            *new_producer_id = Some(1_000 + self.statistics.overflows as i64);
+            return self.send(Message::ToCoordinator(caller, request));
+        }
+        self.send(Message::Response(caller, result));
+    }
+
+    fn reload(&mut self, position: usize) {
+        let Instance { id, log, epoch, .. } = self.unload(position);
+        if position == 0 {
+            // The reload sends the markers again in the same epoch, making these duplicates.
+            if !self.is_v2 {
+                self.network
+                    .retain(|_, it| !matches!(it, Message::Markers(from, _) if *from == Some(id)));
+            }
+            self.load_coordinator(log.batches, epoch);
+        }
+    }
+
+    fn unload(&mut self, position: usize) -> Instance {
+        let instance = self.coordinators.remove(position);
+        for (caller, _) in instance.waiting.values() {
+            self.send(Message::Response(*caller, Err(ErrorCode::NOT_COORDINATOR)));
+        }
+        instance
+    }
+}
+
+/// The state of an idle transactional id that has few epochs left.
+fn nearly_exhausted(id: &str, producer_id: i64) -> Record {
+    let key = TransactionLogKey {
+        transactional_id: id.into(),
+    };
+    let value = TransactionLogValue {
+        producer_id,
+        producer_epoch: i16::MAX - 6,
+        ..Default::default()
+    };
+    Record::new(0, &key, 0, &value).expect("the record is valid")
+}
+
+fn context(now: Duration, image: &Image) -> Context<'_> {
+    Context::new(now, now.as_millis() as i64, image)
+}
