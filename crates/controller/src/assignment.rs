@@ -3,15 +3,12 @@
 use std::collections::BTreeSet;
 
 use klamm_metadata::placement::{Placer, UsableBroker};
-use klamm_metadata::{Broker, Place, Replicas, is_internal_topic};
+use klamm_metadata::{Place, Replicas};
 use klamm_protocol::data::metadata::PartitionRecord;
 use klamm_protocol::{BrokerId, ErrorCode};
 
 use crate::View;
 use crate::refusal::Refusal;
-
-#[cfg(test)]
-mod tests;
 
 /// The maximum number of records per request when metadata transactions are available.
 const MAX_RECORDS: usize = 100_000;
@@ -42,10 +39,9 @@ pub(crate) fn repeated<'a>(names: impl IntoIterator<Item = &'a str>) -> BTreeSet
 }
 
 /// Places the replicas of new partitions. A broker in controlled shutdown is excluded until it is
-/// fenced. Internal topics are placed only on brokers that have coordinators.
+/// fenced.
 pub(crate) fn placed(
     view: &View<'_>,
-    topic: &str,
     partitions: usize,
     replication_factor: i32,
     random: impl FnMut(usize) -> usize,
@@ -54,27 +50,14 @@ pub(crate) fn placed(
     let usable = brokers
         .filter(|broker| broker.takes_replicas())
         .filter(|broker| broker.fenced || !broker.in_controlled_shutdown);
-    let (usable, unfit): (Vec<&Broker>, Vec<&Broker>) =
-        usable.partition(|broker| broker.has_coordinators() || !is_internal_topic(topic));
-    let usable = usable.into_iter().map(|broker| UsableBroker {
+    let usable = usable.map(|broker| UsableBroker {
         id: broker.id,
         rack: broker.rack.clone(),
         fenced: broker.fenced,
     });
     let mut placer = Placer::new(usable, random);
     let placed = (0..partitions).map(|_| placer.place(replication_factor));
-    placed.collect::<Result<_, _>>().map_err(|error| {
-        let mut refusal = Refusal::from(error);
-        if !unfit.is_empty() {
-            let unfit: Vec<String> = unfit.iter().map(|broker| broker.id.to_string()).collect();
-            refusal.text = format!(
-                "klamm's brokers ({}) have no coordinators and get no replicas of {topic}; among \
-                 the others, {error}",
-                unfit.join(", ")
-            );
-        }
-        refusal
-    })
+    Ok(placed.collect::<Result<_, _>>()?)
 }
 
 /// Validates a client-supplied replica list, including its size if `replication_factor` is given.

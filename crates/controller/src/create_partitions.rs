@@ -125,7 +125,7 @@ fn assignment(
         .next()
         .map_or(0, |(_, first)| first.replicas().len());
     let Some(assignments) = &requested.assignments else {
-        return placed(view, topic.name(), more, factor as i32, random);
+        return placed(view, more, factor as i32, random);
     };
     if assignments.len() != more {
         let count = assignments.len();

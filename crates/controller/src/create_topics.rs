@@ -240,7 +240,7 @@ fn partitions(
         return refuse(ErrorCode::INVALID_PARTITIONS, text);
     };
     check_size(view, records, count)?;
-    let placed = placed(view, &topic.name, count, factor, random)?;
+    let placed = placed(view, count, factor, random)?;
     let placed = (0..).zip(placed).map(|(index, replicas)| {
         created(view, place(id, index), &replicas).ok_or_else(|| {
             let text = "every broker is fenced or shutting down";

@@ -1,7 +1,6 @@
 //! Small clusters for tests, made of records.
 
 use klamm_metadata::{Image, Partition, Place, Record};
-use klamm_protocol::data::metadata::register_broker_record::BrokerFeature;
 use klamm_protocol::data::metadata::{
     BrokerRegistrationChangeRecord, ConfigRecord, FeatureLevelRecord, PartitionChangeRecord,
     PartitionRecord, RegisterBrokerRecord, TopicRecord,
@@ -63,22 +62,6 @@ impl Fixture {
             incarnation_id: Uuid::from_bytes([broker_id as u8; 16]),
             fenced,
             log_dirs: vec![Uuid::from_bytes([0x70 + broker_id as u8; 16])],
-            ..Default::default()
-        });
-    }
-
-    /// Registers an unfenced broker that supports these features.
-    pub(crate) fn register_with(&mut self, broker_id: i32, features: &[&str]) {
-        let feature = |name: &&str| BrokerFeature {
-            name: (*name).into(),
-            max_supported_version: 1,
-            ..Default::default()
-        };
-        self.apply(RegisterBrokerRecord {
-            broker_id,
-            broker_epoch: broker_id.into(),
-            features: features.iter().map(feature).collect(),
-            fenced: false,
             ..Default::default()
         });
     }

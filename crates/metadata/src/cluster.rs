@@ -75,8 +75,8 @@ impl Broker {
         self.log_dirs.is_empty() || self.log_dirs.iter().any(|id| !cordoned.contains(id))
     }
 
-    /// Whether the broker has group and transaction coordinators, which klamm brokers lack. A klamm
-    /// broker is recognised by advertising the ELR feature without `group.version`; Apache Kafka
+    /// Whether the broker has group and transaction coordinators. Only early klamm brokers lack
+    /// them. Those advertise the ELR feature without `group.version`, whereas Apache Kafka
     /// advertises both since 4.0 and neither before.
     pub fn has_coordinators(&self) -> bool {
         let names = |feature: Feature| self.features.contains_key(feature.name);
