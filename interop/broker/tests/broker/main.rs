@@ -7,6 +7,7 @@ mod each;
 mod java;
 mod page;
 mod records;
+mod streams;
 mod tools;
 mod up;
 
@@ -47,6 +48,11 @@ fn main() -> ExitCode {
         Test("tools::performance", tools::performance),
         Test("tools::the_cluster", tools::cluster),
         Test("tools::files", tools::files),
+        Test("streams::word_count", streams::word_count),
+        Test(
+            "streams::killed_broker",
+            streams::word_count_with_killed_broker,
+        ),
     ];
     klamm_suite::run("broker", &tests, Context::start)
 }

@@ -9,14 +9,15 @@ mod configs;
 mod drill;
 mod logs;
 mod settings;
+mod transactions;
 
 use std::process::ExitCode;
 
 use klamm_cluster::{Cluster, KLAMM_LEVELS, Nodes, Program, Spec};
 use klamm_java_peer::json;
-use klamm_protocol::Request;
-use klamm_protocol::messages::find_coordinator::FindCoordinatorRequest;
-use klamm_suite::{Test, Wire, is_full};
+use klamm_suite::{Test, is_full};
+
+use transactions::Transactions;
 
 /// Brokers 1 and 2 are Apache Kafka's.
 const KLAMM: i32 = 3;
@@ -31,7 +32,18 @@ fn klamm() -> Program {
 }
 
 fn start(controllers: Program) -> Cluster {
-    let spec = Spec::separate(1, 3).controllers(controllers);
+    // Each of the two clusters tests one transaction protocol.
+    let feature = match controllers == Program::Apache {
+        true => "transaction.version=1",
+        false => "transaction.version=2",
+    };
+    let spec = Spec::separate(1, 3)
+        .controllers(controllers)
+        .format_args(&["--feature", feature])
+        .property("offsets.topic.num.partitions", "1")
+        .property("offsets.topic.replication.factor", "3")
+        .property("transaction.state.log.num.partitions", "1")
+        .property("transaction.state.log.replication.factor", "3");
     begin(spec.broker(KLAMM.unsigned_abs(), klamm()))
 }
 
@@ -67,28 +79,31 @@ fn in_sync(cluster: &Cluster) {
     });
 }
 
-/// Has one broker lead a partition: it becomes the preferred leader, and is elected.
+/// Moves the leadership of a partition of `TOPIC`.
 fn lead(cluster: &Cluster, partition: usize, leader: i32) {
-    let others = REPLICAS[partition].iter().filter(|id| **id != leader);
-    let replicas: Vec<i32> = [leader].iter().chain(others).copied().collect();
-    let moved = json!({ "topic": TOPIC, "partition": partition, "replicas": replicas });
-    cluster.admin("reassign", moved);
-    cluster.wait(
-        &format!("{TOPIC}-{partition} to be led by {leader}"),
-        || {
-            elect(cluster, partition);
-            cluster
-                .partitions(TOPIC)
-                .get(partition)
-                .is_some_and(|p| p.leader == leader)
-        },
-    );
+    move_leader(cluster, TOPIC, partition, REPLICAS[partition], leader);
 }
 
-/// By Apache Kafka's tool, which fails while the preferred leader cannot lead.
-fn elect(cluster: &Cluster, partition: usize) {
+/// Makes one of a partition's replicas its preferred leader, and elects it.
+fn move_leader(cluster: &Cluster, topic: &str, partition: usize, replicas: &[i32], leader: i32) {
+    let others = replicas.iter().filter(|id| **id != leader);
+    let replicas: Vec<i32> = [leader].iter().chain(others).copied().collect();
+    let moved = json!({ "topic": topic, "partition": partition, "replicas": replicas });
+    cluster.admin("reassign", moved);
+    let what = format!("{topic}-{partition} to be led by {leader}");
+    cluster.wait(&what, || {
+        elect(cluster, topic, partition);
+        let partitions = cluster.partitions(topic);
+        partitions
+            .get(partition)
+            .is_some_and(|p| p.leader == leader)
+    });
+}
+
+/// Runs Apache Kafka's election tool, which fails while the preferred leader is unavailable.
+fn elect(cluster: &Cluster, topic: &str, partition: usize) {
     let partition = partition.to_string();
-    let what = ["--election-type", "preferred", "--topic", TOPIC];
+    let what = ["--election-type", "preferred", "--topic", topic];
     let args = [&what[..], &["--partition", &partition]].concat();
     cluster.tool("LeaderElectionCommand", &args);
 }
@@ -149,33 +164,16 @@ fn with_one_dead(cluster: &Cluster) {
     in_sync(cluster);
 }
 
-/// The first group makes the topic of the groups' coordinators. klamm's controller places it on Apache
-/// Kafka's brokers; by turns, one of three partitions would be on klamm's.
-fn coordinates_groups(cluster: &Cluster) {
-    let group = FindCoordinatorRequest {
-        coordinator_keys: vec!["group".into()],
-        ..FindCoordinatorRequest::default()
-    };
-    cluster.wait("a coordinator", || {
-        let mut wire = Wire::connect(&cluster.broker(1));
-        let answer = wire.call(FindCoordinatorRequest::STABLE.max, &group);
-        answer.coordinators[0].error_code == 0
-    });
-    let partitions = cluster.partitions("__consumer_offsets");
-    let mut replicas = partitions.iter().flat_map(|p| &p.replicas);
-    assert!(replicas.all(|id| *id != KLAMM), "{partitions:?}");
-}
-
 fn mixed(controllers: Program) {
     let has_klamm_controller = controllers != Program::Apache;
     let cluster = start(controllers);
     produce_more(&cluster);
-    if has_klamm_controller {
-        coordinates_groups(&cluster);
-    }
+    let mut transactions = Transactions::new(&cluster);
+    transactions.survive_moves();
     elections(&cluster);
-    leaves_and_returns(&cluster, KLAMM);
-    leaves_and_returns(&cluster, 1);
+    for broker in [KLAMM, 1] {
+        transactions.survive(|| leaves_and_returns(&cluster, broker));
+    }
     with_one_dead(&cluster);
     for broker in [KLAMM, 1] {
         drill::sees_a_failover(&cluster, broker);

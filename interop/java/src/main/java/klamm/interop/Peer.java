@@ -46,6 +46,8 @@ public final class Peer {
         new Session().register(ops);
         new Producing().register(ops);
         new Transacting().register(ops);
+        new OpenTransactions().register(ops);
+        new WordCount().register(ops);
         new Quotas().register(ops);
         new Gauges().register(ops);
         new Security().register(ops);
