@@ -72,6 +72,7 @@ const PURE: &[&str] = &[
     "explain",
     "plan",
     "transaction",
+    "group",
 ];
 
 /// Files of pure crates that read schemas at build time.

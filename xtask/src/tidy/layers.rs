@@ -19,6 +19,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("klamm-log", &["klamm-protocol", "klamm-config"]),
     ("klamm-explain", &["klamm-metadata"]),
     ("klamm-plan", &["klamm-metadata"]),
+    ("klamm-group", &["klamm-coordinator"]),
     ("klamm-gssapi", &[]),
     ("klamm-security", &["klamm-config", "klamm-gssapi"]),
     ("klamm-net", &["klamm-protocol", "klamm-security"]),
@@ -28,6 +29,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         &[
             "klamm-client",
             "klamm-controller",
+            "klamm-group",
             "klamm-raft",
             "klamm-replica",
             "klamm-transaction",
@@ -38,6 +40,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "klamm-sim",
         &[
             "klamm-controller",
+            "klamm-group",
             "klamm-raft",
             "klamm-replica",
             "klamm-transaction",

@@ -1,0 +1,32 @@
+//! Kafka's group coordinator: classic groups, consumer groups (KIP-848) and committed offsets.
+//!
+//! A [`GroupCoordinator`] holds the groups of one `__consumer_offsets` partition, and reads and
+//! writes the same records as Apache Kafka. A [`klamm_coordinator::Runtime`] passes it each
+//! [`GroupCall`] and releases the [`Response`] once the state behind it is committed.
+//!
+//! The caller authorizes access to the group. The coordinator authorizes access to topics, through
+//! [`TopicAuthorizer`], because regex subscriptions and stored offsets involve topics that the
+//! request does not name.
+//!
+//! This crate is pure: no clock, socket, file or randomness.
+
+mod admin;
+mod assignor;
+mod call;
+mod classic;
+mod consumer;
+mod consumer_protocol;
+mod coordinator;
+mod group;
+mod members;
+mod membership;
+mod migration;
+mod offsets;
+mod record;
+mod scope;
+mod settings;
+
+pub use assignor::Assignor;
+pub use call::{GroupCall, Request, Response, TopicAuthorizer};
+pub use coordinator::GroupCoordinator;
+pub use settings::GroupSettings;

@@ -1,0 +1,134 @@
+//! Converts a group with members between the classic and consumer types.
+
+use std::collections::BTreeSet;
+
+use klamm_protocol::data::clients::ConsumerProtocolAssignment;
+use klamm_protocol::{Bytes, ErrorCode, SmallString};
+
+use crate::assignor::Partitions;
+use crate::call::Rejection;
+use crate::classic::{self, ClassicGroup, State};
+use crate::consumer::{self, Assignment, ConsumerGroup, classic_metadata};
+use crate::consumer_protocol;
+use crate::scope::Scope;
+
+/// Builds a consumer group in which the classic members keep their generation and partitions.
+pub(crate) fn upgrade(group: &ClassicGroup, scope: &Scope<'_>) -> Result<ConsumerGroup, Rejection> {
+    try_upgrade(group, scope).map_err(|reason| {
+        let id = scope.group_id;
+        let message = format!("failed to upgrade classic group {id} to a consumer group: {reason}");
+        Rejection::new(ErrorCode::GROUP_ID_NOT_FOUND, message)
+    })
+}
+
+fn try_upgrade(group: &ClassicGroup, scope: &Scope<'_>) -> Result<ConsumerGroup, &'static str> {
+    if !scope.settings.allows_upgrade {
+        return Err("group.consumer.migration.policy does not allow it");
+    }
+    if !group.has_consumers() {
+        return Err("its members are not consumers");
+    }
+    if group.members.len() > scope.settings.consumer_max_size {
+        return Err("it exceeds group.consumer.max.size");
+    }
+    let epoch = group.generation;
+    let mut upgraded = ConsumerGroup::new();
+    upgraded.epoch = epoch;
+    upgraded.assignment_epoch = epoch;
+    let mut owned = Partitions::new();
+    for (id, member) in group.members.iter() {
+        let subscription = consumer_protocol::decode(&member.metadata(group.protocol.as_ref()));
+        let subscription = subscription.ok_or("a member's subscription is malformed")?;
+        let target = assigned_partitions(&member.assignment, scope)?;
+        if !target.iter().all(|partition| owned.insert(*partition)) {
+            return Err("its assignor gave a partition to several members");
+        }
+        let member = consumer::Member {
+            metadata: classic_metadata(member, subscription),
+            current: Assignment {
+                epoch,
+                previous_epoch: epoch,
+                assigned: target.iter().map(|partition| (*partition, epoch)).collect(),
+                ..Default::default()
+            },
+            target,
+            ..Default::default()
+        };
+        upgraded.members.insert(id.clone(), member);
+    }
+    Ok(upgraded)
+}
+
+fn assigned_partitions(encoded: &Bytes, scope: &Scope<'_>) -> Result<Partitions, &'static str> {
+    if encoded.is_empty() {
+        return Ok(Partitions::new());
+    }
+    let assignment: ConsumerProtocolAssignment =
+        consumer_protocol::decode(encoded).ok_or("a member's assignment is malformed")?;
+    if assignment.user_data.is_some_and(|data| !data.is_empty()) {
+        return Err("its assignor's user data would be lost; switch to a built-in assignor first");
+    }
+    let topics = assignment
+        .assigned_partitions
+        .iter()
+        .map(|it| (&it.topic, &it.partitions[..]));
+    Ok(consumer_protocol::resolve(topics, scope.image))
+}
+
+/// Builds a classic group if every member that is not `leaving` uses the classic protocol.
+///
+/// The result still contains the leaving members. A rebalance is not stored until it completes, so
+/// after a failover only their session timeouts cause their partitions to be reassigned.
+pub(crate) fn downgrade(
+    group: &ConsumerGroup,
+    leaving: &BTreeSet<SmallString>,
+    scope: &Scope<'_>,
+) -> Option<ClassicGroup> {
+    let mut staying = group
+        .members
+        .iter()
+        .filter(|(id, _)| !leaving.contains(*id));
+    let (leader_id, leader) = staying.next()?;
+    let leader = leader.metadata.classic_member_metadata.as_ref()?;
+    if !scope.settings.allows_downgrade
+        || group.members.len() - leaving.len() > scope.settings.classic_max_size
+        || !staying.all(|(_, member)| member.is_classic())
+    {
+        return None;
+    }
+    let mut downgraded = ClassicGroup {
+        state: State::Stable,
+        state_timestamp: Some(scope.now_ms),
+        generation: group.epoch,
+        protocol_type: consumer_protocol::TYPE.into(),
+        leader: leader_id.clone(),
+        ..Default::default()
+    };
+    for (
+        id,
+        consumer::Member {
+            metadata, current, ..
+        },
+    ) in group.members.iter()
+    {
+        let classic = metadata.classic_member_metadata.as_ref().unwrap_or(leader);
+        let subscription = &classic.supported_protocols.first()?.metadata;
+        let member = classic::Member {
+            instance_id: metadata.instance_id.clone(),
+            client_id: metadata.client_id.clone(),
+            client_host: metadata.client_host.clone(),
+            session_timeout_ms: classic.session_timeout_ms,
+            rebalance_timeout_ms: metadata.rebalance_timeout_ms,
+            protocols: classic.supported_protocols.clone(),
+            assignment: consumer_protocol::encode_assignment(
+                current.owned(),
+                subscription,
+                scope.image,
+            ),
+            ..Default::default()
+        };
+        downgraded.members.insert(id.clone(), member);
+    }
+    downgraded.protocol = Some(downgraded.select_protocol()?);
+    Some(downgraded)
+}

@@ -1,0 +1,134 @@
+//! The inputs and outputs of one event in one group.
+
+use std::cell::OnceCell;
+use std::time::Duration;
+
+use klamm_coordinator::{Outbox, Record, RequestId};
+use klamm_metadata::{ConfigResource, ConfigResourceKind, Image, Topic};
+use klamm_protocol::{Message, SmallString};
+
+use crate::record::Key;
+use crate::{GroupCoordinator, GroupSettings, Response};
+
+const OFFSETS_TOPIC: &str = "__consumer_offsets";
+
+/// Gives a group the time, metadata and settings, and collects its records, responses and timers.
+pub(crate) struct Scope<'a> {
+    pub(crate) group_id: &'a SmallString,
+    pub(crate) now: Duration,
+    pub(crate) now_ms: i64,
+    pub(crate) image: &'a Image,
+    pub(crate) settings: &'a GroupSettings,
+    pub(crate) out: &'a mut Outbox<GroupCoordinator>,
+    pub(crate) next_member_id: &'a mut u128,
+    pub(crate) cluster_hash: &'a OnceCell<i64>,
+    /// The records to write atomically at the end of the event.
+    pub(crate) batch: Vec<Record>,
+    /// The earliest time at which the group must check its timeouts.
+    pub(crate) wakeup: Option<Duration>,
+}
+
+impl Scope<'_> {
+    pub(crate) fn write(&mut self, key: Key, version: i16, value: &impl Message) {
+        self.batch.push(key.record(self.group_id, version, value));
+    }
+
+    pub(crate) fn delete(&mut self, key: Key) {
+        self.batch.push(key.tombstone(self.group_id));
+    }
+
+    /// Ends the current atomic batch.
+    pub(crate) fn flush(&mut self) {
+        self.out.write(std::mem::take(&mut self.batch));
+    }
+
+    pub(crate) fn respond(&mut self, id: RequestId, response: impl Into<Response>) {
+        self.out.respond(id, response.into());
+    }
+
+    /// Returns the deadline that is `timeout` from now, and schedules a wakeup for it.
+    ///
+    /// Wakeups are never cancelled, so that a heartbeat costs no timer update. A group that wakes
+    /// up passes each of its current deadlines to [`Self::is_due`].
+    pub(crate) fn start_timer(&mut self, timeout: Duration) -> Duration {
+        let deadline = self.now + timeout;
+        self.wake_at(deadline);
+        deadline
+    }
+
+    /// Whether `deadline` has passed. If not, schedules a wakeup for it.
+    pub(crate) fn is_due(&mut self, deadline: Duration) -> bool {
+        if deadline > self.now {
+            self.wake_at(deadline);
+        }
+        deadline <= self.now
+    }
+
+    fn wake_at(&mut self, deadline: Duration) {
+        self.wakeup = Some(self.wakeup.map_or(deadline, |other| other.min(deadline)));
+    }
+
+    /// Generates a unique member id: `prefix`, a hyphen and a UUID.
+    pub(crate) fn new_member_id(&mut self, prefix: &str) -> SmallString {
+        // An odd step visits every value once, and makes consecutive ids easy to distinguish.
+        const STEP: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
+        *self.next_member_id = self.next_member_id.wrapping_add(STEP);
+        let mut uuid = format!("{:032x}", self.next_member_id);
+        for position in [20, 16, 12, 8] {
+            uuid.insert(position, '-');
+        }
+        format!("{prefix:.1000}-{uuid}").into()
+    }
+
+    /// The [`topics_hash`] of every topic in the cluster.
+    pub(crate) fn cluster_hash(&self) -> i64 {
+        *(self.cluster_hash).get_or_init(|| topics_hash(self.image.topics().iter()))
+    }
+
+    pub(crate) fn consumer_session_timeout(&self) -> Duration {
+        self.group_config("consumer.session.timeout.ms")
+            .unwrap_or(self.settings.consumer_session_timeout)
+    }
+
+    pub(crate) fn consumer_heartbeat_interval(&self) -> Duration {
+        self.group_config("consumer.heartbeat.interval.ms")
+            .unwrap_or(self.settings.consumer_heartbeat_interval)
+    }
+
+    fn group_config(&self, key: &str) -> Option<Duration> {
+        let group = ConfigResource::new(ConfigResourceKind::GROUP, self.group_id);
+        self.config(&group, key).map(millis)
+    }
+
+    pub(crate) fn max_batch_bytes(&self) -> usize {
+        self.config(&ConfigResource::topic(OFFSETS_TOPIC), "max.message.bytes")
+            .or_else(|| self.config(&ConfigResource::all_nodes(), "message.max.bytes"))
+            .map_or(self.settings.max_batch_bytes, |bytes| bytes as usize)
+    }
+
+    /// Reads a dynamic config, which was validated before it was stored.
+    fn config(&self, resource: &ConfigResource, key: &str) -> Option<i32> {
+        self.image
+            .configs()
+            .value(resource, key)?
+            .trim()
+            .parse()
+            .ok()
+    }
+}
+
+/// Converts a timeout from the protocol. A negative timeout expires immediately.
+pub(crate) fn millis(ms: i32) -> Duration {
+    Duration::from_millis(u64::try_from(ms).unwrap_or(0))
+}
+
+/// Hashes the ids and partition counts of topics with FNV-1a. The result is stored in the log, so a
+/// change to this function bumps the epoch of every consumer group once.
+pub(crate) fn topics_hash<'a>(topics: impl Iterator<Item = &'a Topic>) -> i64 {
+    let bytes = topics.flat_map(|topic| {
+        let partitions = (topic.partition_count() as u32).to_be_bytes();
+        (*topic.id().as_bytes()).into_iter().chain(partitions)
+    });
+    let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    bytes.fold(0xcbf2_9ce4_8422_2325, step) as i64
+}

@@ -1,0 +1,255 @@
+//! Committed offsets: fencing, limits, transactions, expiry and deletion.
+
+use klamm_coordinator::Coordinator;
+use klamm_group::Request;
+use klamm_protocol::data::metadata::RemoveTopicRecord;
+use klamm_protocol::messages::delete_groups::DeletableGroupResult;
+use klamm_protocol::messages::offset_commit::*;
+use klamm_protocol::messages::offset_delete::*;
+use klamm_protocol::messages::offset_fetch::{OffsetFetchRequestGroup, OffsetFetchResponseGroup};
+use klamm_protocol::messages::txn_offset_commit::*;
+use klamm_protocol::{ErrorCode, Uuid};
+
+use crate::harness::{GROUP, Harness, ORDERS};
+
+const PRODUCER: i64 = 7;
+
+pub(crate) fn commit(
+    member_id: &str,
+    epoch: i32,
+    partition: i32,
+    offset: i64,
+) -> OffsetCommitRequest {
+    OffsetCommitRequest {
+        group_id: GROUP.into(),
+        member_id: member_id.into(),
+        generation_id_or_member_epoch: epoch,
+        topics: vec![OffsetCommitRequestTopic {
+            name: "orders".into(),
+            topic_id: ORDERS,
+            partitions: vec![OffsetCommitRequestPartition {
+                partition_index: partition,
+                committed_offset: offset,
+                ..Default::default()
+            }],
+            ..Default::default()
+        }],
+        ..Default::default()
+    }
+}
+
+impl Harness {
+    pub(crate) fn commit(&mut self, request: OffsetCommitRequest, version: i16) -> ErrorCode {
+        let response: OffsetCommitResponse = self.call(Request::OffsetCommit(request), version);
+        ErrorCode(response.topics[0].partitions[0].error_code)
+    }
+
+    fn commit_in_transaction(&mut self, committed_offset: i64) {
+        let request = TxnOffsetCommitRequest {
+            group_id: GROUP.into(),
+            producer_id: PRODUCER,
+            topics: vec![TxnOffsetCommitRequestTopic {
+                topic_id: ORDERS,
+                partitions: vec![TxnOffsetCommitRequestPartition {
+                    committed_offset,
+                    ..Default::default()
+                }],
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let response: TxnOffsetCommitResponse = self.call(Request::TxnOffsetCommit(request), 6);
+        assert_eq!(response.topics[0].partitions[0].error_code, 0);
+    }
+
+    pub(crate) fn fetch(
+        &mut self,
+        group_id: &str,
+        require_stable: bool,
+    ) -> OffsetFetchResponseGroup {
+        let group = OffsetFetchRequestGroup {
+            group_id: group_id.into(),
+            topics: None,
+            ..Default::default()
+        };
+        self.call(
+            Request::OffsetFetch {
+                group,
+                require_stable,
+            },
+            10,
+        )
+    }
+
+    pub(crate) fn offsets(&mut self) -> Vec<i64> {
+        let topics = self.fetch(GROUP, false).topics.into_iter();
+        topics
+            .flat_map(|it| it.partitions)
+            .map(|it| it.committed_offset)
+            .collect()
+    }
+
+    fn delete_offset(&mut self) -> ErrorCode {
+        let request = OffsetDeleteRequest {
+            group_id: GROUP.into(),
+            topics: vec![OffsetDeleteRequestTopic {
+                name: "orders".into(),
+                partitions: vec![OffsetDeleteRequestPartition { partition_index: 0 }],
+            }],
+        };
+        let response: OffsetDeleteResponse = self.call(Request::OffsetDelete(request), 0);
+        ErrorCode(response.topics[0].partitions[0].error_code)
+    }
+
+    pub(crate) fn delete_group(&mut self, group_id: &str) -> ErrorCode {
+        let result: DeletableGroupResult = self.call(Request::DeleteGroup(group_id.into()), 3);
+        ErrorCode(result.error_code)
+    }
+}
+
+#[test]
+fn rejected_commits_store_nothing() {
+    let check = |version, error, edit: fn(&mut OffsetCommitRequest)| {
+        let (mut h, mut request) = (Harness::new(), commit("", -1, 0, 5));
+        edit(&mut request);
+        assert_eq!(h.commit(request, version), error);
+        assert!(h.log.is_empty() && h.groups().is_empty());
+    };
+    check(8, ErrorCode::ILLEGAL_GENERATION, |it| {
+        it.generation_id_or_member_epoch = 1
+    });
+    check(9, ErrorCode::GROUP_ID_NOT_FOUND, |it| {
+        it.generation_id_or_member_epoch = 1
+    });
+    check(9, ErrorCode::TOPIC_AUTHORIZATION_FAILED, |it| {
+        it.topics[0].name = "secret".into()
+    });
+    check(10, ErrorCode::UNKNOWN_TOPIC_ID, |it| {
+        it.topics[0].topic_id = Uuid::ZERO
+    });
+    check(9, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, |it| {
+        it.topics[0].partitions[0].partition_index = 4
+    });
+    check(9, ErrorCode::OFFSET_METADATA_TOO_LARGE, |it| {
+        it.topics[0].partitions[0].committed_metadata = Some("x".repeat(4_097).into())
+    });
+    check(9, ErrorCode::INVALID_COMMIT_OFFSET_SIZE, |it| {
+        it.group_id = "x".repeat(32_767).into();
+        it.topics = vec![it.topics[0].clone(); 40];
+    });
+}
+
+#[test]
+fn active_group_protects_its_offsets() {
+    let mut h = Harness::new();
+    let id = h.stable_member(b"").member_id;
+    assert_eq!(h.commit(commit(&id, 1, 0, 5), 9), ErrorCode::NONE);
+    assert_eq!(
+        h.commit(commit(&id, 0, 0, 6), 9),
+        ErrorCode::ILLEGAL_GENERATION
+    );
+    assert_eq!(
+        h.commit(commit("", -1, 0, 7), 9),
+        ErrorCode::UNKNOWN_MEMBER_ID
+    );
+    assert_eq!(h.delete_offset(), ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC);
+    assert_eq!(h.delete_group(GROUP), ErrorCode::NON_EMPTY_GROUP);
+    assert_eq!(h.offsets(), [5]);
+}
+
+#[test]
+fn transactional_offset_is_unstable_and_unexpired_until_its_marker() {
+    for (is_commit, expected) in [(true, 9), (false, 5)] {
+        let mut h = Harness::new();
+        h.commit(commit("", -1, 0, 5), 9);
+        h.commit_in_transaction(9);
+        h.reload();
+        h.sleep(200);
+        let error = |h: &mut Harness| h.fetch(GROUP, true).topics[0].partitions[0].error_code;
+        assert_eq!(
+            (error(&mut h), h.offsets()),
+            (ErrorCode::UNSTABLE_OFFSET_COMMIT.0, vec![5])
+        );
+        h.coordinator.replay_marker(PRODUCER, is_commit);
+        assert_eq!((error(&mut h), h.offsets()), (0, vec![expected]));
+    }
+}
+
+#[test]
+fn marker_does_not_undo_a_later_commit_or_deletion() {
+    let mut h = Harness::new();
+    h.commit_in_transaction(9);
+    h.commit(commit("", -1, 0, 5), 9);
+    h.coordinator.replay_marker(PRODUCER, true);
+    assert_eq!(h.offsets(), [5]);
+    h.commit_in_transaction(9);
+    assert_eq!(h.delete_offset(), ErrorCode::NONE);
+    h.coordinator.replay_marker(PRODUCER, true);
+    assert!(h.offsets().is_empty());
+}
+
+#[test]
+fn retention_of_subscribed_topics_starts_when_a_classic_group_becomes_empty() {
+    let mut h = Harness::new();
+    h.create_topic("unsubscribed", Uuid::from_bytes([2; 16]), 1);
+    let member = h.stable_member(b"");
+    let mut request = commit(&member.member_id, 1, 0, 5);
+    h.commit(request.clone(), 9);
+    request.topics[0].name = "unsubscribed".into();
+    h.commit(request, 9);
+    assert_eq!(h.offsets(), [5, 5]);
+    h.heartbeat_for(&member, 200);
+    assert_eq!(h.offsets(), [5]);
+    h.sleep(50);
+    h.reload();
+    h.sleep(50);
+    assert_eq!(h.offsets(), [5]);
+    h.sleep(10);
+    assert_eq!((h.groups().len(), h.live_records()), (0, 0));
+}
+
+#[test]
+fn retention_in_an_old_request_overrides_the_brokers() {
+    let mut h = Harness::new();
+    h.commit(
+        OffsetCommitRequest {
+            retention_time_ms: 300_000,
+            ..commit("", -1, 0, 5)
+        },
+        2,
+    );
+    h.commit(commit("", -1, 1, 6), 2);
+    h.reload();
+    h.sleep(290);
+    assert_eq!(h.offsets(), [5]);
+    h.sleep(10);
+    assert_eq!(h.live_records(), 0);
+}
+
+#[test]
+fn recreated_topic_has_no_offsets_even_if_the_tombstones_are_lost() {
+    let mut h = Harness::new();
+    h.commit(commit("", -1, 0, 5), 9);
+    h.apply(RemoveTopicRecord {
+        topic_id: ORDERS,
+        ..Default::default()
+    });
+    assert_eq!(h.live_records(), 0);
+    h.create_topic("orders", Uuid::from_bytes([2; 16]), 1);
+    h.log.pop();
+    h.reload();
+    assert!(h.offsets().is_empty());
+}
+
+#[test]
+fn large_group_is_deleted_in_several_batches() {
+    let mut h = Harness::with(|it| it.max_batch_bytes = 500);
+    for partition in 4..100 {
+        h.add_partition(ORDERS, partition);
+        assert_eq!(h.commit(commit("", -1, partition, 5), 9), ErrorCode::NONE);
+    }
+    assert_eq!(h.delete_group(GROUP), ErrorCode::NONE);
+    h.reload();
+    assert_eq!(h.delete_group(GROUP), ErrorCode::GROUP_ID_NOT_FOUND);
+    assert_eq!(h.live_records(), 0);
+}
