@@ -29,12 +29,18 @@
 //! - after recovery, every partition that can have its preferred leader and a full ISR has them.
 //!
 //! Tests inject a [`Flaw`] or a [`RuntimeFault`] to show that the checkers catch it.
+//!
+//! # Group runs
+//!
+//! [`run_groups`] drives the production group coordinator through failovers that lose uncommitted
+//! records, and checks committed offsets, partition ownership and convergence.
 
 mod broker;
 mod checker;
 mod cluster;
 mod controller;
 mod disk;
+mod groups;
 mod plan;
 mod records;
 mod requests;
@@ -46,6 +52,7 @@ use std::time::Duration;
 use klamm_protocol::Offset;
 use thiserror::Error;
 
+pub use groups::{GroupFault, GroupReport, run_groups};
 pub use plan::{BrokerPlan, Flaw, Plan};
 
 /// Statistics of a run.

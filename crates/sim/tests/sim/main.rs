@@ -1,6 +1,7 @@
 //! Simulation invariant tests. `KLAMM_FULL=1` runs ten times as many seeds.
 
 mod controller;
+mod groups;
 mod transactions;
 
 use std::ops::Range;

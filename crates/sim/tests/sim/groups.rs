@@ -1,0 +1,31 @@
+//! The group coordinator under failovers.
+
+use klamm_sim::{GroupFault, run_groups};
+
+#[test]
+fn groups_keep_their_offsets_and_converge() {
+    let seeds = if std::env::var_os("KLAMM_FULL").is_some() {
+        2_000
+    } else {
+        50
+    };
+    let run = |seed| run_groups(seed, None).unwrap_or_else(|violation| panic!("{violation}"));
+    let reports: Vec<_> = (0..seeds).map(run).collect();
+    assert_eq!(run(0), reports[0], "a run must be deterministic");
+    assert!(reports.iter().all(|it| it.checked_offsets > 0));
+    assert!(reports.iter().map(|it| it.lost_records).sum::<usize>() > 100);
+    assert!(reports.iter().map(|it| it.compacted_records).sum::<usize>() > 100);
+}
+
+#[test]
+fn responding_before_the_commit_is_detected() {
+    for expected in ["lost offset", "two owners"] {
+        let run = |seed| run_groups(seed, Some(GroupFault::RespondBeforeCommit)).err();
+        assert!(
+            (0..1_000)
+                .filter_map(run)
+                .any(|violation| violation.contains(expected)),
+            "{expected}"
+        );
+    }
+}
