@@ -17,6 +17,7 @@ mod coordinator;
 pub(crate) mod features;
 pub(crate) mod feed;
 mod follower;
+mod groups;
 pub(crate) mod lifecycle;
 pub(crate) mod observer;
 mod peers;
@@ -28,6 +29,7 @@ mod transactions;
 
 pub(crate) use apis::{ApiContext, AutoCreation, BrokerService};
 pub(crate) use channel::{ControllerChannel, Controllers};
+pub(crate) use groups::{Groups, start_groups};
 pub(crate) use lifecycle::Signals;
 pub use lifecycle::{LifecycleError, UnsupportedFeature};
 pub(crate) use peers::Peers;

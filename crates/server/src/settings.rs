@@ -14,6 +14,7 @@ mod connections;
 mod coordinators;
 pub(crate) mod effects;
 mod features;
+mod groups;
 mod keys;
 mod listeners;
 pub(crate) mod logs;

@@ -14,6 +14,7 @@ mod describe_topic_partitions;
 mod describe_transactions;
 mod find_coordinator;
 mod forward;
+mod groups;
 mod list_config_resources;
 mod metadata;
 mod record_access;
@@ -31,7 +32,7 @@ use klamm_protocol::{ApiKey, BrokerId, frame, messages as api};
 use tokio::sync::watch;
 
 use super::replicas::Replicas;
-use super::{ControllerChannel, Published, Transactions};
+use super::{ControllerChannel, Groups, Published, Transactions};
 use crate::rpc::Authorization::{InHandler, Open};
 use crate::rpc::{
     Account, AccountQuery, Authorizer, Origin, Pipelining, RequestResult, Route, Service, dispatch,
@@ -49,7 +50,15 @@ const ROUTES: &[Route<Call>] = &[
     records::fetch(InHandler),
     local::<api::list_offsets::ListOffsetsRequest>(InHandler),
     local::<api::metadata::MetadataRequest>(InHandler),
+    groups::route::<api::offset_commit::OffsetCommitRequest>(),
+    groups::route::<api::offset_fetch::OffsetFetchRequest>(),
     local::<api::find_coordinator::FindCoordinatorRequest>(InHandler),
+    groups::route::<api::join_group::JoinGroupRequest>(),
+    groups::route::<api::heartbeat::HeartbeatRequest>(),
+    groups::route::<api::leave_group::LeaveGroupRequest>(),
+    groups::route::<api::sync_group::SyncGroupRequest>(),
+    groups::route::<api::describe_groups::DescribeGroupsRequest>(),
+    groups::route::<api::list_groups::ListGroupsRequest>(),
     reject_sasl::<api::sasl_handshake::SaslHandshakeRequest, _>(),
     local::<api::api_versions::ApiVersionsRequest>(Open),
     forwarded_and_awaited::<api::create_topics::CreateTopicsRequest>(),
@@ -61,6 +70,7 @@ const ROUTES: &[Route<Call>] = &[
     local::<api::add_offsets_to_txn::AddOffsetsToTxnRequest>(InHandler),
     local::<api::end_txn::EndTxnRequest>(InHandler),
     local::<api::write_txn_markers::WriteTxnMarkersRequest>(InHandler),
+    groups::route::<api::txn_offset_commit::TxnOffsetCommitRequest>(),
     on_cluster::<api::describe_acls::DescribeAclsRequest>(Describe),
     forwarded::<api::create_acls::CreateAclsRequest>(),
     forwarded::<api::delete_acls::DeleteAclsRequest>(),
@@ -76,10 +86,12 @@ const ROUTES: &[Route<Call>] = &[
     tokens::forwarded_if_authenticated::<api::expire_delegation_token::ExpireDelegationTokenRequest>(
     ),
     local::<api::describe_delegation_token::DescribeDelegationTokenRequest>(InHandler),
+    groups::route::<api::delete_groups::DeleteGroupsRequest>(),
     forwarded::<api::elect_leaders::ElectLeadersRequest>(),
     validated::<api::incremental_alter_configs::IncrementalAlterConfigsRequest>(),
     forwarded::<api::alter_partition_reassignments::AlterPartitionReassignmentsRequest>(),
     forwarded::<api::list_partition_reassignments::ListPartitionReassignmentsRequest>(),
+    groups::route::<api::offset_delete::OffsetDeleteRequest>(),
     on_cluster::<api::describe_client_quotas::DescribeClientQuotasRequest>(DescribeConfigs),
     forwarded::<api::alter_client_quotas::AlterClientQuotasRequest>(),
     on_cluster::<api::describe_user_scram_credentials::DescribeUserScramCredentialsRequest>(
@@ -93,6 +105,8 @@ const ROUTES: &[Route<Call>] = &[
     forwarded::<api::unregister_broker::UnregisterBrokerRequest>(),
     local::<api::describe_transactions::DescribeTransactionsRequest>(InHandler),
     local::<api::list_transactions::ListTransactionsRequest>(InHandler),
+    groups::route::<api::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest>(),
+    groups::route::<api::consumer_group_describe::ConsumerGroupDescribeRequest>(),
     on_cluster::<api::list_config_resources::ListConfigResourcesRequest>(DescribeConfigs),
     local::<api::describe_topic_partitions::DescribeTopicPartitionsRequest>(InHandler),
     forwarded::<api::add_raft_voter::AddRaftVoterRequest>(),
@@ -112,6 +126,7 @@ pub(crate) struct ApiContext {
     /// The latest metadata.
     pub(crate) published: watch::Receiver<Published>,
     pub(crate) replicas: Replicas,
+    pub(crate) groups: Groups,
     pub(crate) transactions: Transactions,
     /// The channel for requests forwarded to the active controller.
     pub(crate) forwarding: ControllerChannel,

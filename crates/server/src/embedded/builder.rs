@@ -227,6 +227,7 @@ impl EmbeddedClusterBuilder {
     fn properties_with_defaults(&self) -> Vec<(String, String)> {
         let replicas = self.brokers.min(3);
         let defaults = [
+            ("group.initial.rebalance.delay.ms", 0),
             ("offsets.topic.num.partitions", 3),
             ("offsets.topic.replication.factor", replicas),
             ("transaction.state.log.num.partitions", 3),

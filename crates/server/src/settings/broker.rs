@@ -59,6 +59,7 @@ impl BrokerSettings {
         refuse_plugins(&mut reading);
         check_heartbeats(&mut reading);
         http_listener(&mut reading);
+        super::groups::parse(&mut reading);
         effects::check_file(&node, &BROKER_KEYS, &mut reading);
         let values = reading.finish()?;
         let checked = Checked {

@@ -67,9 +67,16 @@ const PARSED_ONLY: &[&str] = &[
     "num.recovery.threads.per.data.dir",
 ];
 
+/// The group configs that take effect.
+const GROUP_KEYS: &[&str] = &[
+    "consumer.heartbeat.interval.ms",
+    "consumer.session.timeout.ms",
+];
+
 const AUTHORIZER_KEYS: &[&str] = &["allow.everyone.if.no.acl.found", "super.users"];
 const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 
+const UNSUPPORTED: &str = "is not supported by klamm's brokers";
 const NOT_ON_BROKER: &str = "has no effect on a broker: set it on the controllers";
 const NOT_ON_CONTROLLER: &str =
     "has no effect on a controller, except to validate and describe configs";
@@ -147,9 +154,12 @@ pub(crate) fn is_for_other_role(warning: &Warning) -> bool {
     [NOT_ON_BROKER, NOT_ON_CONTROLLER].contains(&warning.what.as_str())
 }
 
-/// Why a broker does not apply a stored topic or broker config; `None` if it does. The text never
+/// Why a broker does not apply a stored dynamic config; `None` if it does. The text never
 /// contains a secret.
 pub(crate) fn ignored_reason(resource: &ConfigResource, key: &str, value: &str) -> Option<String> {
+    if resource.kind == ConfigResourceKind::GROUP {
+        return (!GROUP_KEYS.contains(&key)).then(|| format!("{key} {UNSUPPORTED}"));
+    }
     let (validated, node_key) = if resource.kind == ConfigResourceKind::TOPIC {
         let Some(key) = config_key(resource.kind, key) else {
             return Some(ConfigError::UnknownTopicKey(key.to_owned()).to_string());
@@ -176,6 +186,7 @@ pub(crate) fn ignored_reason(resource: &ConfigResource, key: &str, value: &str) 
         _ if BROKER_KEYS.key(key).is_some() && !PARSED_ONLY.contains(&key) => STATIC_ONLY,
         _ if SecurityReader::reads_key(key) => SECURITY_FROM_FILE,
         _ => "is not supported by klamm's brokers",
+        _ => UNSUPPORTED,
     };
     Some(format!("{key} {reason}"))
 }

@@ -60,6 +60,7 @@ impl ServerSettings {
         let authorizer = authorizer(&mut reading);
         refuse_plugins(&mut reading);
         check_heartbeats(&mut reading);
+        super::groups::parse(&mut reading);
         let http_listener = http_listener(&mut reading);
         effects::check_file(&node, &BROKER_KEYS, &mut reading);
         let values = reading.finish()?;

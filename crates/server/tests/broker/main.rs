@@ -12,6 +12,7 @@ mod directories;
 mod eligible;
 mod features;
 mod http;
+mod groups;
 mod load;
 mod metadata;
 mod records;

@@ -13,13 +13,19 @@ pub(super) fn report(broker: BrokerId, before: &Configs, after: &Configs, delta:
         MetadataDelta::All => after.names(ConfigResourceKind::TOPIC).collect(),
         MetadataDelta::Some(changes) => changes.topic_configs.iter().map(|name| &**name).collect(),
     };
+    let may_change_groups = !matches!(delta, MetadataDelta::Some(changes) if !changes.others);
+    let groups = after
+        .names(ConfigResourceKind::GROUP)
+        .take_while(|_| may_change_groups);
     let nodes = [ConfigResource::all_nodes(), ConfigResource::node(broker)];
     for resource in nodes
         .into_iter()
         .chain(topics.into_iter().map(ConfigResource::topic))
+        .chain(groups.map(|id| ConfigResource::new(ConfigResourceKind::GROUP, id)))
     {
         let scope = match (resource.kind, &*resource.name) {
             (ConfigResourceKind::TOPIC, name) => format!("topic {name}"),
+            (ConfigResourceKind::GROUP, id) => format!("group {id}"),
             (_, "") => "cluster default".to_owned(),
             (_, id) => format!("broker {id}"),
         };

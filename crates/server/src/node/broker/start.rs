@@ -24,7 +24,7 @@ use crate::broker::replicas::{ControllerRequest, LogDir, Replicas, ReplicasConfi
 use crate::broker::status::Status;
 use crate::broker::{
     ApiContext, AutoCreation, BrokerService, Controllers, Peers, Published, Transactions,
-    controller_requests,
+    controller_requests, start_groups,
 };
 use crate::node::dirs::{LockedDir, LockedDirs};
 use crate::node::endpoint::Endpoint as HttpEndpoint;
@@ -166,6 +166,7 @@ pub(super) async fn start(
         offline_dirs: replicas.offline_dirs(),
     });
     let lifecycle = spawn_lifecycle(lifecycle, closing.clone())?;
+    let groups = start_groups(settings, replicas.clone(), published.subscribe());
     let transactions = Transactions::start(
         settings.coordinators(),
         replicas.clone(),
@@ -188,6 +189,7 @@ pub(super) async fn start(
             tokens: security.tokens,
             published: published.subscribe(),
             replicas: replicas.clone(),
+            groups,
             transactions,
             forwarding: controllers.channel(),
         })),

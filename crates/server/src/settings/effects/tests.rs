@@ -41,6 +41,7 @@ fn read(role: &str, lines: &str) -> Result<(String, Vec<Warning>), klamm_config:
         .as_ref()
         .map(|it| crate::settings::logs::LogSettings::new(&it.replicas.properties));
     let coordinators = broker.as_ref().map(|broker| broker.coordinators());
+    let groups = broker.as_ref().map(|broker| broker.groups());
     let mut memory = 0;
     if let Some(controller) = &mut controller {
         memory = max_request_memory(&controller.controller.properties);
@@ -57,7 +58,10 @@ fn read(role: &str, lines: &str) -> Result<(String, Vec<Warning>), klamm_config:
     }
     let secret = controller.as_ref().map(|it| &it.tokens.config.secret_key);
     Ok((
-        format!("{controller:?} {broker:?} {secret:?} {memory} {logs:?} {auto_creation:?} {coordinators:?}"),
+        format!(
+            "{controller:?} {broker:?} {secret:?} {memory} {logs:?} {auto_creation:?} \
+             {coordinators:?} {groups:?}"
+        ),
         warnings,
     ))
 }
@@ -75,6 +79,9 @@ fn every_static_key_is_honoured_refused_or_reported() {
             let value = match key.name {
                 // A controller compares it with the session timeout.
                 "broker.heartbeat.interval.ms" => "8000",
+                // These only bound other settings.
+                "group.consumer.min.session.timeout.ms"
+                | "group.consumer.min.heartbeat.interval.ms" => "50000",
                 name => other_value(name, key.kind, key.default),
             };
             let Ok((settings, warnings)) = read(role, &format!("{}={value}", key.name)) else {
@@ -150,6 +157,13 @@ fn cleaner_rate_must_be_a_positive_number() {
             "{rate}"
         );
     }
+}
+
+#[test]
+fn unsupported_group_configs_are_reported() {
+    let group = ConfigResource::new(ConfigResourceKind::GROUP, "g");
+    assert!(ignored_reason(&group, "consumer.assignment.interval.ms", "5").is_some());
+    assert!(ignored_reason(&group, "consumer.session.timeout.ms", "50000").is_none());
 }
 
 #[test]

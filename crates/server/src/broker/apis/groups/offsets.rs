@@ -1,0 +1,106 @@
+//! OffsetFetch and TxnOffsetCommit.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use klamm_group::Request;
+use klamm_metadata::{Operation, ResourceType};
+use klamm_protocol::ErrorCode;
+use klamm_protocol::messages::offset_fetch::{
+    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
+    OffsetFetchResponse, OffsetFetchResponseGroup, OffsetFetchResponsePartition,
+    OffsetFetchResponseTopic,
+};
+use klamm_protocol::messages::txn_offset_commit::TxnOffsetCommitRequest;
+
+use super::{Caller, GroupApi, body, failed};
+
+impl GroupApi for TxnOffsetCommitRequest {
+    async fn handle(self, caller: &Caller) -> Self::Response {
+        let transactional_id = self.transactional_id.clone();
+        let call = caller.group_call(Request::TxnOffsetCommit(self));
+        let commit = async {
+            let access = caller.call.access();
+            if !access.allows(
+                Operation::Write,
+                ResourceType::TransactionalId,
+                &transactional_id,
+            ) {
+                return Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
+            }
+            caller.admit(Operation::Read, &call.request)?;
+            let groups = &caller.call.broker.groups;
+            groups
+                .call(call.request.group_id(), Arc::clone(&call))
+                .await
+        };
+        body(commit.await.unwrap_or_else(|error| failed(&call, error)))
+    }
+}
+
+impl GroupApi for OffsetFetchRequest {
+    async fn handle(self, caller: &Caller) -> Self::Response {
+        let require_stable = self.require_stable;
+        let fetch = |group| {
+            caller.send(
+                Operation::Describe,
+                Request::OffsetFetch {
+                    group,
+                    require_stable,
+                },
+            )
+        };
+        if caller.call.version < 8 {
+            return to_legacy_response(body(fetch(from_legacy_request(self)).await));
+        }
+        let mut response = OffsetFetchResponse::default();
+        // Repeating a group must not multiply the size of the response.
+        let mut seen = BTreeSet::new();
+        for group in self.groups {
+            if seen.insert(group.group_id.clone()) {
+                response.groups.push(body(fetch(group).await));
+            }
+        }
+        response
+    }
+}
+
+/// Converts the single-group layout of versions 1 to 7.
+fn from_legacy_request(request: OffsetFetchRequest) -> OffsetFetchRequestGroup {
+    let convert = |topic: OffsetFetchRequestTopic| OffsetFetchRequestTopics {
+        name: topic.name,
+        partition_indexes: topic.partition_indexes,
+        ..Default::default()
+    };
+    OffsetFetchRequestGroup {
+        group_id: request.group_id,
+        topics: request
+            .topics
+            .map(|topics| topics.into_iter().map(convert).collect()),
+        ..Default::default()
+    }
+}
+
+fn to_legacy_response(group: OffsetFetchResponseGroup) -> OffsetFetchResponse {
+    let topics = group.topics.into_iter().map(|topic| {
+        let partitions = topic.partitions.into_iter();
+        let partitions = partitions.map(|partition| OffsetFetchResponsePartition {
+            partition_index: partition.partition_index,
+            committed_offset: partition.committed_offset,
+            committed_leader_epoch: partition.committed_leader_epoch,
+            metadata: partition.metadata,
+            error_code: partition.error_code,
+            ..Default::default()
+        });
+        OffsetFetchResponseTopic {
+            name: topic.name,
+            partitions: partitions.collect(),
+            ..Default::default()
+        }
+    });
+    OffsetFetchResponse {
+        topics: topics.collect(),
+        error_code: group.error_code,
+        ..Default::default()
+    }
+}

@@ -1,0 +1,129 @@
+//! Group coordinator settings.
+
+use std::time::Duration;
+
+use klamm_config::Reading;
+use klamm_group::{Assignor, GroupSettings};
+
+use super::{BrokerSettings, int, long_millis, millis};
+
+impl BrokerSettings {
+    pub(crate) fn groups(&self) -> GroupSettings {
+        let mut settings = self.reparse(parse);
+        // `effects::check_file` has validated this topic default.
+        let max_bytes = self.configs.properties.get("message.max.bytes");
+        if let Some(bytes) = max_bytes.and_then(|bytes| bytes.trim().parse().ok()) {
+            settings.max_batch_bytes = bytes;
+        }
+        settings
+    }
+}
+
+pub(super) fn parse(reading: &mut Reading<'_>) -> GroupSettings {
+    check_timeouts(reading);
+    let mut settings = GroupSettings::default();
+    settings.assignors = assignors(reading);
+    let values = reading.values();
+    let count = |key| int(values, key).unsigned_abs();
+    let policy = values.word("group.consumer.migration.policy");
+    settings.initial_rebalance_delay = millis(values, "group.initial.rebalance.delay.ms");
+    settings.min_session_timeout = millis(values, "group.min.session.timeout.ms");
+    settings.max_session_timeout = millis(values, "group.max.session.timeout.ms");
+    settings.classic_max_size = count("group.max.size") as usize;
+    settings.consumer_max_size = count("group.consumer.max.size") as usize;
+    settings.consumer_session_timeout = millis(values, SESSION);
+    settings.consumer_heartbeat_interval = millis(values, HEARTBEAT);
+    settings.regex_refresh_interval = millis(values, "group.consumer.regex.refresh.interval.ms");
+    settings.allows_upgrade = matches!(policy, Some("bidirectional" | "upgrade"));
+    settings.allows_downgrade = matches!(policy, Some("bidirectional" | "downgrade"));
+    settings.offset_metadata_max_len = count("offset.metadata.max.bytes") as usize;
+    settings.offsets_retention = Duration::from_secs(60) * count("offsets.retention.minutes");
+    settings.retention_check_interval = long_millis(values, "offsets.retention.check.interval.ms");
+    settings
+}
+
+const SESSION: &str = "group.consumer.session.timeout.ms";
+const HEARTBEAT: &str = "group.consumer.heartbeat.interval.ms";
+
+fn check_timeouts(reading: &mut Reading<'_>) {
+    let ordered = [
+        (
+            "group.min.session.timeout.ms",
+            "group.max.session.timeout.ms",
+        ),
+        ("group.consumer.min.session.timeout.ms", SESSION),
+        (SESSION, "group.consumer.max.session.timeout.ms"),
+        ("group.consumer.min.heartbeat.interval.ms", HEARTBEAT),
+        (HEARTBEAT, "group.consumer.max.heartbeat.interval.ms"),
+    ];
+    for (lower, upper) in ordered {
+        let [low, high] = [lower, upper].map(|key| millis(reading.values(), key).as_millis());
+        if low > high && reading.has(upper) {
+            reading.wrong(upper, format!("must be at least {lower} ({low})"));
+        } else if low > high {
+            reading.wrong(lower, format!("must be at most {upper} ({high})"));
+        }
+    }
+    if millis(reading.values(), HEARTBEAT) >= millis(reading.values(), SESSION) {
+        reading.wrong(HEARTBEAT, format!("must be less than {SESSION}"));
+    }
+}
+
+fn assignors(reading: &mut Reading<'_>) -> Vec<Assignor> {
+    const KEY: &str = "group.consumer.assignors";
+    let names = reading.values().list(KEY).iter();
+    let assignors = names.map(|name| match name.as_str() {
+        "uniform" | "org.apache.kafka.coordinator.group.assignor.UniformAssignor" => {
+            Some(Assignor::Uniform)
+        }
+        "range" | "org.apache.kafka.coordinator.group.assignor.RangeAssignor" => {
+            Some(Assignor::Range)
+        }
+        _ => None,
+    });
+    let assignors = assignors.collect::<Option<Vec<_>>>().unwrap_or_default();
+    if assignors.is_empty() {
+        reading.wrong(
+            KEY,
+            "must list uniform, range or both; klamm cannot load Java classes",
+        );
+    }
+    assignors
+}
+
+#[cfg(test)]
+mod tests {
+    use klamm_config::Properties;
+
+    use super::*;
+
+    fn read(line: &str) -> Result<GroupSettings, klamm_config::ConfigError> {
+        let text = format!(
+            "node.id=1\nprocess.roles=broker\nlisteners=PLAINTEXT://h:1\n\
+             controller.listener.names=CONTROLLER\ncontroller.quorum.bootstrap.servers=h:2\n{line}"
+        );
+        Ok(BrokerSettings::read(&Properties::parse("file", &text)?)?
+            .0
+            .groups())
+    }
+
+    #[test]
+    fn key_table_has_the_coordinator_defaults() {
+        assert_eq!(read("").unwrap(), GroupSettings::default());
+    }
+
+    #[test]
+    fn invalid_group_settings_name_their_line() {
+        for line in [
+            "group.max.size=many",
+            "group.min.session.timeout.ms=soon",
+            "group.max.session.timeout.ms=100",
+            "group.consumer.session.timeout.ms=10000",
+            "group.consumer.heartbeat.interval.ms=20000",
+            "group.consumer.assignors=range,com.example.Assignor",
+        ] {
+            let error = read(line).unwrap_err().to_string();
+            assert!(error.contains(line), "{error}");
+        }
+    }
+}
