@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use klamm_coordinator::{Coordinator, Marker, partition_for};
+use klamm_coordinator::{Coordinator, partition_for};
 use klamm_metadata::Image;
 use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch, PartitionIndex, Uuid};
 use klamm_transaction::TopicPartition;
@@ -105,15 +105,6 @@ impl<C: Hosted> Host<C> {
         responses
     }
 
-    /// Appends a transaction marker to a coordinator's partition, and waits until it commits.
-    pub(crate) async fn write_marker(
-        &self,
-        partition: PartitionIndex,
-        marker: Marker,
-    ) -> Result<(), ErrorCode> {
-        self.shard(partition)?.write_marker(marker).await
-    }
-
     /// The coordinator of a group id or transactional id, or NOT_COORDINATOR.
     pub(crate) fn shard_for(&self, key: &str) -> Result<Shard<C>, ErrorCode> {
         self.shard(partition_for(key, self.partition_count()))
@@ -135,7 +126,7 @@ impl<C: Hosted> Host<C> {
     }
 
     /// Returns the shard for a partition's current leader epoch, starting it if necessary.
-    fn shard(&self, partition: PartitionIndex) -> Result<Shard<C>, ErrorCode> {
+    pub(crate) fn shard(&self, partition: PartitionIndex) -> Result<Shard<C>, ErrorCode> {
         // Metadata is read under the lock, so a stale epoch cannot replace a newer one.
         let mut shards = self.0.shards.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(leadership) = self.leadership(&self.0.published.borrow().image, partition) else {

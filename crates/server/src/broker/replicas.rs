@@ -61,15 +61,12 @@ use opening::UnassignedLog;
 use topic::{NodeConfigs, TopicSettings};
 
 pub(crate) use controller_requests::ControllerRequest;
+pub(crate) use leader_log::LeaderLog;
 pub(crate) use log_dir::{FailedDir, LogDir};
 pub use opening::OpenError;
 pub(crate) use opening::ReplicasConfig;
 pub(crate) use produce::Produced;
-#[allow(unused_imports, reason = "the coordinators are not wired in yet")]
-pub(crate) use {
-    leader_log::{LeaderLog, PendingCommit},
-    verification::Verifications,
-};
+pub(crate) use verification::Verifications;
 
 /// A handle to the replica manager. Clones share state.
 #[derive(Clone, Debug)]

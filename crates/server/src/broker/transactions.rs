@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use super::coordinator::{Driver, Host, Shard};
 use super::replicas::Replicas;
-use super::{Peers, Published};
+use super::{Groups, Peers, Published};
 use crate::settings::CoordinatorSettings;
 use markers::MarkerWriter;
 pub(crate) use verification::{ADD_PARTITIONS_FROM_BROKER, partition_results};
@@ -33,6 +33,7 @@ impl Transactions {
         settings: CoordinatorSettings,
         replicas: Replicas,
         published: watch::Receiver<Published>,
+        groups: Groups,
         peers: Peers,
     ) -> Self {
         let (config, peers) = (settings.transaction_host, Arc::new(peers));
@@ -40,6 +41,7 @@ impl Transactions {
             broker: config.broker,
             timeout: config.commit_timeout,
             replicas: replicas.clone(),
+            groups,
             peers: Arc::clone(&peers),
         });
         let driver = TransactionDriver {

@@ -79,10 +79,14 @@ impl<C: Hosted> Shard<C> {
         receive(response)
     }
 
-    pub(super) async fn write_marker(&self, marker: Marker) -> Result<(), ErrorCode> {
+    /// Queues a transaction marker for the coordinator's partition, and returns its future commit.
+    pub(crate) async fn submit_marker(
+        &self,
+        marker: Marker,
+    ) -> impl Future<Output = Result<(), ErrorCode>> + use<C> {
         let (responder, response) = oneshot::channel();
         self.send(Event::Marker(marker, responder)).await;
-        receive(response).await
+        receive(response)
     }
 
     async fn send(&self, event: Event<C>) {

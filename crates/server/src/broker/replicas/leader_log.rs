@@ -39,8 +39,6 @@ pub(crate) struct LogOffsets {
 /// timeout; dropping it cancels the wait.
 #[derive(Debug)]
 pub(crate) struct PendingCommit {
-    /// The first offset of the appended batch.
-    pub(crate) base: Offset,
     /// The offset after the appended batch.
     pub(crate) end: Offset,
     log: LeaderLog,
@@ -109,7 +107,6 @@ impl LeaderLog {
                 }))
         })?;
         Ok(PendingCommit {
-            base: written.base,
             end: written.end,
             log: self.clone(),
             commitment: written.committed,
@@ -126,7 +123,6 @@ impl LeaderLog {
             Ok(state.await_commit(end).map_err(ErrorCode::from))
         })?;
         Ok(PendingCommit {
-            base: end,
             end,
             log: self.clone(),
             commitment,

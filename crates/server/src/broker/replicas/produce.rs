@@ -70,6 +70,7 @@ pub(super) fn find_topic<'a>(
 
 impl Replicas {
     /// Like [`Replicas::produce_verified`], for a request that starts no transaction.
+    #[cfg(test)]
     pub(crate) async fn produce(
         &self,
         request: ProduceRequest,

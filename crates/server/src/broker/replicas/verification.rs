@@ -34,6 +34,12 @@ enum Status {
 }
 
 impl Replicas {
+    /// Whether a transaction's first write needs the coordinator's confirmation. In transaction
+    /// version 2 it always does, because that request adds the partition.
+    pub(crate) fn needs_coordinator(&self, bumps_epoch: bool) -> bool {
+        bumps_epoch || self.0.log_settings.verifies_transactions
+    }
+
     /// Finds the partitions in which a Produce request would start a transaction.
     pub(crate) fn begin_verification(
         &self,
@@ -48,7 +54,7 @@ impl Replicas {
         if request.transactional_id.is_none() {
             return verifications;
         }
-        let needs_coordinator = bumps_epoch || self.0.log_settings.verifies_transactions;
+        let needs_coordinator = self.needs_coordinator(bumps_epoch);
         let image = self.0.image();
         for data in &request.topic_data {
             let Some(topic) =

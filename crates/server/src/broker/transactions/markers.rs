@@ -11,13 +11,14 @@ use klamm_protocol::messages::write_txn_markers::{
     WritableTxnMarkerTopic, WritableTxnMarkerTopicResult, WriteTxnMarkersRequest,
     WriteTxnMarkersResponse,
 };
-use klamm_protocol::{ApiKey, BrokerId, ErrorCode};
+use klamm_protocol::{ApiKey, BrokerId, ErrorCode, PartitionIndex};
 use klamm_transaction::{MarkerRequest, TopicPartition, by_topic};
 use tokio::time::{Instant, timeout_at};
 
-use crate::broker::Peers;
 use crate::broker::replicas::Replicas;
+use crate::broker::{Groups, Peers};
 use crate::rpc::ErrorResponse;
+use crate::settings::OFFSETS_TOPIC;
 
 type Commit = Pin<Box<dyn Future<Output = Result<(), ErrorCode>> + Send>>;
 
@@ -27,6 +28,7 @@ pub(crate) struct MarkerWriter {
     /// How long a marker may take to replicate.
     pub(super) timeout: Duration,
     pub(super) replicas: Replicas,
+    pub(super) groups: Groups,
     pub(super) peers: Arc<Peers>,
 }
 
@@ -78,7 +80,7 @@ impl MarkerWriter {
             };
             for topic in &entry.topics {
                 for index in &topic.partition_indexes {
-                    commits.push(self.append(&topic.name, *index, marker));
+                    commits.push(self.append(&topic.name, *index, marker).await);
                 }
             }
         }
@@ -99,7 +101,12 @@ impl MarkerWriter {
         to_response(request, errors.into_iter())
     }
 
-    fn append(&self, topic: &str, index: i32, marker: Marker) -> Result<Commit, ErrorCode> {
+    async fn append(&self, topic: &str, index: i32, marker: Marker) -> Result<Commit, ErrorCode> {
+        if topic == OFFSETS_TOPIC {
+            // The group coordinator must apply the marker in log order.
+            let shard = self.groups.shard(PartitionIndex(index))?;
+            return Ok(Box::pin(shard.submit_marker(marker).await));
+        }
         let log = self.replicas.partition(topic, index, None)?;
         Ok(Box::pin(log.append_marker(marker.into())?))
     }

@@ -13,18 +13,23 @@ use klamm_protocol::messages::add_partitions_to_txn::{
 };
 use klamm_protocol::messages::produce::ProduceRequest;
 use klamm_protocol::{ApiKey, ErrorCode, PartitionIndex};
+use klamm_replica::VerificationGuard;
 use klamm_transaction::{Operation, Reply, TopicPartition, by_topic};
 use tokio::time::{Instant, sleep};
 
 use super::Transactions;
-use crate::broker::coordinator::coordinator_of;
+use crate::broker::coordinator::{coordinator_of, partition_of};
 use crate::broker::replicas::Verifications;
-use crate::settings::TRANSACTIONS_TOPIC;
+use crate::settings::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 
 /// The first AddPartitionsToTxn version that brokers send and clients may not.
 pub(crate) const ADD_PARTITIONS_FROM_BROKER: i16 = 4;
 /// The first Produce version that implies transaction version 2.
 const PRODUCE_V2: i16 = 12;
+/// The first TxnOffsetCommit version with TRANSACTION_ABORTABLE.
+const OFFSET_COMMIT_WITH_ABORTABLE: i16 = 4;
+/// The first TxnOffsetCommit version that implies transaction version 2.
+const OFFSET_COMMIT_V2: i16 = 5;
 
 type Results = Vec<AddPartitionsToTxnTopicResult>;
 
@@ -114,6 +119,34 @@ impl Transactions {
         verifications
     }
 
+    /// Verifies a group's partition for TxnOffsetCommit, and returns the guard to append with.
+    pub(crate) async fn verify_offset_commit(
+        &self,
+        id: &str,
+        producer: Producer,
+        group_id: &str,
+        version: i16,
+    ) -> Result<Option<VerificationGuard>, ErrorCode> {
+        let is_v2 = version >= OFFSET_COMMIT_V2;
+        let translate = |error| offset_commit_error(error, version);
+        let partition = partition_of(&self.published.borrow().image, OFFSETS_TOPIC, group_id);
+        let partition = partition.ok_or(ErrorCode::NOT_COORDINATOR)?;
+        let guard = self
+            .replicas
+            .partition(OFFSETS_TOPIC, partition.index, None)
+            .and_then(|log| log.begin_verification(producer.id, producer.epoch, 0, is_v2))
+            .map_err(translate)?;
+        if guard.is_none() || !self.replicas.needs_coordinator(is_v2) {
+            return Ok(guard);
+        }
+        let results = self.verify(id, producer, [partition].into(), is_v2).await;
+        match errors(&results).next() {
+            Some((.., ErrorCode::NONE)) => Ok(guard),
+            Some((.., error)) => Err(translate(error)),
+            None => Err(ErrorCode::COORDINATOR_NOT_AVAILABLE),
+        }
+    }
+
     async fn verify(
         &self,
         id: &str,
@@ -181,6 +214,25 @@ impl Transactions {
             }
             error => Err(error),
         }
+    }
+}
+
+/// Converts a verification error to one that producers expect in a TxnOffsetCommit response.
+fn offset_commit_error(error: ErrorCode, version: i16) -> ErrorCode {
+    match error {
+        ErrorCode::PRODUCER_FENCED => ErrorCode::INVALID_PRODUCER_EPOCH,
+        ErrorCode::TRANSACTION_ABORTABLE if version < OFFSET_COMMIT_WITH_ABORTABLE => {
+            ErrorCode::INVALID_TXN_STATE
+        }
+        // Every client retries this error, without looking up the group coordinator again.
+        ErrorCode::NETWORK_EXCEPTION | ErrorCode::CONCURRENT_TRANSACTIONS => {
+            ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
+        }
+        ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => ErrorCode::COORDINATOR_NOT_AVAILABLE,
+        ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::KAFKA_STORAGE_ERROR => {
+            ErrorCode::NOT_COORDINATOR
+        }
+        error => error,
     }
 }
 

@@ -171,6 +171,7 @@ pub(super) async fn start(
         settings.coordinators(),
         replicas.clone(),
         published.subscribe(),
+        groups.clone(),
         Peers::new(
             settings,
             Arc::clone(&startup.connector),

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use klamm_coordinator::Producer;
 use klamm_group::Request;
 use klamm_metadata::{Operation, ResourceType};
 use klamm_protocol::ErrorCode;
@@ -18,6 +19,10 @@ use super::{Caller, GroupApi, body, failed};
 impl GroupApi for TxnOffsetCommitRequest {
     async fn handle(self, caller: &Caller) -> Self::Response {
         let transactional_id = self.transactional_id.clone();
+        let producer = Producer {
+            id: self.producer_id,
+            epoch: self.producer_epoch,
+        };
         let call = caller.group_call(Request::TxnOffsetCommit(self));
         let commit = async {
             let access = caller.call.access();
@@ -29,10 +34,13 @@ impl GroupApi for TxnOffsetCommitRequest {
                 return Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
             }
             caller.admit(Operation::Read, &call.request)?;
-            let groups = &caller.call.broker.groups;
-            groups
-                .call(call.request.group_id(), Arc::clone(&call))
-                .await
+            let (broker, group_id) = (&caller.call.broker, call.request.group_id());
+            let shard = broker.groups.shard_for(group_id)?;
+            let guard = broker
+                .transactions
+                .verify_offset_commit(&transactional_id, producer, group_id, call.version)
+                .await?;
+            shard.submit(Arc::clone(&call), guard).await.await
         };
         body(commit.await.unwrap_or_else(|error| failed(&call, error)))
     }

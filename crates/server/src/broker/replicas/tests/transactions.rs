@@ -9,7 +9,8 @@ use klamm_replica::TransactionMarker;
 
 use super::clients::{FETCH, PRODUCE, batch, batch_of, fetch_request, produce, produce_request};
 use super::cluster::{Cluster, LISTENER, TOPIC, eventually};
-use crate::broker::replicas::{PendingCommit, Produced, Replicas};
+use crate::broker::replicas::leader_log::PendingCommit;
+use crate::broker::replicas::{Produced, Replicas};
 
 fn request(producer_id: i64, value: &str) -> ProduceRequest {
     let options = BatchOptions {
