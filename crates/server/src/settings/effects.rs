@@ -185,7 +185,6 @@ pub(crate) fn ignored_reason(resource: &ConfigResource, key: &str, value: &str) 
         Some(name) if TOPIC_DEFAULTS.contains(&name) => return None,
         _ if BROKER_KEYS.key(key).is_some() && !PARSED_ONLY.contains(&key) => STATIC_ONLY,
         _ if SecurityReader::reads_key(key) => SECURITY_FROM_FILE,
-        _ => "is not supported by klamm's brokers",
         _ => UNSUPPORTED,
     };
     Some(format!("{key} {reason}"))

@@ -174,7 +174,7 @@ pub(super) async fn start(
         groups.clone(),
         Peers::new(
             settings,
-            Arc::clone(&startup.connector),
+            Arc::clone(&startup.to_brokers),
             published.subscribe(),
         ),
     );
