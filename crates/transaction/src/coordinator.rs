@@ -100,6 +100,12 @@ impl TransactionCoordinator {
                 _ => Err(ErrorCode::INVALID_PRODUCER_ID_MAPPING),
             };
         };
+        // Before version 2, consecutive transactions share an epoch, so a deposed coordinator can
+        // mistake a request for a retry. Writing even an unchanged state stops it from responding.
+        let must_confirm = matches!(
+            operation,
+            Operation::AddPartitions { is_v2: false, .. } | Operation::End { is_v2: false, .. }
+        );
         let mut after = before.clone();
         let result = match operation {
             Operation::InitProducerId {
@@ -130,7 +136,7 @@ impl TransactionCoordinator {
             },
             Operation::Describe => Ok(self.describe(id, before)),
         };
-        if after != *before {
+        if after != *before || (must_confirm && result.is_ok()) {
             self.store(id, after, context, out);
         }
         result
