@@ -289,9 +289,14 @@ impl Raft {
             leader: self.leader(),
             voted: self.role.voted(self.settings.replica()),
         };
-        if state != self.persisted {
-            self.persisted = state;
-            self.outputs.push_back(Output::Persist(state));
+        if std::mem::replace(&mut self.persisted, state) == state {
+            return;
+        }
+        // A new epoch and a vote in it share one fsync.
+        let mut outputs = self.outputs.iter_mut();
+        match outputs.rfind(|output| !matches!(output, Output::Leadership(_))) {
+            Some(Output::Persist(unwritten)) if state.voted.is_some() => *unwritten = state,
+            _ => self.outputs.push_back(Output::Persist(state)),
         }
     }
 

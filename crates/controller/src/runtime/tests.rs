@@ -263,6 +263,22 @@ fn step_down_fails_pending_responses_and_reports_no_leader_change() {
 }
 
 #[test]
+fn leader_change_is_reported_if_it_commits_in_a_later_epoch() {
+    let mut node = Node::active();
+    node.fence_broker_1();
+    node.raft.resign(node.raft.epoch(), node.now);
+    node.drain();
+    for millis in [2_000, 4_000] {
+        assert!(node.tick(millis, None).is_empty());
+    }
+    let outputs = node.flush();
+    assert!(
+        matches!(outputs[..], [Output::LeadersChanged(_)]),
+        "{outputs:?}"
+    );
+}
+
+#[test]
 fn voter_without_a_high_watermark_responds_at_once() {
     let mut node = Node::new(3, &Fixture::new(0));
     node.drain();

@@ -85,7 +85,9 @@ impl Raft {
             self.learn(epoch, leader, endpoints, now);
             return Some(false);
         }
-        if leader.is_some() && self.leader().is_none() {
+        // An unattached node may know the leader's id, but not its endpoint.
+        let seeks_leader = self.leader().is_none() || matches!(self.role, Role::Unattached(_));
+        if leader.is_some() && seeks_leader {
             // An observer can discover the leader and receive records in the same Fetch.
             let is_handled = self.learn(epoch, leader, endpoints, now);
             let should_continue =

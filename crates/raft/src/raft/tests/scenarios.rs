@@ -114,6 +114,25 @@ fn observer_finds_a_leader_without_its_bootstrap_servers() {
     network.until(|network| network.nodes[&9].leader() == network.leader().map(BrokerId));
 }
 
+#[test]
+fn restarted_observer_follows_a_leader_that_its_log_does_not_list() {
+    let mut network = Network::dynamic(1);
+    let election = Some(ElectionState {
+        epoch: network.node(1).epoch(),
+        leader: Some(BrokerId(1)),
+        voted: None,
+    });
+    network.start(
+        9,
+        settings(9),
+        Start {
+            election,
+            ..Start::default()
+        },
+    );
+    network.until(|network| network.nodes[&9].is_caught_up());
+}
+
 /// KAFKA-16535.
 #[test]
 fn voter_is_added_only_with_its_own_endpoint() {

@@ -34,6 +34,7 @@ fn a_vote_is_durable_before_it_is_given() {
         .position(|output| matches!(output, Output::Answer(_)))
         .unwrap();
     assert!(voted < answered, "{outputs:?}");
+    assert_eq!(voted, 0, "the epoch and the vote are written together");
     // The vote is granted again to the same candidate, but not to another.
     assert!(granted(&mut world, vote(4, (3, 10), false)));
     let mut other = vote(4, (3, 99), false);
