@@ -2,10 +2,12 @@
 
 mod client;
 mod options;
+mod partitions;
 mod report;
 mod usage;
 
 pub use client::{Client, check};
 pub use options::{Options, main};
+pub use partitions::{TOPIC_PARTITIONS, Topics};
 pub use report::{HEAD, Row, Samples, Target, Unit};
 pub use usage::{cpu_time, resident_mib};

@@ -4,7 +4,6 @@
 
 mod broker;
 mod failover;
-mod partitions;
 mod scripted;
 mod server;
 

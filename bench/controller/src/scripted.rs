@@ -5,10 +5,8 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use crate::broker::Broker;
-use crate::partitions::{TOPIC_PARTITIONS, Topics};
 use crate::server::{Program, Server};
-use bench_common::Client;
-use bench_common::{Row, Samples, Target, Unit};
+use bench_common::{Client, Row, Samples, TOPIC_PARTITIONS, Target, Topics, Unit};
 
 /// The brokers' ids.
 const BROKERS: [i32; 3] = [1, 2, 3];

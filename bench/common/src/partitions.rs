@@ -11,10 +11,10 @@ use klamm_protocol::messages::create_topics::{
 use klamm_protocol::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use klamm_protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 
-use bench_common::{Client, check};
+use crate::{Client, check};
 
 /// Partitions of each topic.
-pub(crate) const TOPIC_PARTITIONS: usize = 1_000;
+pub const TOPIC_PARTITIONS: usize = 1_000;
 /// How long a server may take for a request.
 const TIMEOUT_MS: i32 = 120_000;
 /// Topics that a request changes where its time does not count: Apache Kafka writes no more than
@@ -23,7 +23,7 @@ const PREPARED_TOPICS: usize = 5;
 
 /// Topics of [`TOPIC_PARTITIONS`] partitions, each with the brokers 1 and 2 as its replicas.
 #[derive(Debug)]
-pub(crate) struct Topics {
+pub struct Topics {
     names: Vec<String>,
     /// Whether broker 2 is the preferred leader, and leads.
     is_swapped: bool,
@@ -32,7 +32,7 @@ pub(crate) struct Topics {
 impl Topics {
     /// Creates topics with so many partitions in all, `at_once` of the topics a request, and says how
     /// long that took.
-    pub(crate) async fn create(
+    pub async fn create(
         client: &Client,
         prefix: &str,
         partitions: usize,
@@ -56,13 +56,14 @@ impl Topics {
         Ok((Self { names, is_swapped }, took))
     }
 
-    pub(crate) fn partitions(&self) -> usize {
+    /// The total number of partitions.
+    pub fn partitions(&self) -> usize {
         self.names.len() * TOPIC_PARTITIONS
     }
 
     /// Makes every partition's other replica the preferred leader, by reassigning the same replicas in
     /// another order: nothing is copied, and all need an election.
-    pub(crate) async fn swap(&mut self, client: &Client) -> Result<(), String> {
+    pub async fn swap(&mut self, client: &Client) -> Result<(), String> {
         self.is_swapped = !self.is_swapped;
         let replicas: [i32; 2] = if self.is_swapped { [2, 1] } else { [1, 2] };
         for names in self.names.chunks(PREPARED_TOPICS) {
@@ -97,7 +98,7 @@ impl Topics {
 
     /// Elects the preferred leader of every partition, `at_once` of the topics a request, and says how
     /// long that took.
-    pub(crate) async fn elect(&self, client: &Client, at_once: usize) -> Result<Duration, String> {
+    pub async fn elect(&self, client: &Client, at_once: usize) -> Result<Duration, String> {
         let requests: Vec<_> = self.names.chunks(at_once).map(election).collect();
         let mut elected = 0;
         let start = Instant::now();
@@ -121,7 +122,8 @@ impl Topics {
         }
     }
 
-    pub(crate) async fn delete(self, client: &Client) -> Result<(), String> {
+    /// Deletes the topics.
+    pub async fn delete(self, client: &Client) -> Result<(), String> {
         for names in self.names.chunks(PREPARED_TOPICS) {
             let topic = |name: &String| DeleteTopicState {
                 name: Some(name.as_str().into()),
