@@ -1,12 +1,14 @@
 //! What must be true of a run, whatever was done to the cluster.
 
 mod leaders;
+mod metadata;
 mod offsets;
 mod reads;
 mod records;
 
 use thiserror::Error;
 
+use crate::changes::Changes;
 use crate::load::Sent;
 use crate::reader::Read;
 use crate::record::Id;
@@ -25,6 +27,7 @@ pub(crate) struct History {
     pub(crate) told: Vec<Told>,
     /// What leaders said of the ends of logs.
     pub(crate) seen: Vec<Seen>,
+    pub(crate) changes: Changes,
 }
 
 /// What is not as it must be.
@@ -85,6 +88,12 @@ pub(crate) enum Fault {
         at: usize,
         lens: Vec<usize>,
     },
+    #[error("metadata change {0} was acknowledged, and is lost")]
+    ChangeLost(String),
+    #[error("metadata change {0} was applied before a change that was acknowledged earlier")]
+    ChangeReordered(String),
+    #[error("nodes {0} and {1} applied different metadata changes")]
+    MetadataDiverged(u32, u32),
     #[error("{0}")]
     Other(String),
 }
@@ -107,6 +116,7 @@ pub(crate) fn faults(history: &History) -> Vec<Fault> {
     reads::check(history, &mut faults);
     offsets::check(history, &mut faults);
     leaders::check(history, &mut faults);
+    metadata::check(history, &mut faults);
     faults
 }
 
@@ -170,6 +180,7 @@ fn sound() -> History {
             complaints: Vec::new(),
         },
         there,
+        changes: Changes::default(),
         told: vec![
             told(1, 0, 1),
             told(2, 0, 1),

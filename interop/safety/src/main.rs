@@ -1,11 +1,12 @@
-//! klamm clusters whose nodes are killed, paused and parted at random under a load of records.
+//! Runs klamm clusters under load while nodes are killed, paused and network-partitioned at random.
 //!
-//! A controller and three brokers are processes of their own. `--seeds N` runs the plans of so many
-//! seeds, `--seed N` one, and tells every step of it; `--times N` runs that one so often.
+//! Three controllers and three brokers run as separate processes. docs/safety.md describes the
+//! options, faults and invariants.
 
 #![allow(clippy::print_stdout, reason = "it reports what it did and found")]
 
 mod args;
+mod changes;
 mod check;
 mod disk;
 mod load;
@@ -52,13 +53,14 @@ fn main() -> ExitCode {
     let longest = reports.iter().map(|report| report.longest).max();
     println!(
         "safety: {} passed, {} failed, {} steps, {} of {} records acknowledged, {} read all \
-         along, longest wait {:.1?}, {:.1?}",
+         along, {} metadata changes acknowledged, longest wait {:.1?}, {:.1?}",
         reports.len() - failed.len(),
         failed.len(),
         sum(|report| report.steps),
         sum(|report| report.acked),
         sum(|report| report.sent),
         sum(|report| report.read_along),
+        sum(|report| report.changes),
         longest.unwrap_or_default(),
         start.elapsed()
     );

@@ -9,13 +9,15 @@ use std::time::Duration;
 
 use klamm_client::Compression;
 
-pub(crate) const CONTROLLER: u32 = 101;
+pub(crate) const CONTROLLERS: [u32; 3] = [101, 102, 103];
 pub(crate) const BROKERS: [u32; 3] = [1, 2, 3];
 
 /// A run.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Plan {
     pub(crate) seed: u64,
+    /// Whether the voters are stored in the log instead of `controller.quorum.voters`.
+    pub(crate) dynamic_quorum: bool,
     /// Properties of all nodes.
     pub(crate) properties: Vec<(&'static str, u64)>,
     pub(crate) load: Load,
@@ -75,21 +77,24 @@ pub(crate) enum Action {
     Elect,
 }
 
-/// Ways between nodes that break together.
+/// A set of directed network links that fail together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ways {
-    /// From a broker to another node.
+    /// A single link.
     One { from: u32, to: u32 },
-    /// From all brokers to a node.
+    /// All links to a node.
     To(u32),
-    /// From a broker to all nodes.
+    /// All links from a node.
     From(u32),
-    /// Both of a broker.
+    /// All links to and from a node.
     Around(u32),
+    /// The links between a node and the controllers. Brokers still reach a controller that is
+    /// partitioned like this.
+    Quorum(u32),
 }
 
 impl Ways {
-    /// Who reaches whom by them.
+    /// The source and destination of each link.
     pub(crate) fn links(self) -> Vec<(u32, u32)> {
         let is_one = |from: u32, to: u32| match self {
             Self::One {
@@ -99,6 +104,10 @@ impl Ways {
             Self::To(node) => to == node,
             Self::From(node) => from == node,
             Self::Around(node) => from == node || to == node,
+            Self::Quorum(node) => {
+                from == node && CONTROLLERS.contains(&to)
+                    || to == node && CONTROLLERS.contains(&from)
+            }
         };
         all_links()
             .filter(|(from, to)| is_one(*from, *to))
@@ -106,13 +115,11 @@ impl Ways {
     }
 }
 
-/// Who reaches whom.
+/// The links from brokers to all other nodes, and between controllers.
 pub(crate) fn all_links() -> impl Iterator<Item = (u32, u32)> {
-    let to = || BROKERS.into_iter().chain([CONTROLLER]);
-    let pairs = BROKERS
-        .into_iter()
-        .flat_map(move |from| to().map(move |to| (from, to)));
-    pairs.filter(|(from, to)| from != to)
+    let nodes = || BROKERS.into_iter().chain(CONTROLLERS);
+    let pairs = nodes().flat_map(move |from| nodes().map(move |to| (from, to)));
+    pairs.filter(|(from, to)| from != to && (BROKERS.contains(from) || CONTROLLERS.contains(to)))
 }
 
 /// What a link does that several ways share, of which some are broken.
@@ -163,6 +170,7 @@ impl Action {
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "seed {}", self.seed)?;
+        writeln!(f, "  kraft.version={}", u8::from(self.dynamic_quorum))?;
         for (key, value) in &self.properties {
             writeln!(f, "  {key}={value}")?;
         }
@@ -219,6 +227,7 @@ impl fmt::Display for Ways {
             Self::To(node) => write!(f, "all -> {node}"),
             Self::From(node) => write!(f, "{node} -> all"),
             Self::Around(node) => write!(f, "all <-> {node}"),
+            Self::Quorum(node) => write!(f, "controllers <-> {node}"),
         }
     }
 }

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use crate::changes::Writers;
 use crate::check::{Fault, History, faults};
 use crate::joined;
 use crate::load::{Outcome, Running};
@@ -30,6 +31,8 @@ pub(crate) struct Report {
     pub(crate) sent: usize,
     pub(crate) acked: usize,
     pub(crate) read_along: usize,
+    /// The number of acknowledged metadata changes.
+    pub(crate) changes: usize,
     /// The longest that a record waited that was acknowledged in the end.
     pub(crate) longest: Duration,
     /// From the last step until all was in sync.
@@ -48,6 +51,7 @@ impl Report {
             sent: 0,
             acked: 0,
             read_along: 0,
+            changes: 0,
             longest: Duration::ZERO,
             in_sync: Duration::ZERO,
             took: Duration::ZERO,
@@ -73,6 +77,7 @@ impl Report {
                 self.longest = self.longest.max(sent.took);
             }
         }
+        self.changes = history.changes.acked.iter().map(Vec::len).sum();
         self.read_along = history.along.records.iter().map(Vec::len).sum();
     }
 }
@@ -86,12 +91,13 @@ impl fmt::Display for Report {
         };
         write!(
             f,
-            "seed {}: {outcome}, {} steps, {} of {} records acknowledged, longest wait {:.2} s, \
-             in sync after {:.2} s, took {:.1} s",
+            "seed {}: {outcome}, {} steps, {} of {} records and {} metadata changes acknowledged, \
+             longest wait {:.2} s, in sync after {:.2} s, took {:.1} s",
             self.seed,
             self.steps,
             self.acked,
             self.sent,
+            self.changes,
             self.longest.as_secs_f64(),
             self.in_sync.as_secs_f64(),
             self.took.as_secs_f64()
@@ -125,8 +131,16 @@ async fn play(plan: &Plan, stage: &mut Stage, is_told: bool, report: &mut Report
     let partitions = plan.load.partitions;
     let load = Running::begin(&stage.servers, plan.seed, &plan.load).await;
     let watching = Watching::begin(&stage.servers, partitions).await;
+    let writers = Writers::start(&stage.nodes);
     let mut found = disturb(plan, stage, is_told).await;
     let healed = Instant::now();
+    let changes = match writers.finish(&stage.nodes).await {
+        Ok(changes) => changes,
+        Err(fault) => {
+            found.push(fault);
+            return found;
+        }
+    };
     // All is whole again, and so it must work again.
     if let Err(fault) = stage.until_in_sync().await {
         found.push(fault);
@@ -163,6 +177,7 @@ async fn play(plan: &Plan, stage: &mut Stage, is_told: bool, report: &mut Report
         there,
         told: testimony.told,
         seen: testimony.seen,
+        changes,
     };
     report.count(&history);
     found.extend(faults(&history));

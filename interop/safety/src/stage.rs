@@ -17,7 +17,7 @@ use crate::check::Fault;
 use crate::disk::forget;
 use crate::load::TOPIC;
 use crate::patience::{LIMIT, LOOK, eventually};
-use crate::plan::{Action, BROKERS, LinkState, Plan, link_state};
+use crate::plan::{Action, BROKERS, CONTROLLERS, LinkState, Plan, link_state};
 use crate::witness::metadata;
 
 /// An election that the cluster cannot have now is asked for in vain.
@@ -39,19 +39,21 @@ impl Stage {
     /// Starts the nodes and makes the topic. They end with the thread that calls this.
     pub(crate) fn set(plan: &Plan, runtime: &Runtime) -> Self {
         let klamm = || Program::Klamm(klamm_suite::binary().to_owned());
-        let mut spec = Spec::separate(1, 3)
-            .dynamic_quorum()
+        let mut spec = Spec::separate(3, 3)
             .linked()
             .controllers(klamm())
             .format_args(KLAMM_LEVELS)
             .property("min.insync.replicas", "2");
+        if plan.dynamic_quorum {
+            spec = spec.dynamic_quorum();
+        }
         for broker in BROKERS {
             spec = spec.broker(broker, klamm());
         }
         for (key, value) in &plan.properties {
             spec = spec.property(key, &value.to_string());
         }
-        let nodes = spec.start_nodes(|nodes| runtime.block_on(are_in_service(nodes)));
+        let nodes = spec.start_nodes(|nodes| runtime.block_on(are_in_service(nodes, plan)));
         let servers = servers(&nodes);
         let admin = runtime.block_on(eventually("brokers were asked", async || {
             Admin::connect(config(&servers)).await
@@ -241,10 +243,24 @@ fn config(servers: &[ServerAddress]) -> ClientConfig {
     config
 }
 
-async fn are_in_service(nodes: &Nodes) -> bool {
+async fn are_in_service(nodes: &Nodes, plan: &Plan) -> bool {
     let Ok(admin) = Admin::connect(config(&servers(nodes))).await else {
         return false;
     };
     let cluster = admin.describe_cluster(Default::default()).await;
     cluster.is_ok_and(|cluster| cluster.brokers.len() == BROKERS.len())
+        && (!plan.dynamic_quorum || have_all_endpoints(&admin).await)
+}
+
+/// Whether every voter has published its listener for each link. The initial voter set has only the
+/// listeners that the first leader uses.
+async fn have_all_endpoints(admin: &Admin) -> bool {
+    let links = BROKERS.len() + CONTROLLERS.len();
+    let quorum = admin.describe_quorum().await;
+    quorum.is_ok_and(|quorum| {
+        quorum
+            .voters
+            .iter()
+            .all(|voter| voter.endpoints.len() >= links)
+    })
 }

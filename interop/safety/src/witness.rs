@@ -219,7 +219,9 @@ pub(crate) async fn metadata(server: &ServerAddress) -> Result<MetadataResponse,
     ask_metadata(&connection, &versions).await
 }
 
-async fn connect(server: &ServerAddress) -> Result<(Connection, ServerVersions), VersionsError> {
+pub(crate) async fn connect(
+    server: &ServerAddress,
+) -> Result<(Connection, ServerVersions), VersionsError> {
     let options = ConnectionOptions::default();
     let connector = TcpConnector { timeout: TIMEOUT };
     Connection::open_negotiated(&connector, server, &options, Instant::now() + TIMEOUT).await
@@ -240,7 +242,7 @@ async fn ask_metadata(
     call(connection, versions, METADATA, &request).await
 }
 
-async fn call<R: Request>(
+pub(crate) async fn call<R: Request>(
     connection: &Connection,
     versions: &ServerVersions,
     needed: VersionRange,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use fastrand::Rng;
 use klamm_client::Compression;
 
-use super::{Action, BROKERS, CONTROLLER, Load, Plan, Sender, Step, Ways, all_links};
+use super::{Action, BROKERS, CONTROLLERS, Load, Plan, Sender, Step, Ways, all_links};
 
 /// How long things break.
 const FAULTY_MS: std::ops::Range<u64> = 3_500..5_500;
@@ -17,6 +17,7 @@ impl Plan {
         let forgetful = (rng.u8(..4) == 0).then(|| BROKERS[rng.usize(..BROKERS.len())]);
         Self {
             seed,
+            dynamic_quorum: rng.bool(),
             properties: properties(rng),
             load: load(rng),
             forgetful,
@@ -42,6 +43,7 @@ fn properties(rng: &mut Rng) -> Vec<(&'static str, u64)> {
         ("controller.socket.timeout.ms", rng.u64(500..2_000)),
         ("controller.quorum.request.timeout.ms", rng.u64(500..2_000)),
         ("controller.quorum.fetch.timeout.ms", rng.u64(500..2_000)),
+        ("controller.quorum.election.timeout.ms", rng.u64(400..1_000)),
         ("request.timeout.ms", rng.u64(500..3_000)),
         (
             "replica.high.watermark.checkpoint.interval.ms",
@@ -56,6 +58,9 @@ fn properties(rng: &mut Rng) -> Vec<(&'static str, u64)> {
             "metadata.log.max.record.bytes.between.snapshots",
             rng.u64(1_000..50_000),
         ),
+        // A node that falls behind the retained log must fetch a snapshot.
+        ("internal.metadata.log.segment.bytes", rng.u64(16..64) << 10),
+        ("metadata.max.retention.bytes", rng.u64(..100_000)),
     ]
 }
 
@@ -130,12 +135,9 @@ fn mend(rng: &mut Rng, broken: &[Action]) -> Action {
 /// Something that is not broken yet.
 fn break_something(rng: &mut Rng, broken: &[Action], forgetful: Option<u32>) -> Action {
     loop {
-        let node = match rng.u8(..6) {
-            0 => CONTROLLER,
-            at => BROKERS[usize::from(at) % BROKERS.len()],
-        };
+        let node = node(rng);
         let action = match rng.u8(..10) {
-            0..=2 if node != CONTROLLER => Action::Kill(forgetful.unwrap_or(node)),
+            0..=2 if BROKERS.contains(&node) => Action::Kill(forgetful.unwrap_or(node)),
             0..=2 => Action::Kill(node),
             3..=4 => Action::Pause(node),
             5..=7 => Action::Cut(ways(rng)),
@@ -158,17 +160,22 @@ fn break_something(rng: &mut Rng, broken: &[Action], forgetful: Option<u32>) -> 
     }
 }
 
+fn node(rng: &mut Rng) -> u32 {
+    let nodes = if rng.bool() { BROKERS } else { CONTROLLERS };
+    nodes[rng.usize(..nodes.len())]
+}
+
 fn ways(rng: &mut Rng) -> Ways {
-    let broker = BROKERS[rng.usize(..BROKERS.len())];
+    let node = node(rng);
     match rng.u8(..10) {
-        0..=3 => {
+        0..=2 => {
             let links: Vec<_> = all_links().collect();
             let (from, to) = links[rng.usize(..links.len())];
             Ways::One { from, to }
         }
-        4 => Ways::To(CONTROLLER),
-        5 => Ways::To(broker),
-        6 => Ways::From(broker),
-        _ => Ways::Around(broker),
+        3..=4 => Ways::Quorum(node),
+        5 => Ways::To(node),
+        6 => Ways::From(node),
+        _ => Ways::Around(node),
     }
 }

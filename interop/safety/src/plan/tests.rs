@@ -82,7 +82,7 @@ fn where_a_disk_forgets_no_other_broker_dies() {
     for plan in forgetful {
         for step in &plan.steps {
             if let Action::Kill(node) = step.action
-                && node != CONTROLLER
+                && BROKERS.contains(&node)
             {
                 assert_eq!(Some(node), plan.forgetful, "{plan}");
                 killed.insert(node);
@@ -99,15 +99,18 @@ fn everything_happens_in_some_plan() {
         .flat_map(|plan| plan.steps)
         .map(|step| step.action)
         .collect();
-    let nodes = BROKERS.into_iter().chain([CONTROLLER]);
+    let nodes = BROKERS.into_iter().chain(CONTROLLERS);
     let mut ways: Vec<Ways> = all_links()
         .map(|(from, to)| Ways::One { from, to })
         .collect();
-    ways.extend(BROKERS.iter().flat_map(|node| {
-        let node = *node;
-        [Ways::To(node), Ways::From(node), Ways::Around(node)]
+    ways.extend(nodes.clone().flat_map(|node| {
+        [
+            Ways::To(node),
+            Ways::From(node),
+            Ways::Around(node),
+            Ways::Quorum(node),
+        ]
     }));
-    ways.push(Ways::To(CONTROLLER));
     let of_nodes = nodes.flat_map(|node| [Action::Kill(node), Action::Pause(node)]);
     let of_ways = ways
         .into_iter()
@@ -124,10 +127,14 @@ fn links_are_as_the_worst_of_what_is_broken() {
     assert_eq!(link_state(&[stall, cut], (1, 2)), LinkState::Cut);
     assert_eq!(link_state(&[cut, stall], (2, 1)), LinkState::Stalled);
     assert_eq!(
-        link_state(&[cut, stall], (1, CONTROLLER)),
+        link_state(&[cut, stall], (1, CONTROLLERS[0])),
         LinkState::Stalled
     );
     assert_eq!(link_state(&[cut, stall], (2, 3)), LinkState::Open);
     assert_eq!(link_state(&[], (1, 2)), LinkState::Open);
-    assert_eq!(all_links().count(), 9);
+    assert_eq!(all_links().count(), 21);
+    assert_eq!(
+        Ways::Quorum(101).links(),
+        [(101, 102), (101, 103), (102, 101), (103, 101)]
+    );
 }
