@@ -8,6 +8,7 @@
 use std::convert::identity;
 
 use bytes::Bytes;
+use klamm_controller::View;
 use klamm_protocol::{ErrorCode, Request};
 use tokio::sync::oneshot;
 
@@ -47,6 +48,10 @@ pub(super) trait ReadHandler: ErrorResponse {
     /// they can commit anything.
     const READS_UNCOMMITTED: bool = true;
 
+    /// Whether NOT_CONTROLLER replaces a response whose metadata was still uncommitted when the
+    /// controller stepped down.
+    const FAILS_ON_STEP_DOWN: bool = false;
+
     fn handle(&self, call: &Call, controller: &Controller) -> Self::Response;
 }
 
@@ -63,6 +68,20 @@ impl<T> Reply<T> {
 impl Call {
     pub(super) fn is_forwarded(&self) -> bool {
         self.envelope.is_some()
+    }
+
+    /// Computes a response from the controller's metadata. Responds with NOT_CONTROLLER if a standby
+    /// has not replayed any metadata yet.
+    pub(super) fn with_view<R: ErrorResponse>(
+        &self,
+        request: &R,
+        controller: &Controller,
+        read: impl FnOnce(&View<'_>) -> R::Response,
+    ) -> R::Response {
+        match View::new(controller.image(), &controller.node.settings.controller) {
+            Some(view) => read(&view),
+            None => request.error_response(self.version, ErrorCode::NOT_CONTROLLER, None),
+        }
     }
 
     /// Queues a request, and runs `work` on the controller's task if both the request and its
@@ -163,8 +182,12 @@ fn run_read<R: ReadHandler>(
 ) {
     let response = request.handle(&call, controller);
     match R::READS_UNCOMMITTED && controller.runtime.is_active() {
-        // After a step-down the response is sent anyway; like any standby's, it may be out of date.
-        true => controller.respond_after(controller.end(), move |_| reply.send(Ok(response))),
+        true => controller.respond_after(controller.end(), move |is_committed| {
+            reply.send(match is_committed || !R::FAILS_ON_STEP_DOWN {
+                true => Ok(response),
+                false => call.fail(&request, ErrorCode::NOT_CONTROLLER, None),
+            });
+        }),
         false => reply.send(Ok(response)),
     }
 }

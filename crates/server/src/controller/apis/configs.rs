@@ -9,19 +9,20 @@ use klamm_protocol::messages::alter_configs::AlterConfigsRequest;
 use klamm_protocol::messages::describe_configs::DescribeConfigsRequest;
 use klamm_protocol::messages::incremental_alter_configs::IncrementalAlterConfigsRequest;
 
-use super::call::{ActiveHandler, Call, Outcome};
-use crate::controller::Active;
+use super::call::{ActiveHandler, Call, Outcome, ReadHandler};
+use crate::controller::{Active, Controller};
 use crate::settings::effects::report_on_controller;
 
-impl ActiveHandler for DescribeConfigsRequest {
-    fn handle(&self, call: &Call, active: &mut Active<'_>) -> Outcome<Self> {
-        let access = active.access(&call.origin.client);
+impl ReadHandler for DescribeConfigsRequest {
+    const FAILS_ON_STEP_DOWN: bool = true;
+
+    fn handle(&self, call: &Call, controller: &Controller) -> Self::Response {
+        let access = controller.access(&call.origin.client);
         let describe = DescribeConfigs {
             request: self,
             may_describe: &|kind, name| access.allows(Operation::DescribeConfigs, kind, name),
         };
-        let response = describe.answer(&active.view()?);
-        Ok(active.read(response))
+        call.with_view(self, controller, |view| describe.answer(view))
     }
 }
 

@@ -13,18 +13,19 @@ use klamm_protocol::messages::describe_acls::DescribeAclsRequest;
 use klamm_protocol::messages::expire_delegation_token::ExpireDelegationTokenRequest;
 use klamm_protocol::messages::renew_delegation_token::RenewDelegationTokenRequest;
 
-use super::call::{ActiveHandler, Call, Outcome};
-use crate::controller::{Active, CommitError};
+use super::call::{ActiveHandler, Call, Outcome, ReadHandler};
+use crate::controller::{Active, CommitError, Controller};
 use crate::os::{random_id, random_uuid};
 
-impl ActiveHandler for DescribeAclsRequest {
-    fn handle(&self, _: &Call, active: &mut Active<'_>) -> Outcome<Self> {
+impl ReadHandler for DescribeAclsRequest {
+    const FAILS_ON_STEP_DOWN: bool = true;
+
+    fn handle(&self, call: &Call, controller: &Controller) -> Self::Response {
         let describe = DescribeAcls {
             request: self,
-            is_enabled: active.node.settings.authorizer.is_some(),
+            is_enabled: controller.node.settings.authorizer.is_some(),
         };
-        let response = describe.answer(&active.view()?);
-        Ok(active.read(response))
+        call.with_view(self, controller, |view| describe.answer(view))
     }
 }
 
