@@ -93,7 +93,8 @@ async fn register(client: &Client, id: i32) -> Result<i64, String> {
         listeners: vec![Listener {
             name: "PLAINTEXT".into(),
             host: "127.0.0.1".into(),
-            port: 9092,
+            // The broker has no listener, and a controller never probes port 0.
+port: 0,
             ..Listener::default()
         }],
         features: features.chain([versions]).map(range).collect(),

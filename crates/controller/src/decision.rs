@@ -45,7 +45,7 @@ pub enum Why {
     UncleanRequested,
     /// A broker's session expired.
     SessionTimedOut,
-    /// A broker lost its connections to the controller and did not reconnect in time.
+    /// A disconnected or unresponsive broker was fenced before its session expired.
     ConnectionLost,
     /// A broker asked to be fenced.
     FenceRequested,

@@ -37,10 +37,10 @@ pub struct Registration<'a> {
 /// The connection state of the broker's previous incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EarlierRun {
-    /// The previous incarnation has no connection.
+    /// The previous incarnation is fenced and has no connection.
     Gone,
-    /// Connections with this broker id exist, but may belong to either incarnation, because a
-    /// broker fetches metadata before it registers.
+    /// The previous incarnation is not known to be connected, but may be running. A connection with
+    /// its broker id proves nothing, because a broker fetches metadata before it registers.
     Unknown,
     /// The previous incarnation is still connected.
     Connected,

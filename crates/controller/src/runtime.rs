@@ -30,6 +30,7 @@ mod connections;
 mod detector;
 mod output;
 mod periodic;
+mod probes;
 mod registration;
 mod replay;
 mod snapshot;
@@ -48,12 +49,15 @@ use thiserror::Error;
 pub use active::{Active, Pending, WriteError};
 pub use config::Config;
 pub use connections::ConnectionId;
+pub use detector::Evidence;
 pub use output::{LeaderChanges, Output};
+pub use probes::{Probe, ProbeOutcome};
 pub use replay::MetadataStorage;
 pub use snapshot::{Snapshot, SnapshotPolicy};
 
 use active::ActiveState;
 use output::{Deferred, Outbox};
+use probes::Probes;
 use replay::Replay;
 
 /// The log bytes appended between in-memory checkpoints of the metadata image. This bounds the
@@ -89,6 +93,7 @@ pub struct Runtime<T> {
     register_at: Duration,
     snapshots: SnapshotPolicy,
     outbox: Outbox<T>,
+    probes: Probes,
 }
 
 impl<T> Runtime<T> {
@@ -101,6 +106,7 @@ impl<T> Runtime<T> {
             register_at: Duration::ZERO,
             snapshots,
             outbox: Outbox::new(),
+            probes: Probes::default(),
         }
     }
 
@@ -265,6 +271,7 @@ impl<T> Runtime<T> {
             config: &self.config,
             snapshots: &mut self.snapshots,
             outbox: &mut self.outbox,
+            probes: &mut self.probes,
             raft,
             now,
         })
@@ -289,10 +296,44 @@ impl<T> Runtime<T> {
         let queued_since = queued_since
             .filter(|_| !matches!(self.config.fault, Some(testing::Fault::IgnoreQueue)));
         raft.tick(now);
+        if self.config.probes {
+            self.validate_listeners(raft, now);
+        }
         if let Some(mut active) = self.active(raft, now)
             && let Err(error) = active.tick(crate::Now(queued_since.unwrap_or(now.elapsed)))
         {
             self.outbox.push(Output::TaskFailed(error));
+        }
+    }
+
+    fn validate_listeners(&mut self, raft: &Raft, now: Now) {
+        let active = self.active.as_ref();
+        let image = active.map_or(self.committed.loader.image(), |state| &state.image);
+        // The address in an outdated registration may belong to another process by now.
+        let should_probe = |broker: &Broker| {
+            self.config.local_broker != Some(broker.id)
+                && match active {
+                    Some(state) => state.detector.is_connected(broker),
+                    None => raft.leader().is_some() && raft.high_watermark().is_some(),
+                }
+        };
+        let now = crate::Now(now.elapsed);
+        self.probes
+            .validate(image.cluster(), should_probe, &mut self.outbox, now);
+    }
+
+    /// Reports the outcome of an [`Output::Probe`].
+    pub fn probe_finished(
+        &mut self,
+        raft: &mut DurableRaft,
+        probe: &Probe,
+        outcome: ProbeOutcome,
+        now: Now,
+    ) {
+        let at = crate::Now(now.elapsed);
+        self.probes.finished(probe, outcome, &mut self.outbox, at);
+        if let Some(active) = self.active(raft, now) {
+            active.state.detector.probe_finished(probe, outcome, at);
         }
     }
 
@@ -304,7 +345,8 @@ impl<T> Runtime<T> {
             .snapshots
             .deadline()
             .filter(|_| self.can_snapshot(raft));
-        [raft.deadline(), active, snapshot]
+        let validation = self.probes.deadline().map(|at| at.0);
+        [raft.deadline(), active, snapshot, validation]
             .into_iter()
             .flatten()
             .min()

@@ -12,6 +12,7 @@ mod fatal;
 mod handle;
 mod node_info;
 mod outputs;
+mod probe;
 mod status;
 
 use std::sync::Arc;
@@ -38,6 +39,7 @@ pub use fatal::Fatal;
 pub(crate) use handle::{Handle, Shutdown, channels};
 pub(crate) use klamm_controller::runtime::Pending;
 pub(crate) use node_info::NodeInfo;
+pub(crate) use probe::Prober;
 pub(crate) use status::Readiness;
 
 /// The most requests that the controller handles before it checks its timers again.
@@ -66,6 +68,7 @@ pub(crate) struct Controller {
     transport: Transport,
     /// The voter set that was last logged.
     logged_voters: VoterSet,
+    prober: Prober,
     /// Publishes the metadata log's committed offset to the broker of a combined node.
     local_log: Option<LocalLogPublisher>,
     metrics: MetricsRecorder,
@@ -80,6 +83,7 @@ impl Controller {
         node: Arc<NodeInfo>,
         quorum: Quorum,
         transport: Transport,
+        prober: Prober,
         local_log: Option<LocalLogPublisher>,
     ) -> Self {
         let snapshots = snapshot_policy(&node.settings.metadata_log);
@@ -90,6 +94,7 @@ impl Controller {
             quorum,
             transport,
             logged_voters: VoterSet::default(),
+            prober,
             local_log,
             metrics: MetricsRecorder::new(clock.elapsed()),
             rejected_registrations: LogLimiter::new(MAX_REJECTED_BROKERS),

@@ -13,6 +13,7 @@ mod compat;
 mod connections;
 mod coordinators;
 pub(crate) mod effects;
+mod failure_detection;
 mod features;
 mod groups;
 mod keys;
@@ -70,8 +71,9 @@ pub struct ControllerSettings {
     pub controller: ControllerConfig,
     /// `broker.session.timeout.ms`: a broker is fenced after this long without a heartbeat.
     pub broker_session_timeout: Duration,
-    /// `klamm.broker.connection.loss.grace.ms`: a broker is fenced after this long without a
-    /// connection; `None` disables early fencing.
+    /// `klamm.broker.connection.loss.grace.ms`: how long a broker may have no connection before it
+    /// can be fenced; `None` disables early fencing. If the key is not set, this is 300 ms, which
+    /// then only enables early fencing by probes.
     pub connection_loss_grace: Option<Duration>,
     /// Interval between preferred leader elections; `None` unless `auto.leader.rebalance.enable`.
     pub leader_rebalance_interval: Option<Duration>,
@@ -125,8 +127,7 @@ impl ControllerSettings {
             metadata_log: MetadataLogSettings::new(values),
             controller,
             broker_session_timeout: millis(values, "broker.session.timeout.ms"),
-            connection_loss_grace: Some(millis(values, "klamm.broker.connection.loss.grace.ms"))
-                .filter(|grace| !grace.is_zero()),
+            connection_loss_grace: failure_detection::grace(values),
             leader_rebalance_interval: flag(values, "auto.leader.rebalance.enable").then(|| {
                 let seconds = long(values, "leader.imbalance.check.interval.seconds");
                 Duration::from_secs(seconds.unsigned_abs())

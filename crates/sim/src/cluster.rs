@@ -8,6 +8,7 @@ mod faults;
 mod mail;
 mod network;
 mod node;
+mod probes;
 mod producers;
 mod recovery;
 mod setup;
@@ -214,6 +215,7 @@ impl Cluster {
             }
             Event::Alarm(Alarm::Broker { node, generation }) => self.broker_tick(node, generation),
             Event::Register(id, request) => self.register_standby(id, &request),
+            Event::Probe(result) => self.finish_probe(&result),
             Event::Propose => self.propose(),
             Event::Crash => self.crash_one(),
             Event::Partition => self.partition(),

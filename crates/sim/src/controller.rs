@@ -25,7 +25,9 @@ pub(crate) const CLUSTER_ID: &str = "simulated";
 pub(crate) fn config(plan: &BrokerPlan, seed: u64, id: BrokerId, incarnation: u64) -> Config {
     let mut config = Config::new(CLUSTER_ID.into(), registration(id, incarnation));
     config.session_timeout = plan.session;
-    config.connection_loss_grace = plan.grace;
+    config.probes = plan.grace.is_some();
+    config.connection_loss_grace = plan.grace.filter(|_| seed.is_multiple_of(2));
+    config.silence_timeout = Some(plan.session / 2);
     config.rebalance_interval = plan.rebalance_every;
     config.unclean_election_interval = Some(plan.unclean_every);
     config.token_expiry_interval = Some(Duration::from_secs(3));

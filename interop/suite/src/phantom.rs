@@ -45,7 +45,8 @@ impl Phantom {
             listeners: vec![Listener {
                 name: "PLAINTEXT".into(),
                 host: "127.0.0.1".into(),
-                port: 1,
+                // The broker has no listener, and a controller never probes port 0.
+port: 0,
                 ..Default::default()
             }],
             features: FEATURES

@@ -15,6 +15,7 @@ use super::batches::{Target, batches, is_transaction_marker};
 use super::detector::FailureDetector;
 use super::output::{Deferred, Outbox};
 use super::periodic::{Schedule, Task};
+use super::probes::Probes;
 use super::{
     Config, ConnectionId, LeaderChanges, Output, SnapshotPolicy, activation, high_watermark,
 };
@@ -145,6 +146,7 @@ pub struct Active<'a, T> {
     pub(super) config: &'a Config,
     pub(super) snapshots: &'a mut SnapshotPolicy,
     pub(super) outbox: &'a mut Outbox<T>,
+    pub(super) probes: &'a mut Probes,
     pub(super) raft: &'a mut DurableRaft,
     pub(super) now: klamm_raft::Now,
 }
@@ -267,9 +269,7 @@ impl<T> Active<'_, T> {
             version,
             cluster_id: &self.config.cluster_id,
             next_offset: self.raft.log().end(),
-            earlier: known.map_or(EarlierRun::Gone, |known| {
-                detector.connections.incarnation(id, known.epoch)
-            }),
+            earlier: known.map_or(EarlierRun::Gone, |known| detector.incarnation(known)),
         };
         let pending = match registration.decide(&self.view()?, &detector.sessions, now) {
             Ok(decision) => self.write(decision, principal)?,
@@ -284,7 +284,7 @@ impl<T> Active<'_, T> {
             detector.early_fenced.add(id, until);
         }
         if let Some(connection) = connection {
-            detector.connections.identify(connection, id, Some(epoch));
+            detector.contact(connection, id, Some(epoch), now);
         }
         Ok(pending.map(|_| Ok(epoch)))
     }
@@ -305,7 +305,7 @@ impl<T> Active<'_, T> {
             let offset = Offset(request.current_metadata_offset);
             detector.sessions.heard(broker, offset, now);
             if let Some(connection) = connection {
-                detector.connections.identify(connection, id, Some(epoch));
+                detector.contact(connection, id, Some(epoch), now);
             }
         }
         let decision = heartbeat(&self.view()?, &self.state.detector.sessions, request);
@@ -335,15 +335,15 @@ impl<T> Active<'_, T> {
     /// Reports that a broker has sent a Fetch request on a connection that is still open. The
     /// failure detector then counts the connection as one of that broker's.
     pub fn broker_fetched(&mut self, connection: ConnectionId, broker: BrokerId) {
-        let connections = &mut self.state.detector.connections;
-        connections.identify(connection, broker, None);
+        let now = self.now();
+        self.state.detector.contact(connection, broker, None, now);
     }
 
-    /// Reports that a connection has closed. If it was a broker's last connection, this starts the
-    /// grace period after which the broker may be fenced.
+    /// Reports that a connection has closed. If it was a broker's last connection, the broker
+    /// becomes suspect.
     pub fn connection_closed(&mut self, connection: ConnectionId) {
         let now = self.now();
-        self.state.detector.connections.close(connection, now);
+        self.state.detector.connection_closed(connection, now);
     }
 
     pub(super) fn write_activation(&mut self, records: &[Record]) -> Result<(), WriteError> {
@@ -378,18 +378,20 @@ impl<T> Active<'_, T> {
     fn fence_failed_brokers(&mut self, handled_until: Now) -> Result<(), WriteError> {
         let now = self.now();
         let cluster = self.state.image.cluster();
-        if self.state.detector.check_majority(cluster, now) {
-            self.outbox.push(Output::EarlyFencingSuspended);
-        }
-        while let Some((broker, why)) = self
+        self.state
+            .detector
+            .probe_suspects(cluster, self.probes, self.outbox, handled_until, now);
+        while let Some((id, evidence)) = self
             .state
             .detector
-            .next_failed(self.image().cluster(), handled_until)
+            .next_failed(&self.state.image, handled_until)
+            && let Some(broker) = self.image().cluster().broker(id)
         {
-            let id = broker.id;
+            let why = evidence.map_or(Why::SessionTimedOut, |_| Why::ConnectionLost);
             let _ = self.write(fence(&self.view()?, broker, why), None)?;
-            if why == Why::ConnectionLost {
+            if let Some(evidence) = evidence {
                 self.state.detector.fenced_early(id, now);
+                self.outbox.push(Output::FailureDetected(id, evidence));
             }
             self.outbox.push(Output::Fencing(id, why));
         }

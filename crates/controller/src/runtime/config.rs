@@ -17,13 +17,19 @@ pub struct Config {
     pub registration: Controller,
     /// The settings that request handlers read.
     pub controller: ControllerConfig,
-    /// The broker that runs in the same process, if any. It is never fenced for connection loss.
+    /// The broker that runs in the same process, if any. It is never fenced early.
     pub local_broker: Option<BrokerId>,
     /// `broker.session.timeout.ms`: the time without a heartbeat after which a broker is fenced.
     pub session_timeout: Duration,
+    /// Whether to probe broker listeners, and to fence a broker early when its probes fail.
+    pub probes: bool,
     /// `klamm.broker.connection.loss.grace.ms`: how long a broker may have no connection to the
-    /// controller before it is fenced, even though its session has not expired.
+    /// controller before it is probed, or fenced if it cannot be probed. With `None`, it is probed
+    /// immediately, and keeps its session if it cannot be probed.
     pub connection_loss_grace: Option<Duration>,
+    /// `klamm.broker.silence.timeout.ms`: the time without a fetch or heartbeat after which a
+    /// connected broker is probed.
+    pub silence_timeout: Option<Duration>,
     /// `leader.imbalance.check.interval.seconds`: how often preferred leader elections run.
     pub rebalance_interval: Option<Duration>,
     /// `unclean.leader.election.interval.ms`: how often leaderless partitions get an unclean
@@ -44,8 +50,8 @@ pub struct Config {
 }
 
 impl Config {
-    /// Creates settings with Kafka's default session timeout and batch limit. Fencing on connection
-    /// loss and all periodic tasks are disabled.
+    /// Creates settings with Kafka's default session timeout and batch limit. Early fencing
+    /// and all periodic tasks are disabled.
     pub fn new(cluster_id: String, registration: Controller) -> Self {
         Self {
             cluster_id,
@@ -53,7 +59,9 @@ impl Config {
             registration,
             local_broker: None,
             session_timeout: Duration::from_secs(9),
+            probes: false,
             connection_loss_grace: None,
+            silence_timeout: None,
             rebalance_interval: None,
             unclean_election_interval: None,
             token_expiry_interval: None,

@@ -1,25 +1,32 @@
 //! Decides when to fence a broker.
 //!
-//! A broker is fenced when its session expires, or earlier when all its connections have been
-//! closed for the grace period. Three rules keep the controller from blaming brokers for its own
-//! problems:
+//! A broker is fenced when its session expires, or earlier on [`Evidence`] that it has failed. A
+//! broker that is disconnected or silent is only a suspect, and probes supply the evidence. These
+//! rules keep the controller from blaming brokers for its own problems:
 //!
 //! - Time during which the controller was stalled counts against no broker.
-//! - A timeout expires only after every request that arrived before it has been handled.
-//! - If more than half of the unfenced brokers are disconnected, the controller's own network is the
+//! - A timeout expires only after every input that arrived before it has been handled.
+//! - If more than half of the unfenced brokers are suspect, the controller's own network is the
 //!   likely cause, and early fencing is suspended.
+//! - Evidence is used immediately or discarded, so that it cannot outlive a network problem.
 
-use std::time::Duration;
-
-use klamm_metadata::{Broker, Cluster};
-use klamm_protocol::{BrokerId, Offset};
-
-use super::Config;
-use super::connections::Connections;
-use crate::{Lost, Now, Sessions, Why};
-
+mod suspicion;
 #[cfg(test)]
 mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use klamm_metadata::{Broker, BrokerEpoch, Cluster, Image};
+use klamm_protocol::{BrokerId, Offset};
+
+use super::connections::Connections;
+use super::output::Outbox;
+use super::probes::Probes;
+use super::{Config, ConnectionId, Output, Probe, ProbeOutcome};
+use crate::{EarlierRun, Lost, Now, Sessions};
+pub use suspicion::Evidence;
+use suspicion::{CONFIRMATION_DELAY, Suspicion};
 
 /// How often the detector runs while any broker is registered, so that it can notice stalls.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -33,36 +40,116 @@ const RECONNECT_BACKOFF: Duration = Duration::from_millis(600);
 #[derive(Debug)]
 pub(super) struct FailureDetector {
     pub(super) sessions: Sessions,
-    pub(super) connections: Connections,
     /// Brokers that were fenced before their sessions expired.
     pub(super) early_fenced: Lost,
+    connections: Connections,
+    /// The registered brokers that can be fenced early. Empty if early fencing is disabled.
+    monitored: BTreeMap<BrokerId, Liveness>,
     session_timeout: Duration,
+    policy: Policy,
+    last_check: Now,
+    is_majority_suspect: bool,
+    /// When early fencing resumes, after a majority of the brokers was suspect.
+    suspended_until: Now,
+}
+
+/// The settings of early fencing.
+#[derive(Clone, Copy, Debug)]
+struct Policy {
+    is_enabled: bool,
     grace: Option<Duration>,
+    silence: Option<Duration>,
     /// The broker in the controller's process, which is alive whatever its connections do.
     local_broker: Option<BrokerId>,
-    last_check: Now,
-    majority_disconnected: bool,
-    /// When fencing on connection loss resumes, after a majority of brokers was disconnected.
-    suspended_until: Now,
+}
+
+#[derive(Debug, Default)]
+struct Liveness {
+    /// The last fetch, heartbeat or registration; `None` if there was none since activation.
+    last_contact: Option<Now>,
+    /// Since when the broker has had no connection.
+    disconnected_at: Option<Now>,
+    suspicion: Suspicion,
+}
+
+impl Liveness {
+    /// Whether the broker is connected, and has made contact within `window` if that is set.
+    fn is_in_contact(&self, window: Option<Duration>, now: Now) -> bool {
+        let is_recent = |at: Now| window.is_none_or(|window| now < at.after(window));
+        self.disconnected_at.is_none() && self.last_contact.is_some_and(is_recent)
+    }
+
+    /// Whether the broker responds to probes, but has not found this controller yet.
+    fn is_expected(&self) -> bool {
+        let answered_at = self.suspicion.finished_with(ProbeOutcome::Answered);
+        self.last_contact.is_none() && answered_at.is_some()
+    }
+
+    /// When to probe the broker, unless it makes contact first.
+    fn next_probe(&self, policy: Policy) -> Option<Now> {
+        let suspect_at = match (self.disconnected_at, policy.grace) {
+            (Some(at), Some(grace)) => at.after(grace.max(CONFIRMATION_DELAY)),
+            (Some(at), None) => at,
+            (None, _) => self.last_contact?.after(policy.silence?),
+        };
+        Some(suspect_at.max(self.suspicion.next_probe()?))
+    }
+
+    /// The evidence against the broker, and when it becomes conclusive.
+    fn evidence(&self, policy: Policy) -> Option<(Evidence, Now)> {
+        let is_disconnected = self.disconnected_at.is_some();
+        if is_disconnected && let Some(at) = self.suspicion.refused_at() {
+            return Some((Evidence::ProbesRefused, at));
+        }
+        // Otherwise, a broker that has not found this controller yet gets a full session.
+        let last_contact = self.last_contact?;
+        if is_disconnected
+            && policy.grace.is_some()
+            && let Some(at) = self.suspicion.finished_with(ProbeOutcome::Inconclusive)
+        {
+            return Some((Evidence::GraceExpired, at));
+        }
+        let at = self
+            .suspicion
+            .unresponsive_at(last_contact, policy.silence?)?;
+        Some((Evidence::Unresponsive, at))
+    }
+}
+
+impl Policy {
+    fn monitors(self, broker: BrokerId) -> bool {
+        self.is_enabled && self.local_broker != Some(broker)
+    }
 }
 
 impl FailureDetector {
     /// Creates the detector of a newly active controller. Every broker gets a full session.
     pub(super) fn new(config: &Config, cluster: &Cluster, last_offset: Offset, now: Now) -> Self {
-        let (session_timeout, grace) = (config.session_timeout, config.connection_loss_grace);
+        let session_timeout = config.session_timeout;
+        let policy = Policy {
+            is_enabled: config.probes || config.connection_loss_grace.is_some(),
+            grace: config.connection_loss_grace,
+            silence: config.silence_timeout,
+            local_broker: config.local_broker,
+        };
+        let unconnected = || Liveness {
+            disconnected_at: Some(now),
+            ..Liveness::default()
+        };
+        let monitored = unfenced(cluster).filter(|broker| policy.monitors(broker.id));
         Self {
             sessions: Sessions::new(session_timeout, cluster, last_offset, now),
-            connections: Connections::default(),
             // The previous controller may have fenced any of the fenced brokers early.
-            early_fenced: match grace {
-                Some(_) => Lost::new(cluster, now.after(session_timeout)),
-                None => Lost::default(),
+            early_fenced: match policy.is_enabled {
+                true => Lost::new(cluster, now.after(session_timeout)),
+                false => Lost::default(),
             },
+            connections: Connections::default(),
+            monitored: monitored.map(|broker| (broker.id, unconnected())).collect(),
             session_timeout,
-            grace,
-            local_broker: config.local_broker,
+            policy,
             last_check: now,
-            majority_disconnected: false,
+            is_majority_suspect: false,
             suspended_until: now,
         }
     }
@@ -78,69 +165,191 @@ impl FailureDetector {
         }
         self.sessions.extend(stall);
         self.early_fenced.extend(stall);
-        self.connections.extend(stall);
+        for liveness in self.monitored.values_mut() {
+            liveness.last_contact = liveness.last_contact.map(|at| at.after(stall));
+            liveness.disconnected_at = liveness.disconnected_at.map(|at| at.after(stall));
+            liveness.suspicion.extend(stall);
+        }
         self.suspended_until = self.suspended_until.after(stall);
         stall
     }
 
-    /// Suspends fencing on connection loss while more than half of the unfenced brokers are
-    /// disconnected. Returns true if this call starts the suspension.
-    pub(super) fn check_majority(&mut self, cluster: &Cluster, now: Now) -> bool {
-        self.connections.prune(cluster);
-        let unfenced = cluster.brokers().filter(|broker| !broker.fenced).count();
-        let is_majority = 2 * self.suspects(cluster).count() > unfenced;
-        let was_majority = std::mem::replace(&mut self.majority_disconnected, is_majority);
-        if was_majority {
+    /// Records a broker's request on an open connection. A Fetch request has no broker epoch.
+    pub(super) fn contact(
+        &mut self,
+        connection: ConnectionId,
+        broker: BrokerId,
+        epoch: Option<BrokerEpoch>,
+        now: Now,
+    ) {
+        self.connections.identify(connection, broker, epoch);
+        if self.policy.monitors(broker) {
+            let liveness = self.monitored.entry(broker).or_default();
+            (liveness.last_contact, liveness.disconnected_at) = (Some(now), None);
+            liveness.suspicion.clear();
+        }
+    }
+
+    pub(super) fn connection_closed(&mut self, connection: ConnectionId, now: Now) {
+        if let Some(broker) = self.connections.close(connection)
+            && let Some(liveness) = self.monitored.get_mut(&broker)
+        {
+            liveness.disconnected_at = Some(now);
+            liveness.suspicion.clear();
+        }
+    }
+
+    pub(super) fn probe_finished(&mut self, probe: &Probe, outcome: ProbeOutcome, now: Now) {
+        if let Some(liveness) = self.monitored.get_mut(&probe.broker) {
+            liveness.suspicion.probe_finished(probe, outcome, now);
+        }
+    }
+
+    /// Whether the registered incarnation of a broker is known to be connected.
+    pub(super) fn is_connected(&self, broker: &Broker) -> bool {
+        self.connections.is_connected(broker.id, broker.epoch)
+    }
+
+    /// What is known about a registered incarnation when another one tries to replace it.
+    pub(super) fn incarnation(&self, broker: &Broker) -> EarlierRun {
+        match (self.is_connected(broker), broker.fenced) {
+            (true, _) => EarlierRun::Connected,
+            (false, true) => EarlierRun::Gone,
+            // A lost connection does not prove that the process has exited.
+            (false, false) => EarlierRun::Unknown,
+        }
+    }
+
+    /// Probes the suspect brokers, or suspends early fencing if they are the majority. The caller
+    /// must have handled all inputs that arrived before `handled_until`.
+    pub(super) fn probe_suspects<T>(
+        &mut self,
+        cluster: &Cluster,
+        probes: &mut Probes,
+        outbox: &mut Outbox<T>,
+        handled_until: Now,
+        now: Now,
+    ) {
+        self.monitored.retain(|id, _| cluster.broker(*id).is_some());
+        let suspects = self.candidates(cluster).filter(|(_, it)| {
+            it.last_contact.is_some() && !it.is_in_contact(self.policy.silence, handled_until)
+        });
+        let is_majority = 2 * suspects.count() > unfenced(cluster).count();
+        let was_majority = std::mem::replace(&mut self.is_majority_suspect, is_majority);
+        if is_majority || was_majority {
             self.suspended_until = now.after(RECONNECT_BACKOFF);
         }
-        is_majority && !was_majority
-    }
-
-    /// The next broker to fence, and the reason. The caller must have handled all requests that
-    /// arrived before `handled_until`. Brokers are fenced one at a time, so that each election sees
-    /// the results of the previous ones.
-    pub(super) fn next_failed<'a>(
-        &self,
-        cluster: &'a Cluster,
-        handled_until: Now,
-    ) -> Option<(&'a Broker, Why)> {
-        if let Some(broker) = self.sessions.stale(cluster, handled_until) {
-            return Some((broker, Why::SessionTimedOut));
+        if is_majority && !was_majority {
+            outbox.push(Output::EarlyFencingSuspended);
         }
-        let (broker, at) = self.next_early_fencing(cluster)?;
-        (at <= handled_until).then_some((broker, Why::ConnectionLost))
+        for (id, liveness) in &mut self.monitored {
+            let broker = cluster.broker(*id);
+            let Some(broker) = broker.filter(|it| !it.fenced && self.suspended_until <= now) else {
+                liveness.suspicion.discard_evidence();
+                continue;
+            };
+            if liveness
+                .next_probe(self.policy)
+                .is_some_and(|at| at <= handled_until)
+            {
+                match probes.probe(broker) {
+                    Some(probe) => {
+                        liveness.suspicion.probe_started(&probe, now);
+                        outbox.push(Output::Probe(probe));
+                    }
+                    None => liveness.suspicion.record(ProbeOutcome::Inconclusive, now),
+                }
+            }
+        }
     }
 
-    /// Records that a broker was fenced on connection loss. Unclean elections that would discard
-    /// its data are then deferred for one session timeout.
+    /// The next broker to fence, with the evidence if its session has not expired. Brokers are
+    /// fenced one at a time, so that each election sees the results of the previous ones.
+    pub(super) fn next_failed(
+        &mut self,
+        image: &Image,
+        handled_until: Now,
+    ) -> Option<(BrokerId, Option<Evidence>)> {
+        if let Some(broker) = self.sessions.stale(image.cluster(), handled_until) {
+            return Some((broker.id, None));
+        }
+        loop {
+            let (id, evidence) = self
+                .candidates(image.cluster())
+                .find_map(|(id, liveness)| {
+                    let (evidence, at) = liveness.evidence(self.policy)?;
+                    (at <= handled_until).then_some((id, evidence))
+                })?;
+            let suspicion = &mut self.monitored.get_mut(&id)?.suspicion;
+            suspicion.discard_evidence();
+            suspicion.postpone_probe(self.last_check);
+            if self.may_fence_early(image, id, evidence, handled_until) {
+                return Some((id, Some(evidence)));
+            }
+        }
+    }
+
+    /// Whether at least half of the brokers are known to be reachable, and one of them shares an
+    /// ISR with the suspect. Without that one, fencing would make no partition available.
+    fn may_fence_early(
+        &self,
+        image: &Image,
+        suspect: BrokerId,
+        evidence: Evidence,
+        now: Now,
+    ) -> bool {
+        // If the controller is cut off, the brokers reach the silence timeout one after another.
+        // Those that are about to reach it must not count as reachable.
+        let window = match evidence {
+            Evidence::Unresponsive => self.policy.silence.map(|silence| silence / 2),
+            _ => self.policy.silence,
+        };
+        let cluster = image.cluster();
+        let reachable: BTreeSet<_> = self
+            .candidates(cluster)
+            .filter(|(_, it)| it.is_in_contact(window, now) || it.is_expected())
+            .map(|(id, _)| id)
+            .chain(self.policy.local_broker.filter(|id| cluster.is_active(*id)))
+            .collect();
+        let mut partitions = image.topics().with_in_isr(suspect);
+        2 * reachable.len() >= unfenced(cluster).count()
+            && partitions.any(|(_, it)| it.isr().iter().any(|id| reachable.contains(id)))
+    }
+
+    /// Records that a broker was fenced early. Unclean elections that would discard its data are
+    /// then deferred for one session timeout.
     pub(super) fn fenced_early(&mut self, broker: BrokerId, now: Now) {
         self.early_fenced
             .add(broker, now.after(self.session_timeout));
+        // After a power loss the connections stay open, and would keep a new incarnation out.
+        self.connections.forget(broker);
     }
 
     /// When the detector must run next.
     pub(super) fn deadline(&self, cluster: &Cluster) -> Option<Now> {
         let has_brokers = cluster.brokers().next().is_some();
+        let suspicions = self.candidates(cluster).flat_map(|(_, liveness)| {
+            let conclusive_at = liveness.evidence(self.policy).map(|(_, at)| at);
+            [liveness.next_probe(self.policy), conclusive_at]
+        });
         let deadlines = [
             has_brokers.then(|| self.last_check.after(CHECK_INTERVAL)),
             self.sessions.next_deadline(cluster),
             self.early_fenced.next_deadline(),
-            self.next_early_fencing(cluster).map(|(_, at)| at),
+            suspicions
+                .flatten()
+                .min()
+                .map(|at| at.max(self.suspended_until)),
         ];
         deadlines.into_iter().flatten().min()
     }
 
-    fn next_early_fencing<'a>(&self, cluster: &'a Cluster) -> Option<(&'a Broker, Now)> {
-        let (broker, at) = self.suspects(cluster).min_by_key(|(_, at)| *at)?;
-        (!self.majority_disconnected).then_some((broker, at.max(self.suspended_until)))
+    /// The unfenced brokers that can be fenced early.
+    fn candidates(&self, cluster: &Cluster) -> impl Iterator<Item = (BrokerId, &Liveness)> {
+        unfenced(cluster).filter_map(|broker| Some((broker.id, self.monitored.get(&broker.id)?)))
     }
+}
 
-    /// The unfenced, disconnected brokers, each with the end of its grace period.
-    fn suspects<'a>(&self, cluster: &'a Cluster) -> impl Iterator<Item = (&'a Broker, Now)> {
-        self.connections.disconnected().filter_map(|(id, since)| {
-            let broker = cluster.broker(id)?;
-            let is_suspect = !broker.fenced && self.local_broker != Some(id);
-            is_suspect.then_some((broker, since.after(self.grace?)))
-        })
-    }
+fn unfenced(cluster: &Cluster) -> impl Iterator<Item = &Broker> {
+    cluster.brokers().filter(|broker| !broker.fenced)
 }

@@ -9,7 +9,7 @@ use klamm_protocol::{BrokerId, LeaderEpoch, Offset, Uuid};
 use klamm_raft::{Effect, Node};
 
 use super::replay::Replay;
-use super::{Snapshot, WriteError};
+use super::{Evidence, Probe, Snapshot, WriteError};
 use crate::{LeaderChange, Why};
 
 /// An action for the runtime's caller to perform, or an event to log or count.
@@ -35,8 +35,8 @@ pub enum Output<T> {
     LeadersChanged(LeaderChanges),
     /// The failure detector appended the records that fence a broker.
     Fencing(BrokerId, Why),
-    /// Fencing on connection loss was suspended. More than half of the unfenced brokers are
-    /// disconnected, which suggests a problem with the controller's own network.
+    /// Early fencing was suspended. More than half of the unfenced brokers are
+    /// disconnected or silent, which suggests a problem with the controller's own network.
     EarlyFencingSuspended,
     /// The controller did not run for this long. Broker timeouts were extended accordingly.
     Stalled(Duration),
@@ -44,6 +44,14 @@ pub enum Output<T> {
     TaskFailed(WriteError),
     /// A write failed after it had changed the image, so the image was rebuilt from the log.
     ImageRebuilt,
+    /// Perform this probe, then call [`Runtime::probe_finished`](super::Runtime::probe_finished).
+    Probe(Probe),
+    /// A listener of the broker has responded, so failed probes now count as evidence against it.
+    ListenerValidated(BrokerId),
+    /// No listener of the unfenced broker has responded to repeated probes.
+    ListenersUnreachable(BrokerId),
+    /// The evidence for the early [`Output::Fencing`] that follows.
+    FailureDetected(BrokerId, Evidence),
 }
 
 /// The partition leader changes caused by one request or controller task.

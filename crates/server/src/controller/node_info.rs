@@ -22,7 +22,9 @@ impl NodeInfo {
         config.controller = settings.controller.clone();
         config.local_broker = node.roles.contains(&Role::Broker).then_some(node.id);
         config.session_timeout = settings.broker_session_timeout;
-        config.connection_loss_grace = settings.connection_loss_grace;
+        config.probes = settings.connection_loss_grace.is_some();
+        config.connection_loss_grace = settings.configured_grace();
+        config.silence_timeout = settings.silence_timeout();
         config.rebalance_interval = settings.leader_rebalance_interval;
         config.unclean_election_interval = Some(settings.unclean_election_interval);
         config.token_expiry_interval = Some(settings.tokens.expiry_check_interval);

@@ -49,11 +49,23 @@ impl Controller {
             }
             Output::Appended(end) => self.metrics.appended(end, now),
             Output::Register(leader, request) => self.register(&leader, *request),
+            Output::Probe(probe) => self.prober.start(probe),
+            Output::ListenerValidated(broker) => {
+                tracing::info!(broker = broker.0, "broker responds to probes");
+            }
+            Output::ListenersUnreachable(broker) => tracing::warn!(
+                broker = broker.0,
+                "no advertised listener of the broker responds to probes; for fast failover, allow \
+                 this controller to connect to one"
+            ),
+            Output::FailureDetected(broker, evidence) => {
+                tracing::info!(broker = broker.0, ?evidence, "detected a broker failure");
+            }
             Output::Fencing(broker, why) => {
                 tracing::info!(broker = broker.0, why = why.name(), "fencing broker");
             }
             Output::EarlyFencingSuspended => tracing::warn!(
-                "more than half of the brokers are disconnected; early fencing is suspended"
+                "more than half of the brokers are disconnected or silent; early fencing is suspended"
             ),
             Output::Stalled(duration) => {
                 tracing::warn!(?duration, "controller stalled; broker sessions extended");

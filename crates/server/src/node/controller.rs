@@ -17,8 +17,8 @@ use super::setup::{bind, endpoints, open_store, raft_settings, secure, static_vo
 use super::{Network, StartError};
 use crate::broker::Signals;
 use crate::controller::{
-    Controller, ControllerService, Fatal, Handle, NodeInfo, Readiness, Shutdown, StartupUsers,
-    channels,
+    Controller, ControllerService, Fatal, Handle, NodeInfo, Prober, Readiness, Shutdown,
+    StartupUsers, channels,
 };
 use crate::os::{Clock, random_id};
 use crate::quorum::shared::{LocalLog, share};
@@ -150,7 +150,9 @@ impl ControllerNode {
         });
         let (stop, stopped) = oneshot::channel();
         let (handle, inputs) = channels(clock, disk, responses, stopped);
-        let controller = Controller::new(clock, Arc::clone(&node), quorum, transport, sharing);
+        let prober = Prober::new(connector, handle.clone());
+        let controller =
+            Controller::new(clock, Arc::clone(&node), quorum, transport, prober, sharing);
         let (exited, has_exited) = oneshot::channel();
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()

@@ -54,6 +54,7 @@ const CONTROLLER_KEYS: &[&str] = &[
     "delete.topic.enable",
     "internal.metadata.max.batch.size.in.bytes",
     "klamm.broker.connection.loss.grace.ms",
+    "klamm.broker.silence.timeout.ms",
     "leader.imbalance.check.interval.seconds",
     "metadata.max.idle.interval.ms",
     UNCLEAN_ELECTION,

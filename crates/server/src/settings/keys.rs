@@ -226,11 +226,15 @@ pub(super) static KEYS: KeyTable = KeyTable {
             "2000",
             "Interval between broker heartbeats.",
         ),
-        key(
+        without_default(
             "klamm.broker.connection.loss.grace.ms",
             millis(0),
-            "300",
-            "How long a broker without a connection stays unfenced; 0 turns it off.",
+            "How long a broker without a connection stays unfenced; 0 disables early fencing.",
+        ),
+        without_default(
+            "klamm.broker.silence.timeout.ms",
+            millis(0),
+            "Time without a fetch or heartbeat after which a broker is probed; 0 disables it.",
         ),
         // Elections and topics.
         key(

@@ -92,6 +92,29 @@ fn defaults_are_kafkas() {
 }
 
 #[test]
+fn early_fencing_settings_have_derived_defaults() {
+    for (line, grace, silence) in [
+        ("", None, Some(2_250)),
+        ("broker.session.timeout.ms=6000", None, Some(2_000)),
+        ("klamm.broker.silence.timeout.ms=700", None, Some(700)),
+        ("klamm.broker.silence.timeout.ms=0", None, None),
+        (
+            "klamm.broker.connection.loss.grace.ms=300",
+            Some(300),
+            Some(2_250),
+        ),
+    ] {
+        let settings = read(line);
+        let expected = [grace, silence].map(|millis| millis.map(Duration::from_millis));
+        assert_eq!(
+            [settings.configured_grace(), settings.silence_timeout()],
+            expected,
+            "{line}"
+        );
+    }
+}
+
+#[test]
 fn zero_and_minus_one_turn_things_off() {
     let settings = read(
         "klamm.broker.connection.loss.grace.ms=0\nconnections.max.idle.ms=-1\n\

@@ -1,4 +1,5 @@
-//! Early fencing after connection loss, and its safety rules.
+//! Early fencing after connection loss, and its safety rules. The scripted brokers cannot be
+//! probed, so the grace period decides.
 
 use klamm_protocol::BrokerId;
 use klamm_protocol::messages::alter_partition::{
@@ -17,6 +18,12 @@ fn home(grace_ms: &str, session_ms: &str) -> NodeDir {
     home.set("broker.session.timeout.ms", session_ms);
     home.set("broker.heartbeat.interval.ms", "100");
     home
+}
+
+/// Creates a partition on these brokers. A broker that shares no ISR is not fenced early.
+async fn share_isr(controller: &Controller, brokers: &[i32]) {
+    let client = controller.connect().await;
+    client.create(&topic("shared", &[brokers])).await;
 }
 
 /// The leader of a partition takes a replica out of the ISR.
@@ -57,6 +64,7 @@ async fn out_of_sync(controller: &Controller) -> (Broker, Broker, Follower) {
     let mut one = Broker::started(controller, 1).await;
     let two = Broker::started(controller, 2).await;
     let client = controller.connect().await;
+    share_isr(controller, &[2, 1]).await;
     let unclean = "unclean.leader.election.enable";
     client
         .create(&topic_with("orders", &[&[1, 2]], unclean, "true"))
@@ -94,6 +102,7 @@ async fn one_connection_left_is_enough() {
     let two = Broker::started(&controller, 2).await;
     let mut observer = Follower::new(&controller, -1).await;
     let _three = Broker::started(&controller, 3).await;
+    share_isr(&controller, &[1, 2, 3]).await;
     let follower = one.into_follower();
     // Broker 1 lost its connection first, so its grace period would have expired first.
     drop(two);
@@ -111,6 +120,7 @@ async fn a_live_broker_whose_connections_are_reset_is_not_fenced() {
     let mut one = Broker::started(&controller, 1).await;
     let two = Broker::started(&controller, 2).await;
     let mut observer = Follower::new(&controller, -1).await;
+    share_isr(&controller, &[1, 2]).await;
     one.reconnect(&controller).await;
     one.follower.fetch(0).await;
     drop(two);
@@ -239,13 +249,16 @@ async fn no_broker_is_fenced_early_after_a_controller_restart() {
     home.set("metadata.max.idle.interval.ms", "1");
     let controller = home.start().await;
     let one = Broker::started(&controller, 1).await;
-    drop(Broker::started(&controller, 2).await);
+    let mut two = Broker::started(&controller, 2).await;
+    share_isr(&controller, &[1, 2]).await;
     controller.stop().await;
     drop(one);
     let controller = home.start().await;
+    two.reconnect(&controller).await;
+    two.heartbeat().await;
     let mut observer = Follower::new(&controller, -1).await;
     observer.fetch(100).await;
-    // Each record takes at least one grace period.
+    // Each record takes at least 1 ms, so these outlast the detector's 30 ms delay.
     observer.fetch_records(50).await;
     assert!(!observer.is_fenced(1));
 }
@@ -256,7 +269,9 @@ async fn zero_grace_disables_early_fencing() {
     home.set("metadata.max.idle.interval.ms", "1");
     let controller = home.start().await;
     let _two = Broker::started(&controller, 2).await;
-    drop(Broker::started(&controller, 1).await);
+    let one = Broker::started(&controller, 1).await;
+    share_isr(&controller, &[1, 2]).await;
+    drop(one);
     let mut observer = Follower::new(&controller, -1).await;
     observer.fetch(100).await;
     observer.fetch_records(50).await;
@@ -271,10 +286,11 @@ async fn early_fencing_waits_while_most_brokers_are_disconnected() {
     drop(Broker::started(&controller, 1).await);
     let mut observer = Follower::new(&controller, -1).await;
     observer.until_fenced(1, false).await;
-    // Each record takes at least one grace period.
+    // Each record takes at least 1 ms, so these outlast the detector's 30 ms delay.
     observer.fetch_records(50).await;
     assert!(!observer.is_fenced(1));
     // A connected broker shows that the controller's network works.
     let _two = Broker::started(&controller, 2).await;
+    share_isr(&controller, &[1, 2]).await;
     observer.until_fenced(1, true).await;
 }

@@ -207,6 +207,7 @@ async fn elections_are_counted_by_their_reasons() {
     let mut observer = Follower::new(&controller, -1).await;
     let client = controller.connect().await;
     client.create(&topic("orders", &[&[1]])).await;
+    client.create(&topic("shared", &[&[2, 1]])).await;
     observer.until_led("orders", 0, 1).await;
     drop(one);
     observer.until_led("orders", 0, -1).await;

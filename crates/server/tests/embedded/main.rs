@@ -282,8 +282,9 @@ async fn invalid_configuration_is_rejected() {
     );
     let protocols = builder().property("listener.security.protocol.map", "A:PLAINTEXT");
     let error = refused(protocols).await;
-    let own = "listeners=CONTROLLER://127.0.0.1:1 (set by the embedded cluster): ";
-    assert!(error.to_string().starts_with(own), "{error}");
+    assert!(error.to_string().starts_with("listeners="), "{error}");
+    let own = " (set by the embedded cluster): ";
+    assert!(error.to_string().contains(own), "{error}");
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap();
     let error = refused(builder().brokers(1).first_port(address.port())).await;

@@ -227,7 +227,13 @@ impl Cluster {
             }
             Output::Fencing(broker, why) => self.check_fencing(id, broker, why)?,
             Output::EarlyFencingSuspended => self.log(Some(id), "suspends early fencing"),
-            Output::Appended(_) => {}
+            Output::Probe(probe) => self.start_probe(id, &probe),
+            Output::FailureDetected(broker, evidence) => {
+                self.check_evidence(id, broker, evidence)?
+            }
+            Output::Appended(_)
+            | Output::ListenerValidated(_)
+            | Output::ListenersUnreachable(_) => {}
             output => return Err(format!("{id}: unexpected {output:?}")),
         }
         Ok(())

@@ -7,6 +7,7 @@ use klamm_raft::AppendId;
 
 use super::mail::Mail;
 use super::network::Delivery;
+use super::probes::ProbeResult;
 
 /// A scheduled simulation event. It is ignored if its `generation` shows that the node has
 /// restarted since.
@@ -26,6 +27,7 @@ pub(super) enum Event {
     Mail(Mail),
     /// A standby's registration arrives at this controller.
     Register(BrokerId, Box<ControllerRegistrationRequest>),
+    Probe(ProbeResult),
     Alarm(Alarm),
     Propose,
     Crash,

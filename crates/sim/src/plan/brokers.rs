@@ -20,6 +20,7 @@ pub struct BrokerPlan {
     /// `broker.heartbeat.interval.ms`.
     pub heartbeat: Duration,
     /// `klamm.broker.connection.loss.grace.ms`; `None` fences brokers only on session expiry.
+    /// Odd seeds leave the key unset, and fence early on the evidence of probes alone.
     pub grace: Option<Duration>,
     /// `replica.lag.time.max.ms`.
     pub lag: Duration,

@@ -216,6 +216,27 @@ fn a_broker_that_connects_again_is_not_fenced() {
     }
 }
 
+/// No session expires in these runs and odd seeds have no grace period, so only probes can fence.
+#[test]
+fn crashed_brokers_are_fenced_on_the_evidence_of_probes() {
+    let mut total = Report::default();
+    for seed in (1..40).step_by(2) {
+        let mut plan = plan(seed, |brokers| {
+            brokers.grace = Some(Duration::from_millis(300));
+            brokers.session = Duration::from_secs(3_600);
+            brokers.metadata_level = 33;
+            brokers.unclean = false;
+            brokers.elr = false;
+        });
+        // If a connection close were lost, the restarted broker would wait for the session.
+        plan.lost = 0;
+        plan.slow = 0;
+        plan.partition_every = None;
+        total.add(run(plan).unwrap());
+    }
+    assert!(total.fenced >= 3, "{total:?}");
+}
+
 /// Frequent step-downs with slow disks make controllers discard uncommitted records.
 #[test]
 fn controllers_roll_back_after_a_step_down() {

@@ -5,7 +5,6 @@
 
 use klamm_cluster::{Cluster, Logged};
 use klamm_java_peer::json;
-use klamm_suite::{Phantom, Wire};
 
 use crate::tools::tool;
 use crate::{CONTROLLER, Context, SESSION_MS};
@@ -33,7 +32,7 @@ pub(crate) fn connections_cut(context: &mut Context) {
             cluster.proxy().connections().1 >= before + 6
         });
     }
-    outlast_the_grace(cluster);
+    outlast_the_grace(cluster, SHORT_MS);
     assert_eq!(fenced(cluster, from), [0; 0]);
     assert_usable(context);
 }
@@ -46,7 +45,7 @@ pub(crate) fn controller_restart(context: &mut Context) {
     cluster.proxy().close();
     let from = cluster.metadata_end();
     context.start_controller_with(ENDLESS_MS, "1");
-    outlast_the_grace(cluster);
+    outlast_the_grace(cluster, "1");
     assert_eq!(fenced(cluster, from), [0; 0]);
     cluster.proxy().open();
     // With a grace this short a broker whose two connections come one after the other may lose
@@ -57,23 +56,15 @@ pub(crate) fn controller_restart(context: &mut Context) {
     assert_eq!(fenced(&context.cluster, from), [0; 0]);
 }
 
-/// Waits until the controller has fenced a broker that comes and is lost now: whoever it took for lost
-/// before is fenced as well.
-fn outlast_the_grace(cluster: &Cluster) {
-    const LOST: i32 = 9;
+/// Waits until the timestamps in the metadata log show that the controller has run for longer than
+/// the grace period and the reconnect backoff.
+fn outlast_the_grace(cluster: &Cluster, grace_ms: &str) {
     let from = cluster.metadata_end();
-    let controller = cluster.controller(CONTROLLER);
-    let mut lost = None;
-    cluster.wait("the controller to be active", || {
-        let connection = Wire::try_connect(&controller).ok();
-        lost = connection.and_then(|mut it| Phantom::try_start(&mut it, cluster.id(), LOST));
-        lost.is_some()
-    });
-    cluster.wait("the grace to be over", || {
+    cluster.wait("the grace period to pass", || {
         let records = cluster.metadata_since(from);
-        records.iter().any(|record| record.fences(LOST))
+        let ends = records.first().zip(records.last());
+        ends.is_some_and(|(first, last)| last.time_ms - first.time_ms > grace_ms.parse::<i64>().unwrap() + 1_000)
     });
-    lost.unwrap().unregister(&mut Wire::connect(&controller));
 }
 
 /// A broker that is killed is replaced long before its session ends; its next run registers at once,

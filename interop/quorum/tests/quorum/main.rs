@@ -169,7 +169,7 @@ impl Context {
 }
 
 const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-/// klamm's default.
+/// A grace period, so that a broker is fenced early even before its listener has been validated.
 const GRACE_MS: &str = "300";
 
 /// Whose code the controller runs.

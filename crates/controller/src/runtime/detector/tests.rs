@@ -1,94 +1,205 @@
+use klamm_protocol::data::metadata::RegisterBrokerRecord;
+use klamm_protocol::data::metadata::register_broker_record::BrokerEndpoint;
+
+use super::Evidence::{GraceExpired, ProbesRefused, Unresponsive};
+use super::ProbeOutcome::{Answered, Inconclusive, Refused, Unanswered};
 use super::*;
-use crate::runtime::ConnectionId;
 use crate::runtime::testing::registration;
 use crate::testing::{Fixture, NODE};
 
 const SESSION_MS: u64 = 9_000;
-const GRACE_MS: u64 = 300;
+/// The port of a listener that a firewall always blocks. It is tried first.
+const BLOCKED_PORT: u16 = 1;
+/// The time at which a new harness has validated the listeners.
+const START: u64 = 1_000;
 
 fn at(millis: u64) -> Now {
-    Now(Duration::from_millis(millis))
+    Now(Duration::from_millis(START + millis))
 }
 
-/// A detector whose brokers all connected and sent a heartbeat at time 0.
+/// A detector with brokers that share one ISR. Times are in milliseconds after the setup.
 struct Harness {
     fixture: Fixture,
+    config: Config,
     detector: FailureDetector,
+    probes: Probes,
     now: Now,
-    /// The broker, reason and time in milliseconds of each fencing.
-    fenced: Vec<(i32, Why, u64)>,
+    /// The brokers that send a heartbeat at every check.
+    in_contact: BTreeSet<i32>,
+    /// The outcome of probes to each broker; `Answered` by default. `Unanswered` never finishes.
+    listeners: BTreeMap<i32, ProbeOutcome>,
+    probes_sent: usize,
+    fenced: Vec<(i32, Option<Evidence>, u64)>,
 }
 
 impl Harness {
     fn new(brokers: i32) -> Self {
-        let fixture = Fixture::new(brokers);
+        Self::with(brokers, |_| {})
+    }
+
+    fn with(brokers: i32, configure: impl FnOnce(&mut Self)) -> Self {
         let mut config = Config::new(String::new(), registration(NODE, 1));
-        config.session_timeout = at(SESSION_MS).0;
-        config.connection_loss_grace = Some(at(GRACE_MS).0);
-        let cluster = fixture.image.cluster();
+        config.probes = true;
+        config.silence_timeout = Some(config.session_timeout / 4);
+        let now = Now::default();
         let mut harness = Self {
-            detector: FailureDetector::new(&config, cluster, Offset(0), at(0)),
-            fixture,
-            now: at(0),
+            fixture: Fixture::new(0),
+            detector: FailureDetector::new(&config, &Cluster::default(), Offset(0), now),
+            config,
+            probes: Probes::default(),
+            now,
+            in_contact: BTreeSet::new(),
+            listeners: BTreeMap::new(),
+            probes_sent: 0,
             fenced: Vec::new(),
         };
-        (1..=brokers).for_each(|id| harness.connect(id));
+        (1..=brokers).for_each(|id| harness.register(id, 1));
+        harness
+            .fixture
+            .topic("orders", &[&Vec::from_iter(1..=brokers)]);
+        configure(&mut harness);
+        harness.activate();
+        harness.in_contact.extend(1..=brokers);
+        harness.run_until(0);
+        harness.probes_sent = 0;
         harness
     }
 
-    fn connect(&mut self, id: i32) {
-        let connections = &mut self.detector.connections;
-        connections.identify(ConnectionId(id as u64), BrokerId(id), None);
-        self.check_at(self.now);
+    fn register(&mut self, broker_id: i32, broker_epoch: i64) {
+        let endpoint = |(name, port): (&str, u16)| BrokerEndpoint {
+            name: name.into(),
+            port,
+            ..Default::default()
+        };
+        self.fixture.apply(RegisterBrokerRecord {
+            broker_id,
+            broker_epoch,
+            fenced: false,
+            end_points: [("EXTERNAL", BLOCKED_PORT), ("INTERNAL", 2)]
+                .map(endpoint)
+                .into(),
+            ..Default::default()
+        });
     }
 
-    fn disconnect(&mut self, id: i32) {
+    /// Starts a new term as the active controller, which no broker has found yet.
+    fn activate(&mut self) {
+        let cluster = self.fixture.image.cluster();
+        self.detector = FailureDetector::new(&self.config, cluster, Offset(0), self.now);
+        self.in_contact.clear();
+    }
+
+    fn silence(&mut self, id: i32, listener: ProbeOutcome) {
+        self.in_contact.remove(&id);
+        self.listeners.insert(id, listener);
+    }
+
+    fn disconnect(&mut self, id: i32, listener: ProbeOutcome) {
+        self.silence(id, listener);
         self.detector
-            .connections
-            .close(ConnectionId(id as u64), self.now);
-        self.check_at(self.now);
+            .connection_closed(ConnectionId(id as u64), self.now);
     }
 
     fn check_at(&mut self, now: Now) {
         self.now = now;
-        self.detector
-            .discount_stall(self.fixture.image.cluster(), now);
-        self.detector
-            .check_majority(self.fixture.image.cluster(), now);
-        while let Some((broker, why)) = self.detector.next_failed(self.fixture.image.cluster(), now)
-        {
-            let id = broker.id.0;
-            self.fenced.push((id, why, now.0.as_millis() as u64));
-            self.fixture.fence(id, true);
+        let (cluster, detector) = (self.fixture.image.cluster(), &mut self.detector);
+        detector.discount_stall(cluster, now);
+        for &id in &self.in_contact {
+            let broker = cluster.broker(BrokerId(id)).unwrap();
+            detector.sessions.heard(broker, Offset(0), now);
+            detector.contact(ConnectionId(id as u64), broker.id, Some(broker.epoch), now);
+        }
+        let outbox = &mut Outbox::<()>::new();
+        self.probes
+            .validate(cluster, |it| detector.is_connected(it), outbox, now);
+        detector.probe_suspects(cluster, &mut self.probes, outbox, now, now);
+        while let Some(output) = outbox.pop() {
+            let Output::Probe(probe) = output else {
+                continue;
+            };
+            self.probes_sent += 1;
+            let outcome = match probe.endpoint.port {
+                BLOCKED_PORT => Refused,
+                _ => *self.listeners.get(&probe.broker.0).unwrap_or(&Answered),
+            };
+            if outcome != Unanswered {
+                self.probes.finished(&probe, outcome, outbox, now);
+                detector.probe_finished(&probe, outcome, now);
+            }
+        }
+        while let Some((id, evidence)) = detector.next_failed(&self.fixture.image, now) {
+            self.fenced
+                .push((id.0, evidence, now.0.as_millis() as u64 - START));
+            self.fixture.fence(id.0, true);
         }
     }
 
     fn run_until(&mut self, millis: u64) {
+        self.check_at(self.now);
         while self.now < at(millis) {
-            let deadline = self
-                .detector
-                .deadline(self.fixture.image.cluster())
+            let deadline = self.detector.deadline(self.fixture.image.cluster());
+            let deadline = deadline
+                .into_iter()
+                .chain(self.probes.deadline())
+                .min()
                 .unwrap();
             assert!(deadline > self.now, "the driver would spin");
             self.check_at(deadline.min(at(millis)));
         }
     }
+
+    /// Runs until every session has expired or been renewed, and returns the early fencings.
+    fn early_fencings(&mut self) -> Vec<(i32, Evidence, u64)> {
+        self.run_until(self.now.0.as_millis() as u64 + SESSION_MS);
+        let fenced = self.fenced.iter();
+        fenced
+            .filter_map(|&(id, evidence, at)| Some((id, evidence?, at)))
+            .collect()
+    }
 }
 
 #[test]
-fn brokers_are_fenced_early_only_if_at_most_half_are_disconnected() {
+fn decision_depends_on_connections_probes_and_grace() {
+    for (is_closed, listener, grace, evidence, millis) in [
+        (true, Refused, None, Some(ProbesRefused), 30),
+        (true, Refused, Some(5_000), Some(ProbesRefused), 5_030),
+        (true, Answered, None, None, SESSION_MS),
+        (true, Answered, Some(300), None, SESSION_MS),
+        (true, Unanswered, None, Some(Unresponsive), 2_750),
+        (true, Unanswered, Some(5_000), Some(Unresponsive), 5_500),
+        (true, Inconclusive, None, None, SESSION_MS),
+        (true, Inconclusive, Some(300), Some(GraceExpired), 300),
+        (false, Unanswered, None, Some(Unresponsive), 2_750),
+        (false, Refused, None, Some(Unresponsive), 2_750),
+        (false, Answered, None, None, SESSION_MS),
+        (false, Inconclusive, Some(300), None, SESSION_MS),
+    ] {
+        let grace = grace.map(Duration::from_millis);
+        let mut harness = Harness::with(3, |it| it.config.connection_loss_grace = grace);
+        match is_closed {
+            true => harness.disconnect(1, listener),
+            false => harness.silence(1, listener),
+        }
+        harness.run_until(2 * SESSION_MS);
+        let case = (is_closed, listener, grace);
+        assert_eq!(harness.fenced, [(1, evidence, millis)], "{case:?}");
+        assert!(harness.probes_sent < 15, "{case:?}");
+    }
+}
+
+#[test]
+fn brokers_are_fenced_early_only_if_at_most_half_are_suspect() {
     for brokers in 1..=6 {
         for lost in 1..=brokers {
             let mut harness = Harness::new(brokers);
-            (1..=lost).for_each(|id| harness.disconnect(id));
-            harness.run_until(SESSION_MS + 1);
-            let expected = (1..=brokers).map(|id| match id <= lost && 2 * lost <= brokers {
-                true => (id, Why::ConnectionLost, GRACE_MS),
-                false => (id, Why::SessionTimedOut, SESSION_MS),
-            });
+            for id in 1..=lost {
+                harness.disconnect(id, Refused);
+                harness.run_until(5 * id as u64);
+            }
+            let expected = if 2 * lost <= brokers { lost } else { 0 };
             assert_eq!(
-                harness.fenced,
-                Vec::from_iter(expected),
+                harness.early_fencings().len(),
+                expected as usize,
                 "{lost} of {brokers}"
             );
         }
@@ -96,31 +207,125 @@ fn brokers_are_fenced_early_only_if_at_most_half_are_disconnected() {
 }
 
 #[test]
-fn brokers_get_one_backoff_to_reconnect_after_a_proxy_restart() {
-    for outage in [100, 200, 500, 1_000, 5_000] {
-        let mut harness = Harness::new(4);
-        (1..=4).for_each(|id| harness.disconnect(id));
-        harness.run_until(outage);
-        harness.connect(1);
-        harness.connect(2);
-        harness.run_until(outage + 599);
-        harness.connect(3);
-        harness.run_until(SESSION_MS);
-        assert_eq!(harness.fenced, [(4, Why::ConnectionLost, outage + 600)]);
+fn isolated_controller_fences_no_broker_early() {
+    for stagger in [0, 250, 500, 1_000, 1_500] {
+        let mut harness = Harness::new(3);
+        harness.silence(1, Unanswered);
+        harness.run_until(stagger);
+        harness.silence(2, Unanswered);
+        harness.silence(3, Unanswered);
+        assert_eq!(harness.early_fencings(), [], "{stagger}");
     }
 }
 
 #[test]
+fn brokers_get_one_backoff_to_reconnect_after_a_proxy_restart() {
+    for outage in [100, 200, 500, 1_000, 5_000] {
+        let mut harness = Harness::new(4);
+        (1..=4).for_each(|id| harness.disconnect(id, Refused));
+        harness.run_until(outage);
+        harness.in_contact.extend([1, 2]);
+        harness.run_until(outage + 599);
+        harness.in_contact.insert(3);
+        assert_eq!(harness.early_fencings(), [(4, ProbesRefused, outage + 630)]);
+    }
+}
+
+#[test]
+fn refusals_by_a_firewall_are_not_evidence() {
+    let from_the_start = Harness::with(3, |it| it.silence(1, Refused));
+    let mut added_later = Harness::new(3);
+    added_later.listeners.insert(1, Refused);
+    added_later.run_until(60_000);
+    let mut new_incarnation = Harness::new(3);
+    new_incarnation.listeners.insert(1, Refused);
+    new_incarnation.register(1, 2);
+    new_incarnation.run_until(1);
+    for mut harness in [from_the_start, added_later, new_incarnation] {
+        harness.disconnect(1, Refused);
+        assert_eq!(harness.early_fencings(), []);
+    }
+}
+
+#[test]
+fn one_refusal_is_not_evidence() {
+    let mut harness = Harness::new(3);
+    harness.disconnect(1, Refused);
+    harness.run_until(29);
+    harness.listeners.clear();
+    assert_eq!(harness.early_fencings(), []);
+}
+
+#[test]
+fn response_to_a_probe_interrupts_the_silence() {
+    let mut harness = Harness::new(3);
+    harness.silence(1, Answered);
+    harness.run_until(2_250);
+    harness.silence(1, Unanswered);
+    assert_eq!(harness.early_fencings(), [(1, Unresponsive, 5_000)]);
+}
+
+#[test]
+fn healthy_broker_is_probed_once_a_minute() {
+    let mut harness = Harness::new(1);
+    harness.run_until(600_000);
+    assert_eq!(harness.probes_sent, 10);
+}
+
+#[test]
+fn new_controller_fences_only_a_minority_that_refuses_probes() {
+    for (listeners, expected) in [
+        ([Refused, Answered, Answered], &[(1, ProbesRefused, 30)][..]),
+        ([Unanswered, Answered, Answered], &[]),
+        ([Refused, Refused, Answered], &[]),
+        ([Refused, Unanswered, Unanswered], &[]),
+    ] {
+        let mut harness = Harness::new(3);
+        harness.activate();
+        harness.listeners.extend((1..).zip(listeners));
+        assert_eq!(harness.early_fencings(), expected, "{listeners:?}");
+    }
+}
+
+#[test]
+fn broker_that_shares_no_isr_gets_its_session() {
+    let mut harness = Harness::with(3, |it| it.register(4, 1));
+    harness.fixture.topic("alone", &[&[4]]);
+    harness.in_contact.insert(4);
+    harness.run_until(1_000);
+    harness.disconnect(4, Refused);
+    assert_eq!(harness.early_fencings(), []);
+    assert!(harness.probes_sent < 30);
+}
+
+#[test]
+fn local_broker_is_not_fenced_early() {
+    let mut harness = Harness::with(3, |it| it.config.local_broker = Some(BrokerId(1)));
+    harness.disconnect(1, Refused);
+    harness.disconnect(2, Refused);
+    assert_eq!(harness.early_fencings(), [(2, ProbesRefused, 30)]);
+}
+
+#[test]
+fn silence_timeout_can_be_disabled() {
+    let mut harness = Harness::with(3, |it| it.config.silence_timeout = None);
+    harness.silence(1, Unanswered);
+    assert_eq!(harness.early_fencings(), []);
+}
+
+#[test]
 fn stall_counts_against_no_timeout() {
-    for pause in [400, 8_900, 12_000, 600_000] {
-        let mut harness = Harness::new(2);
-        harness.disconnect(1);
-        harness.check_at(at(pause));
+    for (start, pause) in [(0, 400), (0, 12_000), (2_300, 8_900), (2_300, 600_000)] {
+        let mut harness = Harness::new(4);
+        harness.silence(1, Unanswered);
+        harness.silence(2, Answered);
+        harness.run_until(start);
+        harness.check_at(at(start + pause));
         harness.run_until(pause + SESSION_MS);
         let stall = pause - MAX_CHECK_GAP.as_millis() as u64;
         let expected = [
-            (1, Why::ConnectionLost, stall + GRACE_MS),
-            (2, Why::SessionTimedOut, stall + SESSION_MS),
+            (1, Some(Unresponsive), stall + 2_750),
+            (2, None, stall + SESSION_MS),
         ];
         assert_eq!(harness.fenced, expected);
     }
@@ -138,16 +343,18 @@ fn stall_postpones_unclean_elections() {
 #[test]
 fn overloaded_controller_still_fences_a_dead_broker() {
     let mut harness = Harness::new(1);
+    harness.silence(1, Unanswered);
     (1..=100).for_each(|turn| harness.check_at(at(turn * 300)));
-    assert_eq!(harness.fenced, [(1, Why::SessionTimedOut, 18_300)]);
+    assert_eq!(harness.fenced, [(1, None, 18_300)]);
 }
 
 #[test]
-fn local_broker_is_not_fenced_early() {
+fn only_fencing_proves_that_an_incarnation_is_gone() {
     let mut harness = Harness::new(3);
-    harness.detector.local_broker = Some(BrokerId(1));
-    harness.disconnect(1);
-    harness.disconnect(2);
-    harness.run_until(SESSION_MS);
-    assert_eq!(harness.fenced, [(2, Why::ConnectionLost, GRACE_MS)]);
+    harness.disconnect(2, Answered);
+    harness.fixture.fence(3, true);
+    harness.detector.fenced_early(BrokerId(3), at(0));
+    let brokers = harness.fixture.image.cluster().brokers();
+    let states = brokers.map(|broker| harness.detector.incarnation(broker));
+    assert!(states.eq([EarlierRun::Connected, EarlierRun::Unknown, EarlierRun::Gone]));
 }

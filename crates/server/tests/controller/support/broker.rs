@@ -66,7 +66,8 @@ impl Broker {
             listeners: vec![Listener {
                 name: "PLAINTEXT".into(),
                 host: "127.0.0.1".into(),
-                port: 9092,
+                // The broker has no listener, and a controller never probes port 0.
+                port: 0,
                 ..Listener::default()
             }],
             features: features

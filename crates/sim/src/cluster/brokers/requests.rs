@@ -5,7 +5,7 @@ use klamm_protocol::messages::assign_replicas_to_dirs::{
     AssignReplicasToDirsRequest, RequestDirectoryData, RequestPartitionData, RequestTopicData,
 };
 use klamm_protocol::messages::broker_heartbeat::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
-use klamm_protocol::messages::broker_registration::{BrokerRegistrationRequest, Feature};
+use klamm_protocol::messages::broker_registration::{BrokerRegistrationRequest, Feature, Listener};
 use klamm_protocol::{BrokerId, ErrorCode};
 
 use crate::broker::RequestKind;
@@ -45,6 +45,11 @@ impl Cluster {
             broker_id: id.0,
             cluster_id: CLUSTER_ID.into(),
             incarnation_id: broker.run.incarnation,
+            listeners: vec![Listener {
+                name: "PLAINTEXT".into(),
+                port: 9092,
+                ..Default::default()
+            }],
             features: vec![
                 feature(MetadataVersion::FEATURE, 7, 33),
                 feature("eligible.leader.replicas.version", 0, 1),

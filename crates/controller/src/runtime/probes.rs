@@ -1,0 +1,185 @@
+//! Probes, and the validation of the broker listeners that they are sent to.
+//!
+//! A firewall refuses connections just as the host of a crashed broker does. A failed probe is
+//! therefore evidence only if the same listener has recently responded to this controller. Standbys
+//! validate listeners too, so that they can use probes as soon as they become active.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use klamm_metadata::{Broker, BrokerEpoch, Cluster, Endpoint};
+use klamm_protocol::BrokerId;
+
+use super::Output;
+use super::output::Outbox;
+use crate::Now;
+
+/// The first backoff after a failed validation. Apache Kafka's broker opens its listeners only
+/// after it has been unfenced, so the first attempts often fail.
+const MIN_BACKOFF: Duration = Duration::from_millis(100);
+/// How often a listener is validated again, because firewall rules change.
+const REVALIDATION_INTERVAL: Duration = Duration::from_secs(60);
+/// The number of consecutive failed validations after which a broker is reported as unreachable.
+const REPORTED_FAILURES: u32 = 9;
+
+/// An attempt to get a protocol-level response from a broker's listener, without credentials.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Probe {
+    pub(super) id: u64,
+    /// The broker to probe.
+    pub broker: BrokerId,
+    /// The listener to connect to.
+    pub endpoint: Endpoint,
+}
+
+impl Probe {
+    /// The time after which the driver must report [`ProbeOutcome::Unanswered`]. It only bounds
+    /// resources: the failure detector has its own, shorter timeout.
+    pub const TIMEOUT: Duration = Duration::from_secs(5);
+
+    /// Whether the listener expects a TLS handshake rather than a Kafka request.
+    pub fn uses_tls(&self) -> bool {
+        uses_tls(&self.endpoint)
+    }
+}
+
+/// Whether the security protocol is SSL or SASL_SSL.
+fn uses_tls(endpoint: &Endpoint) -> bool {
+    matches!(endpoint.security_protocol, 1 | 3)
+}
+
+/// The result of a [`Probe`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ProbeOutcome {
+    /// The listener sent an ApiVersions response or a TLS record.
+    Answered,
+    /// The connection was refused, or closed without a response.
+    Refused,
+    /// The probe timed out, or the host is unreachable.
+    Unanswered,
+    /// The probe failed for a reason that says nothing about the broker, such as a DNS error.
+    Inconclusive,
+}
+
+/// Creates probes, and tracks which listener of each unfenced broker responds to them.
+#[derive(Debug, Default)]
+pub(super) struct Probes {
+    last_id: u64,
+    brokers: BTreeMap<BrokerId, Validation>,
+}
+
+#[derive(Debug)]
+struct Validation {
+    epoch: BrokerEpoch,
+    /// The broker's listeners. The first is the one to probe.
+    endpoints: Vec<Endpoint>,
+    is_valid: bool,
+    failures: u32,
+    in_flight: Option<u64>,
+    due: Now,
+}
+
+impl Validation {
+    fn new(broker: &Broker, now: Now) -> Self {
+        let usable = broker.listeners.values().filter(|it| it.port != 0);
+        let mut endpoints: Vec<_> = usable.cloned().collect();
+        // A proxy that terminates TLS responds even when the broker is down.
+        endpoints.sort_by_key(uses_tls);
+        Self {
+            epoch: broker.epoch,
+            endpoints,
+            is_valid: false,
+            failures: 0,
+            in_flight: None,
+            due: now,
+        }
+    }
+
+    fn deadline(&self) -> Option<Now> {
+        (self.in_flight.is_none() && !self.endpoints.is_empty()).then_some(self.due)
+    }
+
+    fn probe(&self, broker: BrokerId, last_id: &mut u64) -> Probe {
+        *last_id += 1;
+        Probe {
+            id: *last_id,
+            broker,
+            endpoint: self.endpoints[0].clone(),
+        }
+    }
+}
+
+impl Probes {
+    /// Starts the validations that are due, postponing those for which `should_probe` is false.
+    /// Fencing or a new registration discards a broker's validation.
+    pub(super) fn validate<T>(
+        &mut self,
+        cluster: &Cluster,
+        should_probe: impl Fn(&Broker) -> bool,
+        outbox: &mut Outbox<T>,
+        now: Now,
+    ) {
+        self.brokers.retain(|id, validation| {
+            let broker = cluster.broker(*id);
+            broker.is_some_and(|broker| !broker.fenced && broker.epoch == validation.epoch)
+        });
+        for broker in cluster.brokers().filter(|broker| !broker.fenced) {
+            let entry = self.brokers.entry(broker.id);
+            let validation = entry.or_insert_with(|| Validation::new(broker, now));
+            if validation.deadline().is_none_or(|due| now < due) {
+                continue;
+            }
+            if should_probe(broker) {
+                let probe = validation.probe(broker.id, &mut self.last_id);
+                validation.in_flight = Some(probe.id);
+                outbox.push(Output::Probe(probe));
+            } else {
+                validation.due = now.after(MIN_BACKOFF);
+            }
+        }
+    }
+
+    /// Records the outcome of a validation. Other probes are ignored.
+    pub(super) fn finished<T>(
+        &mut self,
+        probe: &Probe,
+        outcome: ProbeOutcome,
+        outbox: &mut Outbox<T>,
+        now: Now,
+    ) {
+        let validation = self.brokers.get_mut(&probe.broker);
+        let Some(validation) = validation.filter(|it| it.in_flight == Some(probe.id)) else {
+            return;
+        };
+        validation.in_flight = None;
+        if outcome == ProbeOutcome::Answered {
+            if !validation.is_valid {
+                outbox.push(Output::ListenerValidated(probe.broker));
+            }
+            (validation.is_valid, validation.failures) = (true, 0);
+            validation.due = now.after(REVALIDATION_INTERVAL);
+        } else {
+            let backoff = MIN_BACKOFF * 2u32.saturating_pow(validation.failures);
+            validation.due = now.after(backoff.min(REVALIDATION_INTERVAL));
+            validation.is_valid = false;
+            validation.failures += 1;
+            validation.endpoints.rotate_left(1);
+            if validation.failures == REPORTED_FAILURES {
+                outbox.push(Output::ListenersUnreachable(probe.broker));
+            }
+        }
+    }
+
+    /// Creates a probe of the broker's validated listener, if it has one.
+    pub(super) fn probe(&mut self, broker: &Broker) -> Option<Probe> {
+        let validation = self.brokers.get(&broker.id)?;
+        let is_usable = validation.is_valid && validation.epoch == broker.epoch;
+        is_usable.then(|| validation.probe(broker.id, &mut self.last_id))
+    }
+
+    /// When the next validation is due.
+    pub(super) fn deadline(&self) -> Option<Now> {
+        self.brokers.values().filter_map(Validation::deadline).min()
+    }
+}
