@@ -10,4 +10,4 @@ pub use client::{Client, check};
 pub use options::{Options, main};
 pub use partitions::{TOPIC_PARTITIONS, Topics};
 pub use report::{HEAD, Row, Samples, Target, Unit};
-pub use usage::{cpu_time, resident_mib};
+pub use usage::{cpu_time, peak_resident_mib, resident_mib};

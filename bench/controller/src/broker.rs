@@ -1,5 +1,5 @@
-//! Brokers that follow a script: they register, send heartbeats and follow the metadata log, and keep
-//! nothing of it, so that the time measured is the controller's.
+//! Scripted brokers. They register, send heartbeats, respond to probes and fetch the metadata log,
+//! but do not apply it, so that the time measured is the controller's.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -15,6 +15,8 @@ use klamm_protocol::messages::broker_registration::{
 use klamm_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, ReplicaState};
 use klamm_protocol::records::{Batch, Batches};
 use klamm_raft::METADATA_TOPIC_ID;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
@@ -38,7 +40,11 @@ impl Broker {
     /// Registers, and goes on by itself as soon as it is in service.
     pub(crate) async fn start(server: &ServerAddress, id: i32) -> Result<Self, String> {
         let client = Client::connect(server).await?;
-        let epoch = register(&client, id).await?;
+        let listener = TcpListener::bind("127.0.0.1:0")
+            .await
+            .map_err(|error| error.to_string())?;
+        let address = listener.local_addr().map_err(|error| error.to_string())?;
+        let epoch = register(&client, id, address.port()).await?;
         let applied = Arc::new(AtomicI64::new(-1));
         let follower = Follower {
             client: Client::connect(server).await?,
@@ -49,7 +55,10 @@ impl Broker {
             committed: -1,
             applied: Arc::clone(&applied),
         };
-        let mut tasks = vec![tokio::spawn(follower.follow())];
+        let mut tasks = vec![
+            tokio::spawn(serve_probes(listener)),
+            tokio::spawn(follower.follow()),
+        ];
         let beat = Heartbeats {
             client,
             id,
@@ -62,6 +71,11 @@ impl Broker {
         tasks.push(tokio::spawn(beat.go_on()));
         Ok(Self { tasks })
     }
+
+    /// Whether all of the broker's heartbeats and fetches have succeeded.
+    pub(crate) fn is_running(&self) -> bool {
+        !self.tasks.iter().any(JoinHandle::is_finished)
+    }
 }
 
 impl Drop for Broker {
@@ -72,7 +86,26 @@ impl Drop for Broker {
     }
 }
 
-async fn register(client: &Client, id: i32) -> Result<i64, String> {
+/// Responds to the ApiVersions v0 request on each connection with an empty list of APIs.
+async fn serve_probes(listener: TcpListener) {
+    while let Ok((mut stream, _)) = listener.accept().await {
+        let mut request = [0; 256];
+        if let Ok(12..) = stream.read(&mut request).await {
+            let correlation_id = &request[8..12];
+            let response = [&10u32.to_be_bytes(), correlation_id, &[0; 6]].concat();
+            // The controller repeats a failed probe.
+            let _ = stream.write_all(&response).await;
+        }
+    }
+}
+
+fn uuid(kind: u8, broker: i32) -> Uuid {
+    let mut bytes = [kind; 16];
+    bytes[12..].copy_from_slice(&broker.to_be_bytes());
+    Uuid::from_bytes(bytes)
+}
+
+async fn register(client: &Client, id: i32, port: u16) -> Result<i64, String> {
     let features = Feature::ALL.iter();
     let features = features.map(|feature| (feature.name, 0, feature.max_level()));
     let versions = (
@@ -89,16 +122,15 @@ async fn register(client: &Client, id: i32) -> Result<i64, String> {
     let request = BrokerRegistrationRequest {
         broker_id: id,
         cluster_id: CLUSTER.into(),
-        incarnation_id: Uuid::from_bytes([0x40 + id as u8; 16]),
+        incarnation_id: uuid(0x40, id),
         listeners: vec![Listener {
             name: "PLAINTEXT".into(),
             host: "127.0.0.1".into(),
-            // The broker has no listener, and a controller never probes port 0.
-port: 0,
+            port,
             ..Listener::default()
         }],
         features: features.chain([versions]).map(range).collect(),
-        log_dirs: vec![Uuid::from_bytes([0x70 + id as u8; 16])],
+        log_dirs: vec![uuid(0x70, id)],
         previous_broker_epoch: -1,
         ..BrokerRegistrationRequest::default()
     };
@@ -168,7 +200,7 @@ impl Follower {
                     current_leader_epoch: self.epoch,
                     fetch_offset: self.end,
                     last_fetched_epoch: self.last_epoch,
-                    replica_directory_id: Uuid::from_bytes([0x70 + self.id as u8; 16]),
+                    replica_directory_id: uuid(0x70, self.id),
                     high_watermark: self.committed,
                     ..FetchPartition::default()
                 }],

@@ -18,6 +18,8 @@ const TOPIC: &str = "led";
 const BROKERS: [u32; 3] = [1, 2, 3];
 /// How long the others may take.
 const DEADLINE: Duration = Duration::from_secs(120);
+/// The time in which klamm's controller validates the listener of a broker that has just started.
+const SETTLE: Duration = Duration::from_secs(2);
 /// Between two looks at what a broker knows.
 const INTERVAL: Duration = Duration::from_millis(1);
 
@@ -69,6 +71,7 @@ impl Failover {
             let server = server.map_err(|error| error.to_string())?;
             clients.push(runtime.block_on(Client::connect(&server[0]))?);
         }
+        std::thread::sleep(SETTLE);
         let start = Instant::now();
         self.cluster.kill(killed);
         runtime.block_on(async {

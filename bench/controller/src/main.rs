@@ -4,6 +4,7 @@
 
 mod broker;
 mod failover;
+mod scale;
 mod scripted;
 mod server;
 
@@ -19,7 +20,9 @@ Usage: bench-controller [--quick] [--json] [--check] --klamm FILE
   --klamm FILE     the klamm command
   --quick          klamm alone, with scripted brokers, each once; of the targets memory's alone
   --json           the rows as JSON
-  --check          exit with 1 if a target is missed";
+  --check          exit with 1 if a target is missed
+
+With KLAMM_SCALE_ONLY set, only the rows with 100 scripted brokers are measured.";
 
 /// Partitions of the topic whose leaders are killed.
 const FAILOVER_PARTITIONS: usize = 300;
@@ -51,8 +54,15 @@ fn run(options: &Options) -> Result<bool, String> {
         true => (vec![klamm], scripted::Size::QUICK),
         false => (vec![klamm, Program::Apache], scripted::Size::FULL),
     };
-    let mut rows = runtime.block_on(scripted::measure(&programs, size, &mut show))?;
-    if !options.quick {
+    let scale_only = std::env::var_os("KLAMM_SCALE_ONLY").is_some();
+    let mut rows = Vec::new();
+    if !scale_only {
+        rows.extend(runtime.block_on(scripted::measure(&programs, size, &mut show))?);
+    }
+    if scale_only || !options.quick {
+        rows.extend(runtime.block_on(scale::measure(&programs[0], &mut show))?);
+    }
+    if !scale_only && !options.quick {
         let mut samples = Samples::default();
         for program in &programs {
             let is_klamm = matches!(program, Program::Klamm(_));
@@ -63,8 +73,8 @@ fn run(options: &Options) -> Result<bool, String> {
             }
         }
         let target = Target {
-            most: Some(500.0),
-            ratio: Some(10.0),
+            most: Some(200.0),
+            ratio: Some(40.0),
         };
         let name = "from kill -9 of a broker until others lead";
         let row = samples.row(name, Unit::Milliseconds, target);

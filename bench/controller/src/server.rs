@@ -178,6 +178,12 @@ impl Server {
         bench_common::resident_mib(child.id())
     }
 
+    /// The highest resident memory since the process started, in MiB.
+    pub(crate) fn peak_resident_mib(&self) -> Result<f64, String> {
+        let child = self.child.as_ref().ok_or("the controller is not running")?;
+        bench_common::peak_resident_mib(child.id())
+    }
+
     /// The end of its log, for a problem.
     pub(crate) fn tail(&self) -> String {
         const BYTES: usize = 2_000;

@@ -46,7 +46,7 @@ impl Phantom {
                 name: "PLAINTEXT".into(),
                 host: "127.0.0.1".into(),
                 // The broker has no listener, and a controller never probes port 0.
-port: 0,
+                port: 0,
                 ..Default::default()
             }],
             features: FEATURES

@@ -63,7 +63,9 @@ fn outlast_the_grace(cluster: &Cluster, grace_ms: &str) {
     cluster.wait("the grace period to pass", || {
         let records = cluster.metadata_since(from);
         let ends = records.first().zip(records.last());
-        ends.is_some_and(|(first, last)| last.time_ms - first.time_ms > grace_ms.parse::<i64>().unwrap() + 1_000)
+        ends.is_some_and(|(first, last)| {
+            last.time_ms - first.time_ms > grace_ms.parse::<i64>().unwrap() + 1_000
+        })
     });
 }
 
