@@ -12,7 +12,7 @@ use klamm_protocol::BrokerId;
 use tokio::net::TcpSocket;
 
 use super::{CONTROLLER, EmbeddedCluster, EmbeddedError, log_warnings};
-use crate::node::ControllerNode;
+use crate::node::{ControllerNode, Network};
 use crate::settings::ControllerSettings;
 
 #[derive(Debug)]
@@ -89,6 +89,7 @@ impl EmbeddedCluster {
     /// which may be before it has caught up.
     pub async fn start_controller_node(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
         let properties = self.controller_properties(id)?;
+        let connector = self.links.connector(id, Network::TCP);
         let controller = self.controller(id)?;
         if controller.node.is_some() {
             return Err(EmbeddedError::Runs(id));
@@ -97,7 +98,7 @@ impl EmbeddedCluster {
         // Only Linux lets the listener bind a port that is still reserved.
         let reservation = controller.reservation.take();
         let _reservation = reservation.filter(|_| cfg!(target_os = "linux"));
-        let started = ControllerNode::start_secured(settings).await;
+        let started = ControllerNode::start_with_connector(settings, connector).await;
         controller.node = Some(started.map_err(|error| EmbeddedError::start(id, error))?);
         let port = controller.port;
         self.links.register(id, port);
@@ -113,6 +114,15 @@ impl EmbeddedCluster {
         // If another process has taken the port, the next start reports it.
         controller.reservation = reserve_port(controller.port).ok();
         stopped.map_err(EmbeddedError::Controller)
+    }
+
+    /// Stops a controller as a crash would: if it is active, it does not resign.
+    pub async fn kill_controller_node(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
+        let controller = self.controller(id)?;
+        let node = controller.node.take().ok_or(EmbeddedError::RunsNot(id))?;
+        node.kill().await;
+        controller.reservation = reserve_port(controller.port).ok();
+        Ok(())
     }
 
     /// Whether a majority of the controllers is running.

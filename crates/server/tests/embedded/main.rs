@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "it is a test")]
 
+mod controllers;
 mod parted;
 mod quorum;
 mod released;

@@ -1,0 +1,72 @@
+//! Clusters with three controllers.
+
+use std::time::Duration;
+
+use klamm_client::{Admin, BrokerId};
+use klamm_server::{EmbeddedCluster, EmbeddedError};
+use tokio::time::{Instant, sleep};
+
+use crate::{PATIENCE, clients, consume, create, produce, until};
+
+/// Waits for an active controller other than `previous`.
+async fn active(cluster: &EmbeddedCluster, previous: Option<BrokerId>) -> BrokerId {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        match cluster.active_controller().await {
+            Some(id) if Some(id) != previous => return id,
+            _ => assert!(Instant::now() < deadline, "no new active controller"),
+        }
+        sleep(Duration::from_millis(10)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn killed_stopped_or_partitioned_controller_is_replaced() {
+    let mut cluster = EmbeddedCluster::builder()
+        .controllers(3)
+        .start()
+        .await
+        .unwrap();
+    let killed = active(&cluster, None).await;
+    cluster.kill_controller_node(killed).await.unwrap();
+    let again = cluster.kill_controller_node(killed).await;
+    assert!(matches!(again, Err(EmbeddedError::RunsNot(_))));
+    let broker = cluster.kill_controller_node(BrokerId(1)).await;
+    assert!(matches!(broker, Err(EmbeddedError::Unknown(_))));
+
+    let stopped = active(&cluster, Some(killed)).await;
+    cluster.start_controller_node(killed).await.unwrap();
+    cluster.stop_controller_node(stopped).await.unwrap();
+
+    let isolated = active(&cluster, Some(stopped)).await;
+    cluster.start_controller_node(stopped).await.unwrap();
+    let others = cluster.controllers().filter(|(id, _)| *id != isolated);
+    for (id, _) in Vec::from_iter(others) {
+        cluster.part(isolated, id).unwrap();
+    }
+    active(&cluster, Some(isolated)).await;
+    cluster.heal_all();
+
+    let admin = Admin::connect(clients(&cluster)).await.unwrap();
+    create(&admin).await;
+    until(&admin, "three in sync", |_, isr| isr == 3).await;
+    cluster.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn existing_cluster_keeps_its_data_and_number_of_controllers() {
+    let dir = tempfile::tempdir().unwrap();
+    let builder = || EmbeddedCluster::builder().dir(dir.path());
+    let cluster = builder().controllers(3).start().await.unwrap();
+    create(&Admin::connect(clients(&cluster)).await.unwrap()).await;
+    produce(&cluster, &["kept"]).await;
+    cluster.stop().await.unwrap();
+    for (count, message) in [(0, "1 to 9"), (10, "1 to 9"), (1, "has 3"), (5, "has 3")] {
+        let error = builder().controllers(count).start().await.unwrap_err();
+        assert!(error.to_string().contains(message), "{error}");
+    }
+    let cluster = builder().start().await.unwrap();
+    assert_eq!(cluster.controllers().count(), 3);
+    assert_eq!(consume(&cluster, 1).await, ["kept"]);
+    cluster.stop().await.unwrap();
+}
