@@ -25,6 +25,8 @@ const DEFAULT_REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 #[derive(Clone, Debug)]
 pub(crate) struct Target {
     client: ClientBuilder,
+    /// Whether the properties file sets a retry backoff.
+    has_retry_backoff: bool,
 }
 
 impl Target {
@@ -90,7 +92,11 @@ impl Target {
         } else if properties.get("default.api.timeout.ms").is_none() {
             config.default_api_timeout = DEFAULT_TIMEOUT.max(config.request_timeout);
         }
-        Ok(Self { client })
+        let keys = ["retry.backoff.ms", "retry.backoff.max.ms"];
+        Ok(Self {
+            client,
+            has_retry_backoff: keys.iter().any(|key| properties.get(key).is_some()),
+        })
     }
 
     /// Whether the bootstrap servers are controllers, which do not serve topic metadata.
@@ -106,6 +112,16 @@ impl Target {
     /// The builder for further clients with the same security settings.
     pub(crate) fn client(&self) -> &ClientBuilder {
         &self.client
+    }
+
+    /// Like [`Target::client`], with these retry backoffs unless the properties file sets one.
+    pub(crate) fn client_with_backoff(&self, first: Duration, max: Duration) -> ClientBuilder {
+        let mut client = self.client.clone();
+        if !self.has_retry_backoff {
+            client.config.retry_backoff = first;
+            client.config.retry_backoff_max = max;
+        }
+        client
     }
 
     /// Connects to the first server that responds.

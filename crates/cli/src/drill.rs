@@ -8,6 +8,7 @@ mod args;
 mod audit;
 mod embedded;
 mod external;
+mod fault;
 mod history;
 mod live;
 mod load;

@@ -49,6 +49,40 @@ async fn embedded_drill_loses_no_records() {
 }
 
 #[tokio::test]
+async fn every_fault_fails_over_without_losing_records() {
+    let drill = async |fault: &str, description: &str| {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let page = dir.path().join("drill.html");
+        let flags = "--output json --partitions 3 --rate 50 --calm 200ms";
+        let finished = klamm(&format!(
+            "drill --fault {fault} {flags} --html {}",
+            page.display()
+        ))
+        .await;
+        assert_eq!(finished.code, Some(0), "{finished}");
+        let report: Value = serde_json::from_str(&finished.stdout).expect("an object");
+        assert_eq!(report["fault"], fault, "{finished}");
+        assert_eq!(report["sent"], report["acked"], "{finished}");
+        assert_eq!(
+            report["killed_controller"].is_number(),
+            fault == "controller"
+        );
+        assert_eq!(
+            report["leaders"]["failover"][report["killed"].to_string()],
+            0,
+            "{finished}"
+        );
+        let page = std::fs::read_to_string(page).expect("a page");
+        assert!(page.contains(description), "{page}");
+    };
+    tokio::join!(
+        drill("freeze", "was frozen"),
+        drill("isolate", "was isolated"),
+        drill("controller", "together with active controller"),
+    );
+}
+
+#[tokio::test]
 async fn ctrl_c_interrupts_the_drill() {
     let (child, mut progress) = start_drill("drill --calm 600s");
     progress.expect("records/s").await;
@@ -86,7 +120,14 @@ async fn a_timeline_is_written_into_a_file() {
 
 #[tokio::test]
 async fn out_of_range_flags_are_usage_errors() {
-    for flags in ["--brokers 2", "--partitions 0", "--rate 0", "--calm 0s"] {
+    for flags in [
+        "--brokers 2",
+        "--partitions 0",
+        "--rate 0",
+        "--calm 0s",
+        "--controllers 0",
+        "--fault controller --controllers 2",
+    ] {
         let finished = klamm(&format!("drill {flags}")).await;
         assert_eq!(finished.code, Some(2), "{flags}: {finished}");
     }

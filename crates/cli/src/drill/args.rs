@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args, ValueEnum};
 
+use super::fault::Fault;
 use super::load::MAX_RECORDS;
 use crate::args::ConnectionArgs;
 use crate::duration;
@@ -14,8 +15,8 @@ use crate::node::LogLevel;
 /// Rehearse a failover on an embedded or an existing cluster.
 ///
 /// Without --bootstrap-server, starts an embedded cluster, creates a topic and produces at a steady
-/// rate with acks=all. It kills the broker that leads the most partitions, waits for the failover,
-/// restarts the broker and runs a preferred leader election.
+/// rate with acks=all. It injects a fault into the broker that leads the most partitions, waits for
+/// the failover, repairs the fault and runs a preferred leader election.
 ///
 /// With --bootstrap-server, produces to an existing cluster while you kill or restart brokers or
 /// elect leaders. Ctrl-C or --duration stops the producer.
@@ -29,6 +30,7 @@ use crate::node::LogLevel;
 Examples:
   klamm drill
   klamm drill --html drill.html
+  klamm drill --fault freeze
   klamm drill --brokers 5 --partitions 60 --rate 5000
   klamm drill --bootstrap-server kafka-1:9092 --duration 5m --output json
 
@@ -62,6 +64,17 @@ pub(crate) struct DrillArgs {
         conflicts_with_all = ["bootstrap_server", "command_config"],
         value_parser = clap::value_parser!(u16).range(3..=99))]
     pub(super) brokers: u16,
+
+    /// Number of controllers; 1 by default, or 3 with --fault controller.
+    #[arg(long, value_name = "N", help_heading = "Embedded cluster",
+        conflicts_with_all = ["bootstrap_server", "command_config"],
+        value_parser = clap::value_parser!(u16).range(1..=9))]
+    controllers: Option<u16>,
+
+    /// What happens to the broker that leads the most partitions.
+    #[arg(long, value_name = "FAULT", default_value = "kill", help_heading = "Embedded cluster",
+        conflicts_with_all = ["bootstrap_server", "command_config"])]
+    pub(super) fault: Fault,
 
     /// Pause between the steps of the drill: 500ms, 2s.
     #[arg(long, value_name = "DURATION", default_value = "2s",
@@ -110,8 +123,24 @@ impl DrillArgs {
             || timeout.is_some()
     }
 
-    /// Rejects a `--duration` and `--rate` that would produce more than `MAX_RECORDS` records.
+    /// The number of controllers of an embedded cluster.
+    pub(super) fn controllers(&self) -> u16 {
+        self.controllers.unwrap_or(match self.fault {
+            Fault::Controller => 3,
+            _ => 1,
+        })
+    }
+
+    /// Rejects a quorum that cannot survive the fault, and a `--duration` and `--rate` that would
+    /// produce more than `MAX_RECORDS` records.
     pub(super) fn check(&self) -> Result<(), Problem> {
+        if self.fault == Fault::Controller && self.controllers() < 3 {
+            return Err(
+                Problem::misuse("--fault controller needs at least three controllers")
+                    .because("a majority must remain to elect a new active controller")
+                    .next("use --controllers 3"),
+            );
+        }
         let seconds = self.duration.map_or(0.0, |duration| duration.as_secs_f64());
         let records = seconds * f64::from(self.rate);
         if records > MAX_RECORDS as f64 {

@@ -1,4 +1,4 @@
-//! The scripted drill on an embedded cluster: kill, failover, restart and preferred election.
+//! The scripted drill on an embedded cluster: fault, failover, repair and preferred election.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,11 +9,12 @@ use klamm_client::{
     ElectionType, NewTopic, ServerAddress,
 };
 use klamm_server::EmbeddedCluster;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::DrillResult;
 use super::args::DrillArgs;
 use super::audit::audit;
+use super::fault::{Fault, Outage};
 use super::load::{Load, LoadSpec, MAX_RECORDS, Sent, produce_problem};
 use super::messages::with_leader;
 use super::progress::Progress;
@@ -32,6 +33,8 @@ const TOPIC: &str = "drill";
 const REPLICATION: i16 = 3;
 /// The timeout of each admin call, and of each wait for the cluster to reach an expected state.
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// The producer's request timeout when the fault makes requests hang.
+const HUNG_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The names of the drill phases for which the report shows leader counts per broker.
 const PHASES: [&str; 4] = ["before", "failover", "restart", "election"];
 
@@ -63,6 +66,7 @@ async fn drill(
     ));
     let started = EmbeddedCluster::builder()
         .brokers(args.brokers)
+        .controllers(args.controllers())
         .start()
         .await;
     let mut cluster = started.map_err(|error| {
@@ -74,7 +78,7 @@ async fn drill(
         plural(args.brokers.into(), "broker")
     ));
     progress.step("creating the topic");
-    let setup = Setup::prepare(args, &cluster, began).await?;
+    let mut setup = Setup::prepare(args, &cluster, began).await?;
     progress.follow_cluster(&setup.watch);
     let failover = setup.run_failover(args, &mut cluster, progress).await?;
     progress.event("producer stopped; reading the records back");
@@ -112,7 +116,8 @@ async fn drill(
         events: progress.events(),
         form: ClusterKind::Embedded {
             ready,
-            killed: failover.killed,
+            controllers: args.controllers(),
+            outage: failover.outage,
             led_again: failover.led_again,
             in_sync_again: failover.in_sync_again,
         },
@@ -142,14 +147,14 @@ struct Setup {
 /// The measurements of the scripted failover.
 #[derive(Debug)]
 struct Failover {
-    killed: BrokerId,
-    /// For each partition, whether the killed broker was its leader.
+    outage: Outage,
+    /// For each partition, whether the failed broker was its leader.
     affected: Vec<bool>,
-    /// Kill and restart times, relative to the start of the drill.
+    /// Fault and repair times, relative to the start of the drill.
     away: (Duration, Duration),
-    /// Time from the kill until metadata showed a new leader for every affected partition.
+    /// Time from the fault until metadata showed a new leader for every affected partition.
     led_again: Duration,
-    /// Time from the restart until all replicas were in sync.
+    /// Time from the repair until all replicas were in sync.
     in_sync_again: Duration,
     /// Leader counts per broker: initially, and after the failover, restart and election.
     leaders: [BTreeMap<BrokerId, usize>; 4],
@@ -227,9 +232,26 @@ impl Setup {
         snapshot.leads(self.brokers.iter().copied())
     }
 
-    /// Runs the kill, restart and election under produce load.
+    /// Moves the metadata poller off the broker that is about to fail. An isolated broker would
+    /// keep serving it stale metadata.
+    async fn watch_survivors(
+        &mut self,
+        cluster: &EmbeddedCluster,
+        victim: BrokerId,
+    ) -> Result<(), Problem> {
+        let survivors = cluster
+            .brokers()
+            .filter_map(|(id, address)| address.filter(|_| id != victim));
+        let servers = survivors.map(|it| ServerAddress::new(it.ip().to_string(), it.port()));
+        let mut client = self.client.clone();
+        client.config.bootstrap = Bootstrap::Brokers(servers.collect());
+        let connected = self.watch.reconnect(client, TOPIC.into()).await;
+        connected.map_err(|error| client_problem("failed to fetch metadata", &error))
+    }
+
+    /// Runs the fault, repair and election under produce load.
     async fn run_failover(
-        &self,
+        &mut self,
         args: &DrillArgs,
         cluster: &mut EmbeddedCluster,
         progress: &Progress<'_>,
@@ -239,7 +261,14 @@ impl Setup {
             partitions: args.partitions,
             rate: args.rate,
         };
-        let load = Load::begin(self.client.clone(), spec, self.began).await;
+        // Measure the cluster's failover rather than the producer's backoff.
+        let mut producer = self.client.clone();
+        producer.config.retry_backoff = Duration::from_millis(5);
+        producer.config.retry_backoff_max = Duration::from_millis(10);
+        if args.fault.hangs_requests() {
+            producer.config.request_timeout = HUNG_REQUEST_TIMEOUT;
+        }
+        let load = Load::begin(producer, spec, self.began).await;
         let load = load.map_err(|error| produce_problem(&error))?;
         progress.event(&format!(
             "producing {} records/s to {} with acks=all",
@@ -255,55 +284,67 @@ impl Setup {
             .await?;
         let led_before = self.leads(&before);
         // The cluster has brokers, so the fallback is never used.
-        let killed = busiest(&led_before).unwrap_or(BrokerId(1));
+        let victim = busiest(&led_before).unwrap_or(BrokerId(1));
         let affected: Vec<bool> = before
             .led
             .iter()
-            .map(|led| led.leader == Some(killed))
+            .map(|led| led.leader == Some(victim))
             .collect();
-        let killed_at = self.began.elapsed();
-        node(cluster.kill_broker(killed).await)?;
+        self.watch_survivors(cluster, victim).await?;
+        let outage = Outage {
+            fault: args.fault,
+            broker: victim,
+            controller: match args.fault {
+                Fault::Controller => Some(active_controller(cluster).await?),
+                _ => None,
+            },
+        };
+        let failed_at = self.began.elapsed();
+        node(outage.inject(cluster).await)?;
         // Metadata lists the broker as leader until the controller fences it.
-        self.watch.killed(killed, killed_at);
+        self.watch.killed(victim, failed_at);
         let count = affected.iter().filter(|affected| **affected).count();
-        progress.event(&format!(
-            "broker {killed} was killed; it led {}",
-            plural(count, "partition")
-        ));
-        progress.step(format!("waiting for failover from broker {killed}"));
-        let is_led = |led: &PartitionState| led.leader.is_some_and(|leader| leader != killed);
+        progress.event(&format!("{outage}; it led {}", plural(count, "partition")));
+        if outage.controller.is_some() {
+            progress.step("waiting for a new active controller");
+            let id = active_controller(cluster).await?;
+            progress.event(&format!("controller {id} is active"));
+        }
+        progress.step(format!("waiting for failover from broker {victim}"));
+        let is_led = |led: &PartitionState| led.leader.is_some_and(|leader| leader != victim);
         let failed_over = self
             .until("new leaders", |snapshot| snapshot.led.iter().all(is_led))
             .await?;
-        let led_again = self.began.elapsed().saturating_sub(killed_at);
+        let led_again = self.began.elapsed().saturating_sub(failed_at);
         let history = self.watch.history();
         let again: Vec<_> = history.leaderless(self.began.elapsed()).collect();
         with_leader(&again)
             .iter()
             .for_each(|line| progress.event(line));
-        progress.step(format!("producing while broker {killed} is offline"));
+        progress.step(format!("producing while broker {victim} is offline"));
         sleep(args.calm).await;
 
-        progress.step(format!("restarting broker {killed}"));
-        let restarted_at = self.began.elapsed();
+        progress.step(format!("bringing broker {victim} back"));
+        let repaired_at = self.began.elapsed();
         self.watch.starts();
-        node(cluster.start_broker(killed).await)?;
-        progress.event(&format!("broker {killed} is back"));
-        progress.step(format!("waiting for broker {killed} to rejoin the ISRs"));
-        let restarted = self
+        node(outage.repair(cluster).await)?;
+        progress.event(&format!("broker {victim} is back"));
+        progress.step(format!("waiting for broker {victim} to rejoin the ISRs"));
+        let repaired = self
             .until("all replicas to be in sync", |snapshot| {
                 snapshot.led.iter().all(PartitionState::is_in_sync)
             })
             .await?;
-        let in_sync_again = self.began.elapsed().saturating_sub(restarted_at);
+        let in_sync_again = self.began.elapsed().saturating_sub(repaired_at);
         progress.event(&format!(
-            "its replicas are in sync {} ms after the restart; it leads {}",
+            "its replicas are in sync {} ms after the {}; it leads {}",
             in_sync_again.as_millis(),
-            plural(self.leads(&restarted)[&killed], "partition")
+            args.fault.nouns().1,
+            plural(self.leads(&repaired)[&victim], "partition")
         ));
 
         // The timeline should show the imbalance that the election repairs.
-        progress.step(format!("producing while broker {killed} is idle"));
+        progress.step(format!("producing while broker {victim} is idle"));
         sleep(args.calm).await;
 
         progress.step("electing preferred leaders");
@@ -335,20 +376,34 @@ impl Setup {
             );
         }
         Ok(Failover {
-            killed,
+            outage,
             affected,
-            away: (killed_at, restarted_at),
+            away: (failed_at, repaired_at),
             led_again,
             in_sync_again,
             leaders: [
                 led_before,
                 self.leads(&failed_over),
-                self.leads(&restarted),
+                self.leads(&repaired),
                 self.leads(&after),
             ],
             sent,
         })
     }
+}
+
+async fn active_controller(cluster: &EmbeddedCluster) -> Result<BrokerId, Problem> {
+    let elected = async {
+        loop {
+            match cluster.active_controller().await {
+                Some(id) => return id,
+                None => sleep(Duration::from_millis(5)).await,
+            }
+        }
+    };
+    timeout(TIMEOUT, elected).await.map_err(|_| {
+        Problem::failure("the drill failed").because("timed out waiting for an active controller")
+    })
 }
 
 fn node<T>(done: Result<T, klamm_server::EmbeddedError>) -> Result<T, Problem> {

@@ -99,7 +99,9 @@ impl Setup {
         let topic = args.topic.as_deref();
         let topic = DrillTopic::plan(topic, args.partitions, cluster.brokers.len())?;
         Ok(Self {
-            client: target.client().clone(),
+            // Measure the cluster's failover rather than the producer's backoff.
+            client: target
+                .client_with_backoff(Duration::from_millis(10), Duration::from_millis(50)),
             admin,
             topic,
             began,

@@ -9,6 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::args::ReportFormat;
 use super::audit::Audit;
+use super::fault::Outage;
 use super::history::History;
 use super::load::Sent;
 use super::progress::Event;
@@ -46,10 +47,11 @@ pub(super) enum ClusterKind {
     Embedded {
         /// Startup time of the cluster.
         ready: Duration,
-        killed: BrokerId,
-        /// Time from the kill until metadata showed a new leader for every affected partition.
+        controllers: u16,
+        outage: Outage,
+        /// Time from the fault until metadata showed a new leader for every affected partition.
         led_again: Duration,
-        /// Time from the restart until all replicas were in sync.
+        /// Time from the repair until all replicas were in sync.
         in_sync_again: Duration,
     },
     /// An existing cluster that the operator disrupts.
@@ -150,9 +152,10 @@ impl Report {
         lines.extend(self.failures.iter().map(|failure| ("", failure.clone())));
         if let Some(spread) = self.unavailability {
             let which = match &self.form {
-                ClusterKind::Embedded { killed, .. } => {
+                ClusterKind::Embedded { outage, .. } => {
+                    let broker = outage.broker;
                     format!(
-                        "{} that broker {killed} led",
+                        "{} that broker {broker} led",
                         plural(self.affected, "partition")
                     )
                 }
@@ -171,11 +174,14 @@ impl Report {
         if let ClusterKind::Embedded {
             led_again,
             in_sync_again,
+            outage,
             ..
         } = &self.form
         {
+            lines.push(("fault", outage.to_string()));
+            let (fault, repair) = outage.fault.nouns();
             let known = format!(
-                "{} ms after the kill; in sync {} ms after the restart",
+                "{} ms after the {fault}; in sync {} ms after the {repair}",
                 led_again.as_millis(),
                 in_sync_again.as_millis()
             );
@@ -243,11 +249,15 @@ impl ClusterKind {
         let fields = match self {
             Self::Embedded {
                 ready,
-                killed,
+                controllers,
+                outage,
                 led_again,
                 in_sync_again,
             } => [
-                ("killed", json!(killed.0)),
+                ("controllers", json!(controllers)),
+                ("fault", json!(outage.fault.name())),
+                ("killed", json!(outage.broker.0)),
+                ("killed_controller", json!(outage.controller.map(|id| id.0))),
                 ("led_again_ms", json!(millis(*led_again))),
                 ("in_sync_again_ms", json!(millis(*in_sync_again))),
                 ("ready_ms", json!(millis(*ready))),

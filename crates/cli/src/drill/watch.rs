@@ -59,14 +59,32 @@ pub(super) enum ClusterEvent {
 impl Watch {
     /// Starts polling a topic's metadata.
     pub(super) async fn begin(
+        client: ClientBuilder,
+        topic: SmallString,
+        began: Instant,
+    ) -> Result<Self, ClientError> {
+        Self::with_state(client, topic, began, Arc::default()).await
+    }
+
+    /// Continues polling with another client, keeping the history.
+    pub(super) async fn reconnect(
+        &mut self,
+        client: ClientBuilder,
+        topic: SmallString,
+    ) -> Result<(), ClientError> {
+        *self = Self::with_state(client, topic, self.began, Arc::clone(&self.state)).await?;
+        Ok(())
+    }
+
+    async fn with_state(
         mut client: ClientBuilder,
         topic: SmallString,
         began: Instant,
+        state: Arc<WatchState>,
     ) -> Result<Self, ClientError> {
         // Give up on a hung broker quickly, since the others can serve metadata.
         client.config.request_timeout = client.config.request_timeout.min(REQUEST_TIMEOUT);
         let admin = client.admin().await?;
-        let state = Arc::new(WatchState::default());
         let poller = Poller {
             admin,
             topic,

@@ -8,6 +8,7 @@ use super::super::progress::Event;
 use super::super::report::leaderless;
 use super::super::spread::Spread;
 use super::*;
+use crate::drill::fault::{Fault, Outage};
 
 fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
@@ -109,7 +110,12 @@ fn report() -> Report {
         ],
         form: ClusterKind::Embedded {
             ready: ms(400),
-            killed: BrokerId(2),
+            controllers: 1,
+            outage: Outage {
+                fault: Fault::Kill,
+                broker: BrokerId(2),
+                controller: None,
+            },
             led_again: ms(300),
             in_sync_again: ms(900),
         },
