@@ -1,0 +1,68 @@
+//! Broker failures that must be detected before the session expires. The tests assert the evidence,
+//! and only print the time.
+
+use std::time::{Duration, Instant};
+
+use klamm_cluster::Cluster;
+use klamm_protocol::messages::metadata::MetadataRequest;
+use klamm_suite::{Wire, is_full};
+
+use crate::{Logs, wait_for_full_isrs};
+
+const VICTIM: u32 = 1;
+
+fn assert_detected(cluster: &Cluster, evidence: &str, fail: impl FnOnce(), repair: impl FnOnce()) {
+    wait_for_full_isrs(cluster);
+    let logs = Logs::from_now(cluster);
+    let mut survivor = Wire::connect(&cluster.broker(2));
+    let start = Instant::now();
+    fail();
+    let line = format!("broker={VICTIM} evidence={evidence}");
+    let mut detected_after = None;
+    loop {
+        let metadata = survivor.call(12, &MetadataRequest::default());
+        detected_after =
+            detected_after.or_else(|| (logs.count(&line) > 0).then(|| start.elapsed()));
+        if metadata
+            .brokers
+            .iter()
+            .all(|it| it.node_id != VICTIM as i32)
+        {
+            break;
+        }
+        assert!(start.elapsed().as_secs() < 120, "{}", cluster.tails());
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    let detected_after = detected_after.unwrap_or_else(|| panic!("no {line}\n{}", cluster.tails()));
+    println!(
+        "{evidence} after {detected_after:.2?}, in Metadata after {:.2?}",
+        start.elapsed()
+    );
+    repair();
+    logs.wait_for_validation(VICTIM);
+}
+
+pub(crate) fn frozen_broker(cluster: &mut Cluster) {
+    assert_detected(
+        cluster,
+        "Unresponsive",
+        || cluster.pause(VICTIM),
+        || cluster.resume(VICTIM),
+    );
+}
+
+/// Kills a broker together with the active controller, and in the long form also alone.
+pub(crate) fn killed_broker(cluster: &mut Cluster) {
+    let kill = |ids: &[u32]| {
+        assert_detected(
+            cluster,
+            "ProbesRefused",
+            || ids.iter().for_each(|id| cluster.kill(*id)),
+            || ids.iter().for_each(|id| cluster.restart(*id)),
+        );
+    };
+    if is_full() {
+        kill(&[VICTIM]);
+    }
+    kill(&[cluster.active_controller(), VICTIM]);
+}
