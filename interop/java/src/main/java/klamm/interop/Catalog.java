@@ -43,7 +43,9 @@ final class Catalog {
         Catalog catalog = new Catalog();
         for (String path : System.getProperty("java.class.path").split(File.pathSeparator)) {
             String file = new File(path).getName();
-            if (file.startsWith("kafka") && file.endsWith(".jar")) {
+            // The schemas of Kafka Streams describe payloads that brokers do not decode.
+            boolean isStreams = file.startsWith("kafka-streams");
+            if (file.startsWith("kafka") && file.endsWith(".jar") && !isStreams) {
                 catalog.read(path);
             }
         }
