@@ -28,7 +28,7 @@ use tokio::time::sleep_until;
 use crate::metrics::{LogLimiter, MetricsRecorder};
 use crate::os::Clock;
 use crate::quorum::shared::LocalLogPublisher;
-use crate::quorum::{DiskEvent, Outcome, Quorum, RaftResponse, Transport, snapshot_policy};
+use crate::quorum::{DiskEvent, Quorum, RaftResponse, Transport, snapshot_policy};
 use crate::rpc::{Access, Client, Peer};
 use handle::{Inputs, Work};
 
@@ -143,9 +143,9 @@ impl Controller {
                     self.record_idle_time(idle_since);
                     self.handle_disk_event(event)?;
                 }
-                Some(Outcome { id, response }) = inputs.responses.recv() => {
+                Some(outcome) = inputs.responses.recv() => {
                     self.record_idle_time(idle_since);
-                    self.quorum.raft.handle_response(id, response, self.clock.now().into());
+                    self.quorum.handle_response(outcome, self.clock.now().into());
                     self.drain_outputs()?;
                 }
                 Some(id) = inputs.closed.recv() => {

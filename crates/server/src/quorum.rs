@@ -121,6 +121,17 @@ impl Quorum {
         self.raft.handle_request(inbound, now);
     }
 
+    /// Passes a response to Raft. A failure is logged only if it persists, because controllers
+    /// start and restart at different times.
+    pub(crate) fn handle_response(&mut self, outcome: Outcome, now: Now) {
+        if let Some(error) = outcome.failure
+            && let Some(attempts @ 1..) = self.incidents.admit(error.clone(), (), now.elapsed)
+        {
+            tracing::warn!(error, attempts, "cannot reach another controller");
+        }
+        self.raft.handle_response(outcome.id, outcome.response, now);
+    }
+
     pub(crate) fn handle_disk_event(
         &mut self,
         event: DiskEvent,

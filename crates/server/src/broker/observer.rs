@@ -82,7 +82,7 @@ impl Observer {
                 biased;
                 _ = &mut inputs.stop => return Ok(()),
                 Some(event) = inputs.disk.recv() => self.disk_event(event)?,
-                Some(Outcome { id, response }) = inputs.outcomes.recv() => {
+                Some(Outcome { id, response, .. }) = inputs.outcomes.recv() => {
                     self.quorum.raft.handle_response(id, response, self.clock.now().into());
                 }
                 () = time_comes => {}

@@ -19,6 +19,8 @@ use super::last_errors::{LastErrors, response_error};
 pub(crate) struct Outcome {
     pub(crate) id: RequestId,
     pub(crate) response: Result<Response, SendError>,
+    /// The address and the cause, if the request got no response.
+    pub(crate) failure: Option<String>,
 }
 
 /// Sends Raft requests, over one connection per address.
@@ -108,6 +110,7 @@ impl Transport {
                 let response = call(&open, &send.request, deadline).await;
                 Ok::<_, RequestError>((open, response?))
             };
+            let mut failure = None;
             let response = match exchange.await {
                 Ok((open, response)) => {
                     *link = Some(open);
@@ -118,6 +121,7 @@ impl Transport {
                     *link = None;
                     tracing::debug!(server = %address, %failed, "Raft request failed");
                     last_errors.record(&address, Some(failed.describe(&address)));
+                    failure = Some(format!("{address}: {}", failed.describe(&address)));
                     Err(failed.into())
                 }
             };
@@ -125,6 +129,7 @@ impl Transport {
             let _ = outcomes.send(Outcome {
                 id: send.id,
                 response,
+                failure,
             });
         });
     }

@@ -6,6 +6,7 @@ use klamm_protocol::ErrorCode;
 use klamm_protocol::messages::add_raft_voter::{AddRaftVoterRequest, Listener};
 use klamm_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use klamm_protocol::messages::describe_cluster::DescribeClusterRequest;
+use klamm_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use klamm_protocol::messages::metadata::MetadataRequest;
 use klamm_protocol::messages::remove_raft_voter::RemoveRaftVoterRequest;
 use klamm_protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
@@ -22,6 +23,19 @@ async fn wait_for_registrations(quorum: &Quorum, count: usize) {
     quorum
         .until(&request, |response| response.brokers.len() == count)
         .await;
+}
+
+async fn log_start(quorum: &Quorum, id: i32) -> i64 {
+    let request = FetchRequest {
+        topics: vec![FetchTopic {
+            topic_id: klamm_raft::METADATA_TOPIC_ID,
+            partitions: vec![FetchPartition::default()],
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let response = call(&quorum.address(id), &request).await;
+    response.responses[0].partitions[0].log_start_offset
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -61,8 +75,17 @@ async fn standby_catches_up_from_a_snapshot_and_takes_over() {
     quorum.start_dynamic(3).await;
     quorum.write().await;
     quorum.kill(1).await;
-    for _ in 0..10 {
-        quorum.write().await;
+    quorum.write().await;
+    let missed = quorum.status(|_| true).await.high_watermark;
+    let started = std::time::Instant::now();
+    for id in [2, 3] {
+        while log_start(&quorum, id).await < missed {
+            assert!(
+                started.elapsed() < crate::PATIENCE,
+                "the log is not trimmed"
+            );
+            quorum.write().await;
+        }
     }
     quorum.start(1).await;
     quorum.caught_up(3).await;
@@ -97,10 +120,15 @@ async fn combined_and_dedicated_brokers_follow_a_failover() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn static_voter_is_upgraded_joined_by_two_others_and_removed() {
+async fn static_voter_of_format_1_is_upgraded_joined_by_two_others_and_removed() {
     let mut quorum = Quorum::new(3);
     quorum.roles = "broker,controller";
-    quorum.start_static(1).await;
+    quorum.set(
+        "controller.quorum.voters",
+        &format!("1@{}", quorum.address(1)),
+    );
+    crate::released::copy_fixture_to("static", &quorum.path(1));
+    quorum.start(1).await;
     quorum.ready().await;
     quorum.write().await;
     let upgrade = UpdateFeaturesRequest {

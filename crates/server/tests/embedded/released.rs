@@ -4,6 +4,7 @@
 //! `klamm up --dir` after a clean shutdown; `node` is a combined node after `kill -9`. Both have
 //! metadata snapshots and a topic `orders` with `retention.ms=-1`. Each of its two partitions holds
 //! the values `PARTITION-0` to `PARTITION-49`, in one uncompressed and one zstd segment.
+//! `static` is a dedicated controller that was the only voter of a static quorum.
 
 use std::fs;
 use std::path::Path;
@@ -54,7 +55,7 @@ async fn crashed_node_directory_of_format_1_opens() {
 #[tokio::test(flavor = "multi_thread")]
 async fn single_voter_directory_of_format_1_grows_to_three_voters() {
     let mut quorum = Quorum::new(3);
-    copy_tree(copy_fixture("node").path(), &quorum.path(1));
+    copy_fixture_to("node", &quorum.path(1));
     quorum.cluster_id = "2vo5BUS9RxGrg0WrfKXlSw".into();
     quorum.set("controller.quorum.auto.join.enable", "true");
     quorum.start_observer(2).await;
@@ -112,10 +113,14 @@ async fn assert_complete_and_writable(servers: &str) {
 }
 
 fn copy_fixture(name: &str) -> TempDir {
-    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/embedded/format-1");
     let dir = tempfile::tempdir().unwrap();
-    copy_tree(&fixtures.join(name), dir.path());
+    copy_fixture_to(name, dir.path());
     dir
+}
+
+pub(crate) fn copy_fixture_to(name: &str, to: &Path) {
+    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/embedded/format-1");
+    copy_tree(&fixtures.join(name), to);
 }
 
 fn copy_tree(from: &Path, to: &Path) {
