@@ -42,6 +42,7 @@ fn read(role: &str, lines: &str) -> Result<(String, Vec<Warning>), klamm_config:
         .map(|it| crate::settings::logs::LogSettings::new(&it.replicas.properties));
     let coordinators = broker.as_ref().map(|broker| broker.coordinators());
     let groups = broker.as_ref().map(|broker| broker.groups());
+    let auto_join = controller.as_ref().map(|it| it.auto_join());
     let mut memory = 0;
     if let Some(controller) = &mut controller {
         memory = max_request_memory(&controller.controller.properties);
@@ -60,7 +61,7 @@ fn read(role: &str, lines: &str) -> Result<(String, Vec<Warning>), klamm_config:
     Ok((
         format!(
             "{controller:?} {broker:?} {secret:?} {memory} {logs:?} {auto_creation:?} \
-             {coordinators:?} {groups:?}"
+             {coordinators:?} {groups:?} {auto_join:?}"
         ),
         warnings,
     ))
