@@ -92,8 +92,6 @@ pub struct Log {
     start: Offset,
     end: Offset,
     flushed: Offset,
-    /// No batch at or after this offset is transactional. Earlier batches may be.
-    non_transactional_from: Offset,
     failed: bool,
     /// Held while the indexes of a closed segment are rebuilt.
     repairs: Mutex<()>,
@@ -194,7 +192,6 @@ impl Log {
                 position: first.position,
                 len: len as usize,
                 base_offset: first.header.base_offset,
-                may_be_transactional: first.header.base_offset < self.non_transactional_from,
                 part: self.truncations.part(LogPosition {
                     base: segment.base,
                     position: first.position + len,

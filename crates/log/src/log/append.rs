@@ -199,9 +199,6 @@ impl Log {
         }
         for batch in batches {
             self.active.add(&batch.header, batch.len);
-            if batch.header.attributes.is_transactional() {
-                self.non_transactional_from = Offset(batch.header.last_offset().0 + 1);
-            }
         }
         let last = &batches[batches.len() - 1].header;
         self.end = Offset(last.last_offset().0 + 1);

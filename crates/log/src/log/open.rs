@@ -190,7 +190,6 @@ impl Log {
             start,
             end,
             flushed: end,
-            non_transactional_from: end,
             failed: false,
             repairs: Mutex::new(()),
             truncations: Truncations::default(),

@@ -22,8 +22,6 @@ pub struct Slice {
     pub(super) len: usize,
     /// The base offset of the first batch.
     pub(super) base_offset: Offset,
-    /// False if the log knows, without reading them, that none of the batches is transactional.
-    pub(super) may_be_transactional: bool,
     /// Detects a later truncation of the slice.
     pub(super) part: LogPrefix,
 }
@@ -109,7 +107,6 @@ impl Slice {
             position: 0,
             len: 0,
             base_offset: Offset(0),
-            may_be_transactional: false,
             part,
         }
     }
@@ -126,11 +123,9 @@ impl Slice {
 
     /// Whether any complete batch in the slice belongs to a transaction.
     ///
-    /// This needs no I/O for batches appended since the log was opened and since its last
-    /// transactional batch. Otherwise it reads the batch headers, and like [`Slice::read`] fails
-    /// if the slice has been truncated.
+    /// This reads the batch headers, and like [`Slice::read`] fails if the slice has been truncated.
     pub fn has_transactional_batch(&self) -> Result<bool, LogError> {
-        let (Some(file), true) = (&self.file, self.may_be_transactional) else {
+        let Some(file) = &self.file else {
             return Ok(false);
         };
         let read_error = |error| LogError::io("read", self.path.clone())(error);

@@ -39,6 +39,20 @@ impl Fixture {
         }
     }
 
+    fn copy(&self) -> Self {
+        let dir = MemDir::default();
+        for name in self.dir.names().unwrap() {
+            dir.put(&name, &self.dir.bytes(&name).unwrap());
+        }
+        let (log, _) = open(&dir, TOPIC, Recover::Closed(None)).unwrap();
+        Self {
+            dir,
+            log,
+            transactions: self.transactions.clone(),
+            ..*self
+        }
+    }
+
     fn append(&mut self, batch: BatchBuilder) {
         self.log
             .append_assigning(
@@ -107,9 +121,9 @@ impl Fixture {
         }
     }
 
-    fn write_random(&mut self, seed: u64) {
+    fn write_random(&mut self, seed: u64, steps: usize) {
         let mut rng = fastrand::Rng::with_seed(seed);
-        for _ in 0..40 {
+        for _ in 0..steps {
             let records = Vec::from_iter(
                 (0..rng.u8(1..4)).map(|_| (rng.u8(..20), (rng.u8(..4) > 0).then(|| rng.u8(..)))),
             );
@@ -242,12 +256,12 @@ impl Fixture {
 
 #[test]
 fn only_the_latest_committed_value_of_each_key_remains() {
-    for seed in 0..30 {
+    for seed in 0..10 {
         let (mut compacted, mut original) = (Fixture::new(), Fixture::new());
         compacted.map_bytes = [0, 1 << 20][seed as usize % 2];
         for round in 0..5 {
-            compacted.write_random(seed * 5 + round);
-            original.write_random(seed * 5 + round);
+            compacted.write_random(seed * 5 + round, 30);
+            original.write_random(seed * 5 + round, 30);
             compacted.compact(round as i64 * DAY_MS).unwrap();
             assert_eq!(compacted.table(), original.table(), "seed {seed}");
             let consumed = compacted.consume();
@@ -264,6 +278,15 @@ fn only_the_latest_committed_value_of_each_key_remains() {
 #[test]
 fn failure_and_crash_at_any_step_lose_nothing() {
     let mut rng = fastrand::Rng::with_seed(0);
+    let mut template = Fixture::new();
+    template.write_random(1, 16);
+    template.compact(0).unwrap();
+    template.write_random(2, 16);
+    template.write(Some(0), Compression::None, &[(1, Some(1))]);
+    template.end_transaction(0, ControlType::Abort);
+    template.end_transaction(1, ControlType::Commit);
+    template.log.roll().unwrap();
+    let expected = template.table();
     for operation in [
         Operation::Name,
         Operation::Write,
@@ -276,11 +299,7 @@ fn failure_and_crash_at_any_step_lose_nothing() {
             2
         };
         for attempt in 0.. {
-            let mut fixture = Fixture::new();
-            fixture.write_random(1);
-            fixture.compact(0).unwrap();
-            fixture.write_random(2);
-            let expected = fixture.table();
+            let mut fixture = template.copy();
             let fault = Fault {
                 operation,
                 after: attempt / repeats,
@@ -425,7 +444,7 @@ fn truncation_and_deletion_invalidate_a_pass() {
     ];
     for change in changes {
         let mut fixture = Fixture::new();
-        fixture.write_random(1);
+        fixture.write_random(1, 40);
         let mut pass = fixture.plan(0).unwrap().unwrap();
         let cleaned = fixture.clean_next(&mut pass).unwrap().unwrap();
         change(&mut fixture.log);

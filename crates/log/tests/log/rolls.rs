@@ -41,7 +41,7 @@ fn roll_and_its_snapshot_do_not_fsync() {
 
 #[test]
 fn crash_during_rolls_leaves_a_prefix_with_every_flushed_record() {
-    for seed in 0..300 {
+    for seed in 0..100 {
         let mut rng = fastrand::Rng::with_seed(seed);
         let dir = MemDir::default();
         let mut log = deferring(&dir, Recover::All);

@@ -129,3 +129,19 @@ fn the_latest_timestamp_is_that_of_its_first_record() {
     let found = log.find_latest_timestamp().unwrap().unwrap();
     assert_eq!((found.offset, found.timestamp), (Offset(1), 40));
 }
+
+#[test]
+fn lookup_in_a_corrupt_batch_names_the_file() {
+    const SEGMENT: &str = "00000000000000000000.log";
+    let dir = MemDir::default();
+    written(&dir, SMALL).0.close().unwrap();
+    let mut bytes = dir.bytes(SEGMENT).unwrap();
+    bytes[100] ^= 1;
+    dir.put(SEGMENT, &bytes);
+    let (log, _) = open(&dir, SMALL, Recover::Closed(None)).unwrap();
+    let error = log.find_timestamp(0).unwrap_err().to_string();
+    assert!(
+        error.contains(&format!("{SEGMENT}: invalid batch at offset 0")),
+        "{error}"
+    );
+}

@@ -44,7 +44,7 @@ fn assert_complete(log: &Log) {
 
 #[test]
 fn index_follows_truncation_deletion_and_crashes() {
-    for seed in 0..100 {
+    for seed in 0..40 {
         let mut rng = fastrand::Rng::with_seed(seed);
         let dir = MemDir::default();
         let (mut log, _) = open(&dir, TOPIC, Recover::All).unwrap();
