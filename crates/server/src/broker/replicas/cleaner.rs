@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use klamm_log::{Compaction, LogError};
 use klamm_protocol::Offset;
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::hosted::{HostedReplica, State, split_disk_error};
@@ -23,15 +24,26 @@ pub(super) fn run(shared: &Arc<Shared>) -> impl Future<Output = ()> + use<> {
         .log_settings
         .cleaner_backoff
         .max(Duration::from_millis(1));
-    let mut closing = shared.closing.subscribe();
+    let guard = CloseOnDrop(shared.closing.clone());
     let shared = Arc::downgrade(shared);
     async move {
+        let mut closing = guard.0.subscribe();
         while timeout(backoff, closing.wait_for(|closing| *closing))
             .await
             .is_err()
         {
             periodic::run_blocking(&shared, |shared| while compact_due_logs(shared) {}).await;
         }
+    }
+}
+
+/// Cancels the running pass when a killed broker's runtime drops the cleaner's task. The pass would
+/// otherwise keep the log directories locked.
+struct CloseOnDrop(watch::Sender<bool>);
+
+impl Drop for CloseOnDrop {
+    fn drop(&mut self) {
+        self.0.send_replace(true);
     }
 }
 

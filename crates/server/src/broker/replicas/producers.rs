@@ -34,19 +34,18 @@ fn replay(
     high_watermark: Offset,
 ) -> Result<(), LogError> {
     let mut next = producers.end();
+    // klamm cannot scan segments that start in message format v0 or v1, so their indexes stay.
+    while next < end
+        && let Err(LogError::Corrupt {
+            damage: Damage::Magic(0 | 1),
+            ..
+        }) = log.read(next, end, 0)
+    {
+        next = log.segments().find(|base| *base > next).unwrap_or(end);
+    }
     log.truncate_transaction_index(next)?;
     while next < end {
-        let bytes = match log.read(next, end, READ_BYTES) {
-            // Message formats v0 and v1 have no producer state, and klamm cannot scan them.
-            Err(LogError::Corrupt {
-                damage: Damage::Magic(0 | 1),
-                ..
-            }) => {
-                next = log.segments().find(|base| *base > next).unwrap_or(end);
-                continue;
-            }
-            slice => slice?.bytes()?,
-        };
+        let bytes = log.read(next, end, READ_BYTES)?.bytes()?;
         let before = next;
         for batch in Batches::new(bytes) {
             let batch = batch?;

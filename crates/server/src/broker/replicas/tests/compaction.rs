@@ -79,15 +79,29 @@ async fn recreated_topic_does_not_inherit_the_first_dirty_offset() {
     await_checkpoint(&cluster, 1, "0\n0\n").await;
 }
 
-#[tokio::test]
-async fn shutdown_cancels_a_throttled_pass() {
+async fn start_throttled_pass() -> Cluster {
     let properties = format!("{EAGER}log.cleaner.io.max.bytes.per.second=0.001");
-    let mut cluster = Cluster::start(1, &properties).await;
+    let cluster = Cluster::start(1, &properties).await;
     cluster.create(&[&[1]]);
     produce_keys(&cluster, b"aaz").await;
     // An unthrottled cleaner would normally finish within this time.
     tokio::time::sleep(std::time::Duration::from_millis(200)).await;
     assert_eq!(values(&fetch(cluster.replicas(1), 0, 0).await), ["0"]);
+    cluster
+}
+
+#[tokio::test]
+async fn shutdown_cancels_a_throttled_pass() {
+    let mut cluster = start_throttled_pass().await;
     cluster.stop(1).await;
+    assert!(!cluster.dir(1).join("cleaner-offset-checkpoint").exists());
+}
+
+#[test]
+fn killing_the_runtime_cancels_a_throttled_pass() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let cluster = runtime.block_on(start_throttled_pass());
+    // This waits for the blocking pool.
+    drop(runtime);
     assert!(!cluster.dir(1).join("cleaner-offset-checkpoint").exists());
 }

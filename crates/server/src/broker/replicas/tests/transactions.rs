@@ -2,6 +2,9 @@
 
 use std::fs;
 
+use klamm_protocol::messages::list_offsets::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+};
 use klamm_protocol::messages::produce::ProduceRequest;
 use klamm_protocol::records::BatchOptions;
 use klamm_protocol::{ErrorCode, LeaderEpoch};
@@ -75,6 +78,10 @@ async fn read_committed(cluster: &Cluster, id: i32) -> (i64, Vec<(i64, i64)>) {
         .read();
     let partition = &response.responses[0].partitions[0];
     assert_eq!(partition.error_code, 0);
+    assert_eq!(
+        latest_committed(cluster.replicas(id)).await,
+        partition.last_stable_offset
+    );
     let aborted = partition.aborted_transactions.iter().flatten();
     (
         partition.last_stable_offset,
@@ -82,6 +89,25 @@ async fn read_committed(cluster: &Cluster, id: i32) -> (i64, Vec<(i64, i64)>) {
             .map(|it| (it.producer_id, it.first_offset))
             .collect(),
     )
+}
+
+/// The latest offset that a `read_committed` ListOffsets request returns.
+async fn latest_committed(broker: &Replicas) -> i64 {
+    let latest = ListOffsetsPartition {
+        timestamp: -1,
+        ..Default::default()
+    };
+    let request = ListOffsetsRequest {
+        replica_id: -1,
+        isolation_level: 1,
+        topics: vec![ListOffsetsTopic {
+            name: TOPIC.into(),
+            partitions: vec![latest],
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    broker.list_offsets(request, 7).await.topics[0].partitions[0].offset
 }
 
 async fn start(replicas: &[i32], properties: &str) -> Cluster {
