@@ -3,12 +3,14 @@
 
 #![allow(clippy::unwrap_used, reason = "a test panics where it fails")]
 
+mod compaction;
 mod copies;
 mod dumps;
 mod explain;
 mod files;
 mod reads;
 mod takeover;
+mod transactions;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -103,6 +105,14 @@ fn main() -> ExitCode {
             Test("reads::snapshots", reads::snapshots),
             Test("files::come_back_as_they_were", files::come_back),
             Test("copies::are_the_same_files", copies::are_the_same),
+            Test(
+                "transactions::rebuilt_state_matches",
+                transactions::rebuilt_state_matches,
+            ),
+            Test(
+                "compaction::apache_reads_compacted_logs",
+                compaction::apache_reads_compacted_logs,
+            ),
             Test("dumps::segments_and_indexes", dumps::segments),
             Test("dumps::snapshots", dumps::snapshots),
             Test("explain::every_record_is_known", whole::records),

@@ -4,7 +4,7 @@ use std::path::Path;
 use klamm_log::Recover;
 
 use crate::reads::{batches, open};
-use crate::{Context, copies, files, partitions};
+use crate::{Context, compaction, copies, files, partitions};
 
 /// Apache Kafka starts on a data directory that klamm wrote, metadata log and topics, and goes on.
 pub(crate) fn of_copies(context: &mut Context) {
@@ -13,7 +13,7 @@ pub(crate) fn of_copies(context: &mut Context) {
     start_on(context, copy.path());
 }
 
-/// After a kill klamm recovers the logs and closes them; Apache Kafka starts on what it left.
+/// After a kill, klamm recovers and compacts the logs, and Apache Kafka starts on the result.
 pub(crate) fn of_a_killed_node(context: &mut Context) {
     let copy = tempfile::tempdir().unwrap();
     files::copy(context.killed.path(), copy.path());
@@ -21,6 +21,7 @@ pub(crate) fn of_a_killed_node(context: &mut Context) {
         let (log, _) = open(&dir, Recover::All);
         log.close().unwrap();
     }
+    compaction::compact_all(copy.path());
     start_on(context, copy.path());
 }
 
