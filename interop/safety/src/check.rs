@@ -5,6 +5,7 @@ mod metadata;
 mod offsets;
 mod reads;
 mod records;
+mod transactions;
 
 use thiserror::Error;
 
@@ -12,6 +13,7 @@ use crate::changes::Changes;
 use crate::load::Sent;
 use crate::reader::Read;
 use crate::record::Id;
+use crate::transactions::Observations;
 use crate::witness::{End, Seen, Told};
 
 /// All that was seen of a run.
@@ -27,6 +29,7 @@ pub(crate) struct History {
     pub(crate) told: Vec<Told>,
     /// What leaders said of the ends of logs.
     pub(crate) seen: Vec<Seen>,
+    pub(crate) transactions: Observations,
     pub(crate) changes: Changes,
 }
 
@@ -116,6 +119,7 @@ pub(crate) fn faults(history: &History) -> Vec<Fault> {
     reads::check(history, &mut faults);
     offsets::check(history, &mut faults);
     leaders::check(history, &mut faults);
+    transactions::check(&history.transactions, &mut faults);
     metadata::check(history, &mut faults);
     faults
 }
@@ -166,6 +170,7 @@ fn sound() -> History {
         leader,
     };
     let history = History {
+        transactions: Observations::default(),
         sent: vec![
             vec![vec![
                 sent(Outcome::Acked(Some(0))),

@@ -1,32 +1,38 @@
-//! What a disk loses with the power of its machine.
+//! Simulated power loss.
 
 use std::fs::OpenOptions;
-use std::path::Path;
 
 use fastrand::Rng;
 use klamm_client::Bytes;
 use klamm_cluster::Nodes;
-use klamm_log::{LogError, OffsetCheckpoint, OsDir};
+use klamm_log::{OffsetCheckpoint, OsDir};
 use klamm_protocol::records::Batches;
 
 use crate::load::TOPIC;
+use crate::transactions::TOPICS;
 
-/// Cuts the logs of a node that does not run somewhere in the last segment, after what it says to
-/// have flushed.
+/// Truncates the last `.log` file of each of a stopped node's logs, at a random position after the
+/// recovery point. A pending segment may follow it.
 ///
 /// # Panics
 /// If its files cannot be read or changed.
 pub(crate) fn forget(nodes: &Nodes, node: u32, partitions: usize, rng: &mut Rng) {
-    let flushed = recovery_points(&nodes.data_dir(node)).expect("checkpoints can be read");
-    for partition in 0..partitions {
-        let segments = nodes.segments(node, TOPIC, partition);
+    let dir = OsDir::open(&nodes.data_dir(node)).expect("a node has its directory");
+    let flushed = OffsetCheckpoint::RecoveryPoint
+        .read(&*dir)
+        .expect("checkpoints can be read");
+    let logs = (0..partitions).map(|partition| (TOPIC, partition));
+    for (topic, partition) in logs.chain(TOPICS.map(|topic| (topic, 0))) {
+        let segments = nodes.segments(node, topic, partition);
         let segments = segments.unwrap_or_default();
         let Some(last) = segments.last() else {
             continue;
         };
         let bytes = std::fs::read(last).expect("a segment can be read");
-        let recovery_point = flushed.iter().find(|(index, _)| *index == partition);
-        let recovery_point = recovery_point.map_or(0, |(_, offset)| *offset);
+        let recovery_point = flushed
+            .iter()
+            .find(|it| it.topic == topic && it.partition.0 == partition as i32);
+        let recovery_point = recovery_point.map_or(0, |it| it.offset.0);
         let kept = flushed_len(bytes.clone().into(), recovery_point);
         let len = rng.usize(kept..=bytes.len());
         let file = OpenOptions::new().write(true).open(last);
@@ -35,13 +41,14 @@ pub(crate) fn forget(nodes: &Nodes, node: u32, partitions: usize, rng: &mut Rng)
     }
 }
 
-/// Up to where the log of each partition was flushed.
-fn recovery_points(dir: &Path) -> Result<Vec<(usize, i64)>, LogError> {
-    let dir = OsDir::open(dir).expect("a node has its directory");
-    let points = OffsetCheckpoint::RecoveryPoint.read(&*dir)?.into_iter();
-    let points = points.filter(|point| point.topic == TOPIC);
-    let points = points.map(|point| (point.partition.0.unsigned_abs() as usize, point.offset.0));
-    Ok(points.collect())
+/// Whether a replica's newest records are still in a `.log.pending` file.
+pub(crate) fn has_pending_segment(nodes: &Nodes, node: u32, partition: usize) -> bool {
+    let files = std::fs::read_dir(nodes.data_dir(node).join(format!("{TOPIC}-{partition}")));
+    files.is_ok_and(|files| {
+        files
+            .flatten()
+            .any(|file| file.path().extension() == Some("pending".as_ref()))
+    })
 }
 
 /// How many bytes of a segment have batches that begin before an offset.

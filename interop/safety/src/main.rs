@@ -16,6 +16,7 @@ mod reader;
 mod record;
 mod run;
 mod stage;
+mod transactions;
 mod witness;
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -63,6 +64,13 @@ fn main() -> ExitCode {
         sum(|report| report.changes),
         longest.unwrap_or_default(),
         start.elapsed()
+    );
+    println!(
+        "safety: {} transactions committed, {} of their records removed by compaction and {} by \
+         retention",
+        sum(|report| report.transactions),
+        sum(|report| report.compacted),
+        sum(|report| report.expired),
     );
     if failed.is_empty() {
         return ExitCode::SUCCESS;

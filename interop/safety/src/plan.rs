@@ -32,8 +32,8 @@ pub(crate) struct Plan {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Load {
     pub(crate) partitions: usize,
-    /// `internal.segment.bytes`.
-    pub(crate) segment_bytes: u64,
+    /// `log.roll.ms`.
+    pub(crate) segment_ms: u64,
     pub(crate) producers: Vec<Sender>,
 }
 
@@ -176,13 +176,10 @@ impl fmt::Display for Plan {
         }
         let Load {
             partitions,
-            segment_bytes,
+            segment_ms,
             producers,
         } = &self.load;
-        writeln!(
-            f,
-            "  {partitions} partitions, segments of {segment_bytes} bytes"
-        )?;
+        writeln!(f, "  {partitions} partitions, segments of {segment_ms} ms")?;
         for producer in producers {
             writeln!(f, "  {producer:?}")?;
         }

@@ -18,6 +18,7 @@ use crate::patience::{LIMIT, LOOK, eventually};
 use crate::plan::{BROKERS, Plan};
 use crate::reader::{Read, Reader};
 use crate::stage::Stage;
+use crate::transactions::Workload;
 use crate::witness::{Testimony, Witness};
 
 /// Longer than a whole run takes, whatever is waited for in it.
@@ -31,6 +32,12 @@ pub(crate) struct Report {
     pub(crate) sent: usize,
     pub(crate) acked: usize,
     pub(crate) read_along: usize,
+    /// The number of committed transactions.
+    pub(crate) transactions: usize,
+    /// The number of committed records that compaction removed from one replica.
+    pub(crate) compacted: usize,
+    /// The number of committed records that retention removed from one replica.
+    pub(crate) expired: usize,
     /// The number of acknowledged metadata changes.
     pub(crate) changes: usize,
     /// The longest that a record waited that was acknowledged in the end.
@@ -51,6 +58,9 @@ impl Report {
             sent: 0,
             acked: 0,
             read_along: 0,
+            transactions: 0,
+            compacted: 0,
+            expired: 0,
             changes: 0,
             longest: Duration::ZERO,
             in_sync: Duration::ZERO,
@@ -78,6 +88,11 @@ impl Report {
             }
         }
         self.changes = history.changes.acked.iter().map(Vec::len).sum();
+        if let Some([ledger, table, window]) = history.transactions.replicas.first() {
+            self.transactions = ledger.len();
+            self.compacted = ledger.len().saturating_sub(table.len());
+            self.expired = ledger.len().saturating_sub(window.len());
+        }
         self.read_along = history.along.records.iter().map(Vec::len).sum();
     }
 }
@@ -129,6 +144,7 @@ pub(crate) fn run(plan: &Plan, is_told: bool) -> Report {
 
 async fn play(plan: &Plan, stage: &mut Stage, is_told: bool, report: &mut Report) -> Vec<Fault> {
     let partitions = plan.load.partitions;
+    let workload = Workload::start(&stage.servers, plan.seed).await;
     let load = Running::begin(&stage.servers, plan.seed, &plan.load).await;
     let watching = Watching::begin(&stage.servers, partitions).await;
     let writers = Writers::start(&stage.nodes);
@@ -153,6 +169,7 @@ async fn play(plan: &Plan, stage: &mut Stage, is_told: bool, report: &mut Report
         found.push(Fault::Other(what));
         return found;
     };
+    let transactions = workload.finish(BROKERS.len()).await;
     found.extend(stage.until_alike().await);
     // What all replicas have is committed, though a leader that is new may not know it yet.
     let ends = stage.log_ends();
@@ -177,6 +194,7 @@ async fn play(plan: &Plan, stage: &mut Stage, is_told: bool, report: &mut Report
         there,
         told: testimony.told,
         seen: testimony.seen,
+        transactions,
         changes,
     };
     report.count(&history);

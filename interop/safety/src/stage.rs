@@ -14,10 +14,11 @@ use tokio::runtime::Runtime;
 use tokio::time::{Instant, sleep};
 
 use crate::check::Fault;
-use crate::disk::forget;
+use crate::disk::{forget, has_pending_segment};
 use crate::load::TOPIC;
 use crate::patience::{LIMIT, LOOK, eventually};
 use crate::plan::{Action, BROKERS, CONTROLLERS, LinkState, Plan, link_state};
+use crate::transactions;
 use crate::witness::metadata;
 
 /// An election that the cluster cannot have now is asked for in vain.
@@ -53,6 +54,10 @@ impl Stage {
         for (key, value) in &plan.properties {
             spec = spec.property(key, &value.to_string());
         }
+        for (key, value) in transactions::PROPERTIES {
+            spec = spec.property(key, value);
+        }
+        spec = spec.property("log.roll.ms", &plan.load.segment_ms.to_string());
         let nodes = spec.start_nodes(|nodes| runtime.block_on(are_in_service(nodes, plan)));
         let servers = servers(&nodes);
         let admin = runtime.block_on(eventually("brokers were asked", async || {
@@ -72,7 +77,6 @@ impl Stage {
     }
 
     async fn make_topic(&self, plan: &Plan) {
-        let segment_bytes = plan.load.segment_bytes.to_string();
         let mut topic = NewTopic::new(TOPIC, 1, 3);
         // Every broker leads, and every other may come next.
         let replicas = (0..plan.load.partitions).map(|partition| {
@@ -84,12 +88,7 @@ impl Stage {
             replicas
         });
         topic.placement = Placement::Assigned(replicas.collect());
-        topic.configs = [(
-            "internal.segment.bytes".into(),
-            segment_bytes.as_str().into(),
-        )]
-        .into();
-        let topics = [topic];
+        let topics = Vec::from_iter(transactions::topics().into_iter().chain([topic]));
         eventually("a topic was created", async || {
             let created = self.admin.create_topics(&topics, Default::default()).await;
             let mut created = created.map_err(|error| error.to_string())?.into_values();
@@ -210,6 +209,11 @@ impl Stage {
     fn unlike(&self, partition: usize) -> Option<Fault> {
         let mut logs = Vec::new();
         for broker in BROKERS {
+            if has_pending_segment(&self.nodes, broker, partition) {
+                return Some(Fault::Other(format!(
+                    "broker {broker} has an incomplete segment roll"
+                )));
+            }
             match self.nodes.log_bytes(broker, TOPIC, partition) {
                 Ok(bytes) => logs.push(bytes),
                 Err(error) => return Some(Fault::Other(format!("broker {broker}: {error}"))),

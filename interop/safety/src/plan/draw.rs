@@ -68,7 +68,7 @@ fn load(rng: &mut Rng) -> Load {
     let producers = rng.usize(1..=3);
     Load {
         partitions: rng.usize(3..=6),
-        segment_bytes: rng.u64(8..200) << 10,
+        segment_ms: rng.u64(8..200) * 5,
         producers: (0..producers).map(|_| sender(rng)).collect(),
     }
 }
