@@ -1,13 +1,16 @@
-//! One Apache Kafka node with a listener per scenario, a KDC and a token endpoint, all on loopback.
+//! An Apache Kafka node and a klamm node, each with a listener per scenario, a KDC and a token
+//! endpoint, all on loopback.
 
-use std::fs::{self, File};
-use std::process::{Child, Command, Stdio};
+use std::fs;
+use std::process::{Child, Command};
 use std::time::Duration;
 
 use klamm_cluster::{free_ports, wait_until};
-use klamm_java_peer::{Java, Peer};
+use klamm_java_peer::Peer;
 use serde_json::{Value, json};
 use tempfile::TempDir;
+
+use crate::nodes::Node;
 
 pub(crate) const SUITE_DIR: &str = env!("CARGO_MANIFEST_DIR");
 pub(crate) const ELECTION: [&str; 6] = [
@@ -18,16 +21,22 @@ pub(crate) const ELECTION: [&str; 6] = [
     "--partition",
     "0",
 ];
-const ALLOWED_URLS: &str = "org.apache.kafka.sasl.oauthbearer.allowed.urls";
-const START_TIMEOUT: Duration = Duration::from_secs(300);
+pub(crate) const ALLOWED_URLS: &str = "org.apache.kafka.sasl.oauthbearer.allowed.urls";
+pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The last line of a bad file that Apache's tool retries until its timeout. klamm does not get it.
 pub(crate) const APACHE_TIMES_OUT: &str = "request.timeout.ms=1000\ndefault.api.timeout.ms=1000";
 
+/// The only difference between the configurations of the two nodes.
+const KLAMM_MECHANISMS: &str = "\
+    listener.name.sasl.sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512
+    listener.name.sasltcp.sasl.enabled.mechanisms=SCRAM-SHA-256";
+
 /// Name, protocol and certificate.
-const LISTENERS: [(&str, &str, &str); 10] = [
+const LISTENERS: [(&str, &str, &str); 11] = [
     ("PLAINTEXT", "PLAINTEXT", ""),
     ("CONTROLLER", "SSL", "server"),
+    ("CONTROLLERTCP", "SASL_PLAINTEXT", ""),
     ("TLS", "SSL", "server"),
     ("MTLS", "SSL", "server"),
     ("V1", "SSL", "v1"),
@@ -52,10 +61,13 @@ pub(crate) struct Fixture {
     pub(crate) token_url: String,
     /// The `KAFKA_OPTS` of klamm.
     kafka_opts: String,
-    peer: Peer,
+    pub(crate) peer: Peer,
     servers: Vec<Process>,
     /// One per listener, then the KDC's.
     ports: Vec<u16>,
+    klamm_ports: Vec<u16>,
+    /// Whether listener names refer to the klamm node.
+    targets_klamm: bool,
     dir: TempDir,
 }
 
@@ -68,6 +80,8 @@ impl Fixture {
             peer: Peer::start(),
             servers: Vec::new(),
             ports: free_ports(LISTENERS.len() + 1),
+            klamm_ports: Vec::new(),
+            targets_klamm: false,
             dir: TempDir::with_prefix("klamm-security-").expect("a temporary directory"),
         };
         run(this
@@ -82,8 +96,25 @@ impl Fixture {
             ALLOWED_URLS,
             &format!("{},file:DIR/good.jwt,file:DIR/foreign.jwt", this.token_url),
         );
-        this.start_node();
+        let apache = Node::apache(&this, "apache", &this.node_config()).ready();
+        this.servers.push(apache);
+        this.create_topic();
+        this.klamm_ports = free_ports(LISTENERS.len());
+        this.on_klamm(|this| {
+            let config = this.node_config() + KLAMM_MECHANISMS;
+            this.servers
+                .push(Node::klamm(this, "klamm", &config).ready());
+            this.create_topic();
+        });
         this
+    }
+
+    /// Runs `test` against the klamm node instead of Apache's.
+    pub(crate) fn on_klamm<T>(&mut self, test: impl FnOnce(&mut Self) -> T) -> T {
+        self.targets_klamm = true;
+        let result = test(self);
+        self.targets_klamm = false;
+        result
     }
 
     fn start_kdc(&mut self) {
@@ -100,7 +131,7 @@ impl Fixture {
         assert!(logged_in, "{:?}", kinit.output());
     }
 
-    fn start_node(&mut self) {
+    fn node_config(&self) -> String {
         let mut config =
             fs::read_to_string(format!("{SUITE_DIR}/server.properties")).expect("readable");
         for (name, _, certificate) in LISTENERS.iter().filter(|listener| !listener.2.is_empty()) {
@@ -119,33 +150,10 @@ impl Fixture {
                 .join(","),
             self.address("CONTROLLER"),
         );
-        fs::create_dir(self.expand("DIR/node")).expect("writable");
-        let options = self.expand(&format!(
-            "-Dklamm.log.level=INFO -Djava.security.krb5.conf=DIR/krb5.conf -D{ALLOWED_URLS}=file:DIR/jwks.json"
-        ));
-        let log = File::create(self.expand("DIR/server.log")).expect("writable");
-        let node = Java::prepared()
-            .command(
-                "klamm.interop.Node",
-                256,
-                &Vec::from_iter(options.split(' ')),
-            )
-            .args(["--format", "c2VjdXJpdHktc3VpdGUtMQ"])
-            .args(["--add-scram", "SCRAM-SHA-256=[name=alice,password=s3cret]"])
-            .args(["--add-scram", "SCRAM-SHA-512=[name=alice,password=s3cret]"])
-            .arg(self.write("node/server.properties", &config))
-            .stdin(Stdio::piped())
-            .stdout(log.try_clone().expect("a second handle"))
-            .stderr(log)
-            .spawn();
-        let mut node = Process(node.expect("java starts"));
-        let has_started = || self.read("server.log").contains("Kafka Server started");
-        wait_until(START_TIMEOUT, || {
-            has_started() || !matches!(node.0.try_wait(), Ok(None))
-        });
-        assert!(has_started(), "{}", self.read("server.log"));
-        self.servers.push(node);
+        config
+    }
 
+    fn create_topic(&mut self) {
         let server = ["--bootstrap-server", &self.address("PLAINTEXT")];
         let created = self.peer.tool(
             "TopicCommand",
@@ -156,7 +164,12 @@ impl Fixture {
 
     pub(crate) fn address(&self, listener: &str) -> String {
         let index = LISTENERS.iter().position(|(name, ..)| *name == listener);
-        format!("localhost:{}", self.ports[index.expect(listener)])
+        let ports = if self.targets_klamm {
+            &self.klamm_ports
+        } else {
+            &self.ports
+        };
+        format!("localhost:{}", ports[index.expect(listener)])
     }
 
     /// Replaces `DIR` with the directory of the credentials.
@@ -191,7 +204,7 @@ impl Fixture {
     }
 
     /// A command that sees none of the user's credentials and no instance metadata.
-    fn command(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
+    pub(crate) fn command(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let mut command = Command::new(program);
         command
             .current_dir(&self.dir)

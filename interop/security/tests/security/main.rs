@@ -1,8 +1,12 @@
 //! Runs good and bad client properties files through Apache's `LeaderElectionCommand` and
-//! `klamm elect`, and requires the same outcome.
+//! `klamm elect`, and requires the same outcome. Then tests klamm's own listeners with the same
+//! files, with other clients, and with Apache Kafka's brokers.
 
 mod fixture;
+mod listeners;
+mod mixed;
 mod msk;
+mod nodes;
 mod sasl;
 mod tls;
 
@@ -34,6 +38,12 @@ fn main() -> ExitCode {
         sasl::drill_authenticates,
         sasl::library_produces_and_consumes,
         msk::signatures_equal_those_of_amazons_library,
+        listeners::tls_files_have_the_same_outcome_on_klamm,
+        listeners::sasl_files_have_the_same_outcome_on_klamm,
+        listeners::other_clients_produce_and_consume,
+        listeners::unauthenticated_requests_have_the_same_outcome,
+        mixed::apache_broker_joins_over_mutual_tls,
+        mixed::apache_broker_joins_over_sasl_ssl,
     ];
     klamm_suite::run("security", tests, fixture::Fixture::start)
 }

@@ -10,12 +10,12 @@ use serde_json::json;
 use crate::fixture::{APACHE_TIMES_OUT, Fixture, Process, run};
 use crate::tls::TRUST;
 
-const ALICE: &str = "username=alice password=\"s3cret\"";
-const WITHOUT_TLS: &str = "security.protocol=SASL_PLAINTEXT";
+pub(crate) const ALICE: &str = "username=alice password=\"s3cret\"";
+pub(crate) const WITHOUT_TLS: &str = "security.protocol=SASL_PLAINTEXT";
 const KERBEROS_SERVICE: &str = "sasl.kerberos.service.name=kafka";
 
 /// The SASL_SSL properties for a mechanism and its JAAS options.
-fn login(mechanism: &str, options: &str) -> String {
+pub(crate) fn login(mechanism: &str, options: &str) -> String {
     let module = match mechanism {
         "PLAIN" => "org.apache.kafka.common.security.plain.PlainLoginModule",
         "OAUTHBEARER" => "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule",

@@ -2,11 +2,11 @@
 
 use crate::fixture::{APACHE_TIMES_OUT, ELECTION, Fixture, run};
 
-const SSL: &str = "security.protocol=SSL";
+pub(crate) const SSL: &str = "security.protocol=SSL";
 pub(crate) const TRUST: &str = "ssl.truststore.location=DIR/trust.jks";
 const NO_HOST_CHECK: &str = "ssl.endpoint.identification.algorithm=";
 
-fn pem(store: &str, file: &str) -> String {
+pub(crate) fn pem(store: &str, file: &str) -> String {
     format!("ssl.{store}.type=PEM\nssl.{store}.location=DIR/{file}")
 }
 
@@ -31,6 +31,11 @@ pub(crate) fn trust_stores(f: &mut Fixture) {
             "ssl.truststore.type=PEM",
             &inline(f, "ssl.truststore.certificates", "ca.crt"),
         ],
+    );
+    f.rejects(
+        "TLS",
+        &[SSL, "ssl.truststore.location="],
+        &["ssl.truststore.location", "must not be empty"],
     );
     for file in ["trust.jks", "trust.p12"] {
         f.rejects(

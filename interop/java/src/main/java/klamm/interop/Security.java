@@ -14,12 +14,20 @@ import java.security.KeyPairGenerator;
 import java.security.KeyStore;
 import java.security.Signature;
 import java.security.interfaces.RSAPublicKey;
+import java.time.Duration;
 import java.util.Base64;
+import java.util.List;
 import java.util.Map;
 import javax.net.ssl.KeyManagerFactory;
 import javax.net.ssl.SSLContext;
 import javax.security.auth.login.Configuration;
 import org.apache.kafka.clients.admin.Admin;
+import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.producer.KafkaProducer;
+import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.serialization.StringDeserializer;
+import org.apache.kafka.common.serialization.StringSerializer;
 import org.apache.kafka.common.utils.Utils;
 
 /** Fixtures of the security suite: Java key stores, an OAuth provider and delegation tokens. */
@@ -30,6 +38,7 @@ final class Security {
         ops.put("write_java_stores", Security::writeStores);
         ops.put("start_token_endpoint", Security::startTokenEndpoint);
         ops.put("create_delegation_token", Security::createDelegationToken);
+        ops.put("round_trip", Security::roundTrip);
         ops.put("set_system_property", call -> {
             System.setProperty(call.get("name").asText(), call.get("value").asText());
             Configuration.setConfiguration(null);
@@ -110,6 +119,32 @@ final class Security {
 
     private static String base64(byte[] bytes) {
         return Base64.getUrlEncoder().withoutPadding().encodeToString(bytes);
+    }
+
+    /**
+     * Produces {@code value} with the properties {@code file} until the producer has completed
+     * {@code reauthentications}, then consumes and returns the last record.
+     */
+    private static JsonNode roundTrip(JsonNode call) throws Exception {
+        var config = Utils.loadProps(call.get("file").asText());
+        var partition = new TopicPartition(call.get("topic").asText(), 0);
+        var record = new ProducerRecord<>(partition.topic(), 0, "key", call.get("value").asText());
+        try (var producer = new KafkaProducer<>(config, new StringSerializer(), new StringSerializer());
+            var consumer = new KafkaConsumer<>(config, new StringDeserializer(), new StringDeserializer())
+        ) {
+            var renewals = producer.metrics().values().stream()
+                .filter(metric -> metric.metricName().name().equals("successful-reauthentication-total"))
+                .findAny().orElseThrow();
+            consumer.assign(List.of(partition));
+            for (int attempt = 0; attempt < 1000; attempt++) {
+                consumer.seek(partition, producer.send(record).get().offset());
+                if ((double) renewals.metricValue() >= call.get("reauthentications").asInt()) {
+                    return Peer.NODES.textNode(consumer.poll(Duration.ofMinutes(2)).iterator().next().value());
+                }
+                Thread.sleep(50);
+            }
+            throw new IllegalStateException("the producer did not re-authenticate");
+        }
     }
 
     /** Returns the JAAS options of a new token for the user in the properties {@code file}. */
