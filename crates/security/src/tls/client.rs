@@ -114,6 +114,16 @@ impl TlsClient {
         if ssl.verify_result() != X509VerifyResult::OK {
             return SecurityError::Tls(verification_failure(host, ssl.verify_result()));
         }
+        // TLS 1.2 has no alert for a missing client certificate, so OpenSSL sends a generic one.
+        const GENERIC_ALERT: &str = "handshake failure";
+        if ssl.peer_cert_chain().is_some()
+            && ssl.certificate().is_none()
+            && error
+                .ssl_error()
+                .is_some_and(|stack| reason(stack).ends_with(GENERIC_ALERT))
+        {
+            return SecurityError::Tls(self.client_certificate_failure(GENERIC_ALERT));
+        }
         self.protocol_error(error).unwrap_or_else(|| {
             // A server that has sent its certificate does use TLS.
             let advice = match ssl.peer_cert_chain() {

@@ -57,7 +57,7 @@ pub struct LoopbackCertificates {
 
 impl LoopbackCertificates {
     /// Fails without the `tls` feature.
-    pub fn generate(_: &str, _: i32) -> std::io::Result<Self> {
+    pub fn generate(_: &str, _: Option<&str>, _: i32) -> std::io::Result<Self> {
         Err(std::io::Error::other(NO_TLS))
     }
 }

@@ -1,6 +1,7 @@
 //! Generates certificates for a development cluster.
 
 use std::io;
+use std::net::IpAddr;
 
 use openssl::asn1::Asn1Time;
 use openssl::bn::{BigNum, MsbOption};
@@ -26,8 +27,8 @@ pub struct LoopbackCertificates {
 }
 
 impl LoopbackCertificates {
-    /// Generates certificates that expire in `days` days.
-    pub fn generate(common_name: &str, days: i32) -> io::Result<Self> {
+    /// Generates certificates that expire in `days` days, and are also valid for `other_host`.
+    pub fn generate(common_name: &str, other_host: Option<&str>, days: i32) -> io::Result<Self> {
         let (mut ca, ca_key) = template(&format!("{common_name} CA"), days)?;
         ca.append_extension(BasicConstraints::new().critical().ca().build()?)?;
         ca.append_extension(KeyUsage::new().critical().key_cert_sign().build()?)?;
@@ -37,10 +38,14 @@ impl LoopbackCertificates {
         let (mut leaf, key) = template(common_name, days)?;
         leaf.set_issuer_name(ca.subject_name())?;
         let context = leaf.x509v3_context(Some(&ca), None);
-        let hosts = SubjectAlternativeName::new()
-            .dns("localhost")
-            .ip("127.0.0.1")
-            .build(&context)?;
+        let mut hosts = SubjectAlternativeName::new();
+        for host in ["localhost", "127.0.0.1"].into_iter().chain(other_host) {
+            match host.parse::<IpAddr>() {
+                Ok(_) => hosts.ip(host),
+                Err(_) => hosts.dns(host),
+            };
+        }
+        let hosts = hosts.build(&context)?;
         let authority = AuthorityKeyIdentifier::new().keyid(true).build(&context)?;
         leaf.append_extension(hosts)?;
         leaf.append_extension(authority)?;

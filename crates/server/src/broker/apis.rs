@@ -79,12 +79,9 @@ const ROUTES: &[Route<Call>] = &[
     on_cluster::<api::describe_log_dirs::DescribeLogDirsRequest>(Describe),
     reject_sasl::<api::sasl_authenticate::SaslAuthenticateRequest, _>(),
     forwarded_and_awaited::<api::create_partitions::CreatePartitionsRequest>(),
-    tokens::forwarded_if_authenticated::<api::create_delegation_token::CreateDelegationTokenRequest>(
-    ),
-    tokens::forwarded_if_authenticated::<api::renew_delegation_token::RenewDelegationTokenRequest>(
-    ),
-    tokens::forwarded_if_authenticated::<api::expire_delegation_token::ExpireDelegationTokenRequest>(
-    ),
+    tokens::forwarded::<api::create_delegation_token::CreateDelegationTokenRequest>(),
+    tokens::forwarded::<api::renew_delegation_token::RenewDelegationTokenRequest>(),
+    tokens::forwarded::<api::expire_delegation_token::ExpireDelegationTokenRequest>(),
     local::<api::describe_delegation_token::DescribeDelegationTokenRequest>(InHandler),
     groups::route::<api::delete_groups::DeleteGroupsRequest>(),
     forwarded::<api::elect_leaders::ElectLeadersRequest>(),

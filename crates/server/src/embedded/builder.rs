@@ -157,7 +157,8 @@ impl EmbeddedClusterBuilder {
         if known.is_some() {
             self.check_count(&dir)?;
         }
-        cluster.credentials = Credentials::open(&dir, self.is_secure)?;
+        cluster.credentials =
+            Credentials::open(&dir, &self.hosts.advertised_host(), self.is_secure)?;
         let cluster_id = match known {
             Some(id) => id,
             None => random_uuid().map_err(FormatError::Chance)?.to_string(),

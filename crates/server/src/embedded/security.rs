@@ -16,6 +16,8 @@ const SECURITY_DIR: &str = "security";
 const TRUST_STORE: &str = "ca.pem";
 const KEY_STORE: &str = "node.pem";
 const PASSWORD: &str = "password";
+/// Records the host that the certificate names besides the loopback ones, if any.
+const HOST: &str = "host";
 const VALIDITY_DAYS: i32 = 3650;
 
 /// The generated credentials. The nodes and the client file all log in as the user `admin`.
@@ -27,15 +29,29 @@ pub(super) struct Credentials {
 
 impl Credentials {
     /// Loads the credentials of the cluster in `data_dir`. If there are none, generates them if
-    /// `create` is true.
-    pub(super) fn open(data_dir: &Path, create: bool) -> Result<Option<Self>, EmbeddedError> {
+    /// `create` is true. The certificate must be valid for the advertised `host`.
+    pub(super) fn open(
+        data_dir: &Path,
+        host: &str,
+        create: bool,
+    ) -> Result<Option<Self>, EmbeddedError> {
         let dir = data_dir.join(SECURITY_DIR);
+        let other_host = Some(host).filter(|host| !["localhost", "127.0.0.1"].contains(host));
         let password_file = dir.join(PASSWORD);
         if !password_file.exists() && !dir.join(KEY_STORE).exists() {
             if !create {
                 return Ok(None);
             }
-            generate(data_dir).map_err(error_at(&dir))?;
+            generate(data_dir, other_host).map_err(error_at(&dir))?;
+        }
+        if other_host.is_some()
+            && !fs::read_to_string(dir.join(HOST)).is_ok_and(|named| named == host)
+        {
+            let message = format!(
+                "the certificate is not valid for {host}; advertise the previous host, or delete \
+                 this directory and secure the cluster again"
+            );
+            return Err(error_at(&dir)(io::Error::other(message)));
         }
         let password = fs::read_to_string(&password_file).map_err(error_at(&password_file))?;
         Ok(Some(Self {
@@ -127,13 +143,14 @@ pub(super) fn add_super_user(properties: &mut Properties) {
 }
 
 /// Creates the security directory with all of its files, or not at all.
-fn generate(data_dir: &Path) -> io::Result<()> {
-    let certificates = LoopbackCertificates::generate("klamm", VALIDITY_DAYS)?;
+fn generate(data_dir: &Path, other_host: Option<&str>) -> io::Result<()> {
+    let certificates = LoopbackCertificates::generate("klamm", other_host, VALIDITY_DAYS)?;
     fs::create_dir_all(data_dir)?;
     let staging = TempDir::new_in(data_dir)?;
     for (name, content) in [
         (TRUST_STORE, certificates.trust_store),
         (KEY_STORE, certificates.key_store),
+        (HOST, other_host.unwrap_or_default().into()),
         (PASSWORD, random_uuid()?.to_string().into()),
     ] {
         write_private(&staging.path().join(name), &content)?;

@@ -42,7 +42,7 @@ impl Files {
             ("other", 1),
             ("expired", -1),
         ] {
-            let generated = LoopbackCertificates::generate(name, days).unwrap();
+            let generated = LoopbackCertificates::generate(name, None, days).unwrap();
             files.write(&format!("{name}.pem"), &generated.key_store);
             files.write(&format!("{name}.ca"), &generated.trust_store);
             if ["alice", "bob"].contains(&name) {

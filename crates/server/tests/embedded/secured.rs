@@ -56,3 +56,31 @@ async fn secured_cluster_replicates_and_keeps_its_credentials() {
     assert!(fetched[0].records().next().unwrap().unwrap().value() == Some(value.as_bytes()));
     cluster.stop().await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn certificate_must_name_the_advertised_host() {
+    let dir = tempfile::tempdir().unwrap();
+    let builder = EmbeddedCluster::builder()
+        .brokers(1)
+        .dir(dir.path())
+        .secure();
+    let cluster = builder
+        .clone()
+        .bind([127, 0, 0, 2].into())
+        .start()
+        .await
+        .unwrap();
+    let client = ClientBuilder::from_file(cluster.client_config().unwrap()).unwrap();
+    client.admin().await.unwrap();
+    cluster.stop().await.unwrap();
+
+    let error = builder
+        .bind([127, 0, 0, 3].into())
+        .start()
+        .await
+        .unwrap_err();
+    assert!(
+        error.to_string().contains("not valid for 127.0.0.3"),
+        "{error}"
+    );
+}

@@ -19,7 +19,7 @@ use crate::rpc::{Authorization, ErrorResponse, Route, decode, respond};
 
 /// Builds the route of an API that changes tokens. The controller trusts a forwarded request, so
 /// that of a client that may not manage tokens goes to the local handler, which rejects it.
-pub(super) const fn forwarded_if_authenticated<R: Handler + ErrorResponse>() -> Route<Call> {
+pub(super) const fn forwarded<R: Handler + ErrorResponse>() -> Route<Call> {
     Route::new::<R>(Authorization::ByController, |call: Call, frame| {
         Box::pin(async move {
             if call.origin.client.may_manage_tokens() {
