@@ -122,7 +122,13 @@ impl Replica {
     /// Handles the response to [`Replica::next_fetch`]. An error means that the records are
     /// invalid: nothing is applied, and the caller retries after a backoff.
     pub fn fetched(&mut self, asked: &Fetch, answer: FetchAnswer) -> Result<Fetched, FetchedError> {
-        if self.next_fetch().as_ref() != Some(asked) {
+        // Local retention may have moved the log start offset. The response must still be applied,
+        // because a fetch session does not repeat its high watermark.
+        let expected = Fetch {
+            log_start: self.log.start(),
+            ..*asked
+        };
+        if self.next_fetch() != Some(expected) {
             return Ok(Fetched::Stale);
         }
         match (answer.error, answer.diverging) {

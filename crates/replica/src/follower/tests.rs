@@ -189,3 +189,12 @@ fn a_log_may_end_before_the_cut() {
     assert_eq!(outputs(&mut replica), []);
     assert_eq!(replica.next_fetch().unwrap().offset, Offset(7));
 }
+
+#[test]
+fn retention_during_a_fetch_does_not_lose_the_high_watermark() {
+    let mut replica = follower();
+    let request = replica.next_fetch().unwrap();
+    replica.log_start_moved(Offset(3));
+    replica.fetched(&request, answer(&[])).unwrap();
+    assert_eq!(outputs(&mut replica), [Output::HighWatermark(Offset(10))]);
+}

@@ -98,6 +98,10 @@ impl Session {
         if let Some(slot) = self.slots.get(&key)
             && let Some(wanted) = self.wanted.get_mut(slot)
         {
+            // A follower discards responses to its fetches from an earlier leader epoch.
+            if wanted.asked.current_leader_epoch != asked.current_leader_epoch {
+                wanted.reported = None;
+            }
             wanted.asked = asked.clone();
             self.due.insert(wanted.turn, *slot);
             return;
