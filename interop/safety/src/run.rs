@@ -1,6 +1,7 @@
 //! One seed from its beginning to its end.
 
 use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -128,7 +129,14 @@ pub(crate) fn run(plan: &Plan, is_told: bool) -> Report {
     let mut report = Report::new(plan.seed);
     report.steps = plan.steps.len();
     // The steps are taken on this thread, which nodes that are started end with.
-    let found = runtime.block_on(play(plan, &mut stage, is_told, &mut report));
+    let played =
+        AssertUnwindSafe(|| runtime.block_on(play(plan, &mut stage, is_told, &mut report)));
+    // Catching a panic here keeps the nodes' files.
+    let found = catch_unwind(played).unwrap_or_else(|_| {
+        vec![Fault::Other(
+            "the run panicked; see the message above".into(),
+        )]
+    });
     stage.nodes.end();
     report.faults = found.iter().map(Fault::to_string).collect();
     report.took = began.elapsed();
