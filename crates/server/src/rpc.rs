@@ -18,6 +18,7 @@ mod memory;
 mod peer;
 mod response;
 mod sasl;
+mod token_versions;
 mod write_timeout;
 
 pub(crate) use accounts::{Account, AccountQuery};
@@ -34,3 +35,4 @@ pub(crate) use listener::{BoundListener, Origin, Pipelining, Service, listen};
 pub(crate) use memory::RequestMemory;
 pub(crate) use peer::{ConnectionId, Peer};
 pub(crate) use response::{FileRegion, Response};
+pub(crate) use token_versions::{created_token_in, described_tokens_in};

@@ -15,7 +15,9 @@ use klamm_protocol::messages::renew_delegation_token::RenewDelegationTokenReques
 use super::call::{Call, Handler, Outcome};
 use super::forward::forward;
 use crate::os::Clock;
-use crate::rpc::{Authorization, ErrorResponse, Route, decode, respond};
+use crate::rpc::{
+    Authorization, ErrorResponse, Route, created_token_in, decode, described_tokens_in, respond,
+};
 
 /// Builds the route of an API that changes tokens. The controller trusts a forwarded request, so
 /// that of a client that may not manage tokens goes to the local handler, which rejects it.
@@ -48,6 +50,7 @@ impl Handler for CreateDelegationTokenRequest {
         };
         let config = DelegationTokenConfig::new();
         call.with_view(|view| create.decide(view, &config, Uuid::ZERO).response)
+            .map(|response| created_token_in(call.version, response))
     }
 }
 
@@ -79,5 +82,6 @@ impl Handler for DescribeDelegationTokenRequest {
             },
         };
         call.with_view(|view| describe.answer(view, &call.broker.tokens))
+            .map(|response| described_tokens_in(call.version, response))
     }
 }

@@ -16,6 +16,7 @@ use klamm_protocol::messages::renew_delegation_token::RenewDelegationTokenReques
 use super::call::{ActiveHandler, Call, Outcome, ReadHandler};
 use crate::controller::{Active, CommitError, Controller};
 use crate::os::{random_id, random_uuid};
+use crate::rpc::created_token_in;
 
 impl ReadHandler for DescribeAclsRequest {
     const FAILS_ON_STEP_DOWN: bool = true;
@@ -70,7 +71,8 @@ impl ActiveHandler for CreateDelegationTokenRequest {
             requester: requester(call, active),
             may_create_for: &may_create_for,
         };
-        let decision = create.decide(&active.view()?, config, id);
+        let mut decision = create.decide(&active.view()?, config, id);
+        decision.response = created_token_in(call.version, decision.response);
         active.commit(decision)
     }
 }
