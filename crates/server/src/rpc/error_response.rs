@@ -49,7 +49,6 @@ top_level_error! { code:
     end_quorum_epoch::EndQuorumEpochRequest,
     envelope::EnvelopeRequest,
     expire_delegation_token::ExpireDelegationTokenRequest,
-    fetch::FetchRequest,
     fetch_snapshot::FetchSnapshotRequest,
     list_config_resources::ListConfigResourcesRequest,
     renew_delegation_token::RenewDelegationTokenRequest,
@@ -62,9 +61,7 @@ top_level_error! { code_and_message:
     add_raft_voter::AddRaftVoterRequest,
     controller_registration::ControllerRegistrationRequest,
     describe_acls::DescribeAclsRequest,
-    describe_client_quotas::DescribeClientQuotasRequest,
     describe_cluster::DescribeClusterRequest,
-    describe_user_scram_credentials::DescribeUserScramCredentialsRequest,
     remove_raft_voter::RemoveRaftVoterRequest,
     sasl_authenticate::SaslAuthenticateRequest,
     unregister_broker::UnregisterBrokerRequest,
@@ -246,6 +243,17 @@ impl ErrorResponse for delete_topics::DeleteTopicsRequest {
     }
 }
 
+impl ErrorResponse for describe_client_quotas::DescribeClientQuotasRequest {
+    fn error_response(&self, _: i16, error: ErrorCode, text: Option<&str>) -> Self::Response {
+        Self::Response {
+            error_code: error.0,
+            error_message: text.map(Into::into),
+            entries: None,
+            ..Default::default()
+        }
+    }
+}
+
 impl ErrorResponse for describe_configs::DescribeConfigsRequest {
     fn error_response(&self, _: i16, error: ErrorCode, text: Option<&str>) -> Self::Response {
         use describe_configs::*;
@@ -264,9 +272,52 @@ impl ErrorResponse for describe_configs::DescribeConfigsRequest {
     }
 }
 
+impl ErrorResponse for describe_user_scram_credentials::DescribeUserScramCredentialsRequest {
+    fn error_response(&self, _: i16, error: ErrorCode, text: Option<&str>) -> Self::Response {
+        // As in Apache Kafka, each requested user gets a result without a name.
+        let result = describe_user_scram_credentials::DescribeUserScramCredentialsResult {
+            error_code: error.0,
+            ..Default::default()
+        };
+        Self::Response {
+            error_code: error.0,
+            error_message: text.map(Into::into),
+            results: vec![result; self.users.as_ref().map_or(0, Vec::len)],
+            ..Default::default()
+        }
+    }
+}
+
 impl ErrorResponse for elect_leaders::ElectLeadersRequest {
     fn error_response(&self, version: i16, error: ErrorCode, text: Option<&str>) -> Self::Response {
         ElectLeaders::refused(self, version, error, text)
+    }
+}
+
+impl ErrorResponse for fetch::FetchRequest {
+    fn error_response(&self, version: i16, error: ErrorCode, _: Option<&str>) -> Self::Response {
+        use fetch::*;
+
+        // The oldest versions have no top-level error, so it is repeated for each partition.
+        const TOP_LEVEL_ONLY: i16 = 13;
+        let partition = |partition: &FetchPartition| PartitionData {
+            partition_index: partition.partition,
+            error_code: error.0,
+            high_watermark: -1,
+            records: Some(Default::default()),
+            ..Default::default()
+        };
+        let topic = |topic: &FetchTopic| FetchableTopicResponse {
+            topic: topic.topic.clone(),
+            partitions: topic.partitions.iter().map(partition).collect(),
+            ..Default::default()
+        };
+        let topics = self.topics.iter().filter(|_| version < TOP_LEVEL_ONLY);
+        Self::Response {
+            error_code: error.0,
+            responses: topics.map(topic).collect(),
+            ..Default::default()
+        }
     }
 }
 

@@ -12,9 +12,13 @@ use klamm_protocol::messages::offset_fetch::{
     OffsetFetchResponse, OffsetFetchResponseGroup, OffsetFetchResponsePartition,
     OffsetFetchResponseTopic,
 };
-use klamm_protocol::messages::txn_offset_commit::TxnOffsetCommitRequest;
+use klamm_protocol::messages::txn_offset_commit::{
+    TxnOffsetCommitRequest, TxnOffsetCommitResponse,
+};
 
 use super::{Caller, GroupApi, body, failed};
+use crate::broker::apis::record_access::authorize_producer;
+use crate::rpc::Access;
 
 impl GroupApi for TxnOffsetCommitRequest {
     async fn handle(self, caller: &Caller) -> Self::Response {
@@ -24,16 +28,13 @@ impl GroupApi for TxnOffsetCommitRequest {
             epoch: self.producer_epoch,
         };
         let call = caller.group_call(Request::TxnOffsetCommit(self));
+        let access = caller.call.access();
+        let admitted = authorize_producer(&access, Some(&transactional_id))
+            .and_then(|()| caller.admit(Operation::Read, &call.request));
+        if let Err(error) = admitted {
+            return body(failed(&call, error));
+        }
         let commit = async {
-            let access = caller.call.access();
-            if !access.allows(
-                Operation::Write,
-                ResourceType::TransactionalId,
-                &transactional_id,
-            ) {
-                return Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
-            }
-            caller.admit(Operation::Read, &call.request)?;
             let (broker, group_id) = (&caller.call.broker, call.request.group_id());
             let shard = broker.groups.shard_for(group_id)?;
             let guard = broker
@@ -42,8 +43,33 @@ impl GroupApi for TxnOffsetCommitRequest {
                 .await?;
             shard.submit(Arc::clone(&call), guard).await.await
         };
-        body(commit.await.unwrap_or_else(|error| failed(&call, error)))
+        match commit.await {
+            Ok(response) => body(response),
+            Err(error) => with_topic_denials(body(failed(&call, error)), &access),
+        }
     }
+}
+
+/// Reports the denied topics of a commit that failed before the coordinator could authorize them.
+fn with_topic_denials(
+    mut response: TxnOffsetCommitResponse,
+    access: &Access<'_>,
+) -> TxnOffsetCommitResponse {
+    let Access::Enforced(.., image) = access else {
+        return response;
+    };
+    for topic in &mut response.topics {
+        let name = match topic.topic_id.is_zero() {
+            true => Some(&*topic.name),
+            false => image.topics().by_id(topic.topic_id).map(|it| it.name()),
+        };
+        if name.is_some_and(|name| !access.allows(Operation::Read, ResourceType::Topic, name)) {
+            for partition in &mut topic.partitions {
+                partition.error_code = ErrorCode::TOPIC_AUTHORIZATION_FAILED.0;
+            }
+        }
+    }
+    response
 }
 
 impl GroupApi for OffsetFetchRequest {
