@@ -303,6 +303,7 @@ impl Membership {
             self.delete(scope);
             group.store(scope);
             group.activate(scope);
+            group.remove_members(&[migration::PLACEHOLDER.into()].into(), scope);
             *self = Self::Classic(group);
         }
     }

@@ -12,6 +12,12 @@ use crate::consumer::{self, Assignment, ConsumerGroup, classic_metadata};
 use crate::consumer_protocol;
 use crate::scope::Scope;
 
+/// The id of a member that exists only in the record of a downgraded group.
+///
+/// A classic group's record cannot express that a rebalance is due. If the coordinator fails before
+/// the rebalance completes, its successor expires this member and so starts the rebalance again.
+pub(crate) const PLACEHOLDER: &str = "downgrade-placeholder";
+
 /// Builds a consumer group in which the classic members keep their generation and partitions.
 pub(crate) fn upgrade(group: &ClassicGroup, scope: &Scope<'_>) -> Result<ConsumerGroup, Rejection> {
     try_upgrade(group, scope).map_err(|reason| {
@@ -75,24 +81,22 @@ fn assigned_partitions(encoded: &Bytes, scope: &Scope<'_>) -> Result<Partitions,
     Ok(consumer_protocol::resolve(topics, scope.image))
 }
 
-/// Builds a classic group if every member that is not `leaving` uses the classic protocol.
-///
-/// The result still contains the leaving members. A rebalance is not stored until it completes, so
-/// after a failover only their session timeouts cause their partitions to be reassigned.
+/// Builds a classic group of the members that are not `leaving`, if they all use the classic
+/// protocol. The leaving members are replaced with [`PLACEHOLDER`].
 pub(crate) fn downgrade(
     group: &ConsumerGroup,
     leaving: &BTreeSet<SmallString>,
     scope: &Scope<'_>,
 ) -> Option<ClassicGroup> {
-    let mut staying = group
-        .members
-        .iter()
-        .filter(|(id, _)| !leaving.contains(*id));
-    let (leader_id, leader) = staying.next()?;
-    let leader = leader.metadata.classic_member_metadata.as_ref()?;
+    let staying = || {
+        group
+            .members
+            .iter()
+            .filter(|(id, _)| !leaving.contains(*id))
+    };
     if !scope.settings.allows_downgrade
-        || group.members.len() - leaving.len() > scope.settings.classic_max_size
-        || !staying.all(|(_, member)| member.is_classic())
+        || staying().count() > scope.settings.classic_max_size
+        || !staying().all(|(_, member)| member.is_classic())
     {
         return None;
     }
@@ -101,34 +105,38 @@ pub(crate) fn downgrade(
         state_timestamp: Some(scope.now_ms),
         generation: group.epoch,
         protocol_type: consumer_protocol::TYPE.into(),
-        leader: leader_id.clone(),
+        leader: staying().next()?.0.clone(),
         ..Default::default()
     };
-    for (
-        id,
-        consumer::Member {
-            metadata, current, ..
-        },
-    ) in group.members.iter()
-    {
-        let classic = metadata.classic_member_metadata.as_ref().unwrap_or(leader);
-        let subscription = &classic.supported_protocols.first()?.metadata;
-        let member = classic::Member {
-            instance_id: metadata.instance_id.clone(),
-            client_id: metadata.client_id.clone(),
-            client_host: metadata.client_host.clone(),
-            session_timeout_ms: classic.session_timeout_ms,
-            rebalance_timeout_ms: metadata.rebalance_timeout_ms,
-            protocols: classic.supported_protocols.clone(),
-            assignment: consumer_protocol::encode_assignment(
-                current.owned(),
-                subscription,
-                scope.image,
-            ),
-            ..Default::default()
-        };
-        downgraded.members.insert(id.clone(), member);
+    for (id, member) in staying() {
+        downgraded
+            .members
+            .insert(id.clone(), to_classic(member, scope)?);
     }
     downgraded.protocol = Some(downgraded.select_protocol()?);
+    if !leaving.is_empty() {
+        // Its session timeout is zero.
+        let placeholder = classic::Member {
+            protocols: downgraded.members[&downgraded.leader].protocols.clone(),
+            ..Default::default()
+        };
+        downgraded.members.insert(PLACEHOLDER.into(), placeholder);
+    }
     Some(downgraded)
+}
+
+fn to_classic(member: &consumer::Member, scope: &Scope<'_>) -> Option<classic::Member> {
+    let (metadata, owned) = (&member.metadata, member.current.owned());
+    let classic = metadata.classic_member_metadata.as_ref()?;
+    let subscription = &classic.supported_protocols.first()?.metadata;
+    Some(classic::Member {
+        instance_id: metadata.instance_id.clone(),
+        client_id: metadata.client_id.clone(),
+        client_host: metadata.client_host.clone(),
+        session_timeout_ms: classic.session_timeout_ms,
+        rebalance_timeout_ms: metadata.rebalance_timeout_ms,
+        protocols: classic.supported_protocols.clone(),
+        assignment: consumer_protocol::encode_assignment(owned, subscription, scope.image),
+        ..Default::default()
+    })
 }

@@ -210,6 +210,10 @@ fn group_is_upgraded_and_downgraded_with_its_members() {
         h.beat(heartbeat("a", -1, &[])).unwrap();
         assert_eq!(h.groups(), [state]);
         assert_eq!(h.live_records() == 1, allows_downgrade);
+        // A failover must not cancel the reassignment of the departed member's partitions.
+        h.reload();
+        h.sleep(0);
+        assert_eq!(h.groups(), [state]);
     }
 }
 
