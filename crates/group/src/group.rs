@@ -74,6 +74,12 @@ impl Group {
         let members = &mut self.membership;
         let response: Response = match &call.request {
             Request::JoinGroup(request) => return Ok(members.join(id, request, call, scope)?),
+            Request::SyncGroup(request)
+                if call.version >= 5
+                    && (request.protocol_type.is_none() || request.protocol_name.is_none()) =>
+            {
+                return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL.into());
+            }
             Request::SyncGroup(request) => return Ok(members.sync(id, request, scope)?),
             Request::Heartbeat(request) => members.heartbeat(request, call, scope)?.into(),
             Request::LeaveGroup(request) => members.leave(request, call.version, scope)?.into(),

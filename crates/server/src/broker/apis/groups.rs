@@ -47,13 +47,24 @@ macro_rules! single_group_apis {
 }
 
 single_group_apis! {
-    JoinGroup(join_group::JoinGroupRequest) requires Read,
     SyncGroup(sync_group::SyncGroupRequest) requires Read,
     Heartbeat(heartbeat::HeartbeatRequest) requires Read,
     LeaveGroup(leave_group::LeaveGroupRequest) requires Read,
     ConsumerGroupHeartbeat(consumer_group_heartbeat::ConsumerGroupHeartbeatRequest) requires Read,
     OffsetCommit(offset_commit::OffsetCommitRequest) requires Read,
     OffsetDelete(offset_delete::OffsetDeleteRequest) requires Delete,
+}
+
+impl GroupApi for join_group::JoinGroupRequest {
+    async fn handle(self, caller: &Caller) -> Self::Response {
+        let response = caller.send(Operation::Read, Request::JoinGroup(self));
+        let mut response: Self::Response = body(response.await);
+        // From version 7, a missing protocol name is null instead of empty.
+        if caller.call.version >= 7 {
+            response.protocol_name.take_if(|name| name.is_empty());
+        }
+        response
+    }
 }
 
 /// The context of a group request.
