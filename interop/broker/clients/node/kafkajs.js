@@ -51,6 +51,16 @@ const operations = {
     await producer.disconnect();
   },
 
+  subscribe: async (groupId) => {
+    const consumer = kafka.consumer({ groupId });
+    await consumer.connect();
+    await consumer.subscribe({ topic, fromBeginning: true });
+    await consumer.run({
+      eachMessage: async ({ partition, message }) =>
+        console.log(`${partition} ${message.offset} ${message.key} ${message.value}`),
+    });
+  },
+
   offsets: () =>
     administer(async (admin) => {
       const rows = await admin.fetchTopicOffsets(topic);

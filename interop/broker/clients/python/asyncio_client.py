@@ -53,6 +53,15 @@ async def consume(bootstrap, topic, count):
     await consumer.stop()
 
 
+async def subscribe(bootstrap, topic, group):
+    consumer = AIOKafkaConsumer(
+        topic, bootstrap_servers=bootstrap, group_id=group, auto_offset_reset="earliest"
+    )
+    await consumer.start()
+    async for record in consumer:
+        show(record.partition, record.offset, record.key, record.value)
+
+
 async def offsets(bootstrap, topic):
     consumer = AIOKafkaConsumer(bootstrap_servers=bootstrap, group_id=None)
     await consumer.start()
@@ -79,6 +88,7 @@ main({
     "create": blocking(create),
     "produce": blocking(produce),
     "consume": blocking(consume),
+    "subscribe": blocking(subscribe),
     "offsets": blocking(offsets),
     "delete": blocking(delete),
 })

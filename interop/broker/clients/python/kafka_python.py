@@ -48,6 +48,14 @@ def consume(bootstrap, topic, count):
     consumer.close()
 
 
+def subscribe(bootstrap, topic, group):
+    consumer = KafkaConsumer(
+        topic, bootstrap_servers=bootstrap, group_id=group, auto_offset_reset="earliest"
+    )
+    for record in consumer:
+        show(record.partition, record.offset, record.key, record.value)
+
+
 def offsets(bootstrap, topic):
     client = admin(bootstrap)
     partitions = [TopicPartition(topic, index) for index in range(PARTITIONS)]
@@ -72,6 +80,7 @@ main({
     "create": create,
     "produce": produce,
     "consume": consume,
+    "subscribe": subscribe,
     "offsets": offsets,
     "elect": elect,
     "delete": delete,

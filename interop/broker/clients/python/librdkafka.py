@@ -53,6 +53,20 @@ def consume(bootstrap, topic, count):
     consumer.close()
 
 
+def subscribe(bootstrap, topic, group):
+    consumer = Consumer({
+        "bootstrap.servers": bootstrap,
+        "group.id": group,
+        "auto.offset.reset": "earliest",
+    })
+    consumer.subscribe([topic])
+    while True:
+        message = consumer.poll()
+        if message.error():
+            raise KafkaException(message.error())
+        show(message.partition(), message.offset(), message.key(), message.value())
+
+
 def offsets(bootstrap, topic):
     admin = AdminClient({"bootstrap.servers": bootstrap})
 
@@ -87,6 +101,7 @@ main({
     "create": create,
     "produce": produce,
     "consume": consume,
+    "subscribe": subscribe,
     "offsets": offsets,
     "elect": elect,
     "delete": delete,

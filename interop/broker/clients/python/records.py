@@ -19,7 +19,7 @@ def value(number):
 
 
 def show(partition, offset, record_key, record_value):
-    print(partition, offset, record_key.decode(), record_value.decode())
+    print(partition, offset, record_key.decode(), record_value.decode(), flush=True)
 
 
 def main(operations):

@@ -30,8 +30,6 @@ pub(crate) struct Client {
     run: Run,
     /// All that it has by itself.
     pub(crate) codecs: &'static [&'static str],
-    /// Codecs that it silently disables: librdkafka uses lz4 only if FindCoordinator is announced.
-    pub(crate) sends_uncompressed: &'static [&'static str],
     pub(crate) can: &'static [Can],
 }
 
@@ -53,7 +51,6 @@ pub(crate) const CLIENTS: &[Client] = &[
         version: || pinned(POM, "    <kafka.version>"),
         run: Run::Java,
         codecs: EVERY_CODEC,
-        sends_uncompressed: &[],
         can: EVERYTHING,
     },
     Client {
@@ -61,7 +58,6 @@ pub(crate) const CLIENTS: &[Client] = &[
         version: || pinned(REQUIREMENTS, "confluent-kafka=="),
         run: Run::Python("librdkafka.py"),
         codecs: EVERY_CODEC,
-        sends_uncompressed: &["lz4"],
         can: EVERYTHING,
     },
     Client {
@@ -69,7 +65,6 @@ pub(crate) const CLIENTS: &[Client] = &[
         version: || pinned(REQUIREMENTS, "kafka-python=="),
         run: Run::Python("kafka_python.py"),
         codecs: EVERY_CODEC,
-        sends_uncompressed: &[],
         can: EVERYTHING,
     },
     Client {
@@ -77,7 +72,6 @@ pub(crate) const CLIENTS: &[Client] = &[
         version: || pinned(REQUIREMENTS, "aiokafka=="),
         run: Run::Python("asyncio_client.py"),
         codecs: EVERY_CODEC,
-        sends_uncompressed: &[],
         can: &[Can::Topics, Can::Assign, Can::Offsets],
     },
     Client {
@@ -85,7 +79,6 @@ pub(crate) const CLIENTS: &[Client] = &[
         version: || pinned(GO_MOD, "\tgithub.com/twmb/franz-go v"),
         run: Run::Go("franz"),
         codecs: EVERY_CODEC,
-        sends_uncompressed: &[],
         can: EVERYTHING,
     },
     Client {
@@ -93,7 +86,6 @@ pub(crate) const CLIENTS: &[Client] = &[
         version: || pinned(GO_MOD, "\tgithub.com/IBM/sarama v"),
         run: Run::Go("sarama"),
         codecs: EVERY_CODEC,
-        sends_uncompressed: &[],
         can: EVERYTHING,
     },
     Client {
@@ -101,7 +93,6 @@ pub(crate) const CLIENTS: &[Client] = &[
         version: || pinned(PACKAGE, "    \"kafkajs\": \""),
         run: Run::Node("kafkajs.js"),
         codecs: &["none", "gzip"],
-        sends_uncompressed: &[],
         can: &[Can::Topics, Can::Offsets],
     },
     Client {
@@ -109,7 +100,6 @@ pub(crate) const CLIENTS: &[Client] = &[
         version: || "1.7.1 (Debian 12)".into(),
         run: Run::Script("kcat"),
         codecs: EVERY_CODEC,
-        sends_uncompressed: &["lz4"],
         can: &[Can::Assign, Can::Offsets],
     },
 ];
@@ -151,6 +141,15 @@ impl Client {
             String::from_utf8_lossy(&output.stderr)
         );
         said
+    }
+
+    /// The command that consumes `topic` in `group` and prints the records until it is killed.
+    pub(crate) fn subscriber(&self, bootstrap: &str, topic: &str, group: &str) -> Command {
+        let Some(mut command) = self.command() else {
+            return java::subscriber(bootstrap, topic, group);
+        };
+        command.args(["subscribe", bootstrap, topic, group]);
+        command
     }
 
     /// Its program, but for Java, where programs share a JVM.

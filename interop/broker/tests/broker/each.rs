@@ -43,8 +43,7 @@ fn one(context: &mut Context, client: &Client) {
         let mut stored = stored_codecs(context, &topic, sent);
         // Clients may send a small batch uncompressed.
         stored.remove("none");
-        let is_compressed = *codec != "none" && !client.sends_uncompressed.contains(codec);
-        let expected = BTreeSet::from_iter(is_compressed.then_some(*codec));
+        let expected = BTreeSet::from_iter((*codec != "none").then_some(*codec));
         assert_eq!(stored, expected, "{} with {codec}", client.name);
         sent += count;
     }

@@ -2,13 +2,13 @@
 
 use std::fmt::Write as _;
 use std::io::Write as _;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
 use klamm_java_peer::{Java, Peer};
 
 use crate::records::{self, PARTITIONS};
 
-const CONSOLE_CONSUMER: &str = "org.apache.kafka.tools.consumer.ConsoleConsumer";
+pub(crate) const CONSOLE_CONSUMER: &str = "org.apache.kafka.tools.consumer.ConsoleConsumer";
 const CONSOLE_PRODUCER: &str = "org.apache.kafka.tools.ConsoleProducer";
 const HEAP_MIB: u32 = 256;
 /// How long a consumer waits for a record that does not come.
@@ -92,6 +92,14 @@ pub(crate) fn run(peer: &mut Peer, operation: &str, bootstrap: &str, args: &[&st
     }
 }
 
+/// The console consumer as a group member, in a JVM of its own.
+pub(crate) fn subscriber(bootstrap: &str, topic: &str, group: &str) -> Command {
+    let mut command = Java::prepared().command(CONSOLE_CONSUMER, HEAP_MIB, &[]);
+    command.args(["--bootstrap-server", bootstrap, "--topic", topic]);
+    command.args(["--group", group, "--from-beginning"]);
+    command
+}
+
 /// What lines of `TOPIC:PARTITION:OFFSET` say, in the order of the partitions.
 fn offsets(said: &str) -> Vec<u64> {
     let mut rows: Vec<(u64, u64)> = said
@@ -123,7 +131,7 @@ fn shown(partition: &str, said: &str) -> String {
 
 /// The console producer sends what it reads, and ends with its input; in a JVM of its own, since it
 /// sends the last of it when the JVM ends.
-fn produce(
+pub(crate) fn produce(
     bootstrap: &str,
     topic: &str,
     codec: &str,

@@ -4,6 +4,8 @@
 
 mod clients;
 mod each;
+mod failover;
+mod groups;
 mod java;
 mod page;
 mod records;
@@ -40,6 +42,9 @@ fn main() -> ExitCode {
     let tests = [
         Test("clients::each", each::client as fn(&mut Context)),
         Test("clients::page", page::tells_what_is_tested),
+        Test("groups::quickstart", groups::quickstart),
+        Test("groups::tool", groups::consumer_groups_tool),
+        Test("groups::failover", failover::every_client_survives),
         Test("tools::topics", tools::topics),
         Test("tools::configs", tools::configs),
         Test("tools::clients", tools::clients),

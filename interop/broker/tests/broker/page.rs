@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use crate::Context;
-use crate::clients::{CLIENTS, Can, Client};
+use crate::clients::{CLIENTS, Can};
 
 const PAGE: &str = include_str!("../../../../docs/clients.md");
 
@@ -29,7 +29,7 @@ fn table() -> String {
             client.name,
             (client.version)(),
             yes(Can::Topics),
-            produce(client),
+            client.codecs.join(", "),
             if client.can(Can::Assign) {
                 "yes"
             } else {
@@ -41,10 +41,4 @@ fn table() -> String {
         .expect("a String takes everything");
     }
     table
-}
-
-fn produce(client: &Client) -> String {
-    let mut codecs = client.codecs.to_vec();
-    codecs.retain(|codec| !client.sends_uncompressed.contains(codec));
-    codecs.join(", ")
 }

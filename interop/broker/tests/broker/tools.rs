@@ -17,12 +17,17 @@ const ROUNDS: usize = 240;
 const COMPARED: &str = "max lag is ";
 
 impl Context {
-    fn tool(&mut self, name: &str, args: &[&str]) -> String {
+    pub(crate) fn tool(&mut self, name: &str, args: &[&str]) -> String {
         java::tool(&mut self.peer, &self.up.bootstrap, name, args)
     }
 
     /// Runs a tool until it says what is wanted: brokers learn one after the other.
-    fn tool_until(&mut self, name: &str, args: &[&str], done: impl Fn(&str) -> bool) -> String {
+    pub(crate) fn tool_until(
+        &mut self,
+        name: &str,
+        args: &[&str],
+        done: impl Fn(&str) -> bool,
+    ) -> String {
         let mut said = String::new();
         let held = wait_until(DEADLINE, || {
             let args = [&["--bootstrap-server", &self.up.bootstrap], args].concat();
@@ -34,7 +39,7 @@ impl Context {
         said
     }
 
-    fn create(&mut self, topic: &str, more: &[&str]) {
+    pub(crate) fn create(&mut self, topic: &str, more: &[&str]) {
         self.tool(
             "TopicCommand",
             &[&["--create", "--topic", topic], more].concat(),
@@ -248,14 +253,14 @@ pub(crate) fn cluster(context: &mut Context) {
     );
     assert_eq!(
         versions
-            .matches("\tFindCoordinator(10): UNSUPPORTED")
+            .matches("\tFindCoordinator(10): 0 to ")
             .count(),
         3,
         "{versions}"
     );
     let features = context.tool("FeatureCommand", &["describe"]);
     assert!(features.contains("metadata.version"), "{features}");
-    assert!(!features.contains("group.version"), "{features}");
+    assert!(features.contains("group.version"), "{features}");
     let bootstrap = context.up.bootstrap.clone();
     let ask = |context: &mut Context, what| {
         bare_tool(

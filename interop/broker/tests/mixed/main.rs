@@ -7,6 +7,7 @@ mod answers;
 mod combined;
 mod configs;
 mod drill;
+mod groups;
 mod logs;
 mod settings;
 mod transactions;
@@ -207,6 +208,7 @@ fn main() -> ExitCode {
         Test("with_klamms_controller", |()| {
             mixed(klamm());
         }),
+        Test("groups", |()| groups::match_apache_kafka()),
         Test("a_combined_node_that_was_apaches", |()| {
             combined::takes_turns(Program::Apache, klamm());
         }),

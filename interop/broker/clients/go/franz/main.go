@@ -23,12 +23,13 @@ var codecs = map[string]kgo.CompressionCodec{
 
 func main() {
 	records.Main(map[string]records.Operation{
-		"create":  create,
-		"produce": produce,
-		"consume": consume,
-		"offsets": offsets,
-		"elect":   elect,
-		"delete":  remove,
+		"create":    create,
+		"produce":   produce,
+		"consume":   consume,
+		"subscribe": subscribe,
+		"offsets":   offsets,
+		"elect":     elect,
+		"delete":    remove,
 	})
 }
 
@@ -94,6 +95,17 @@ func consume(args records.Args) {
 			records.Show(record.Partition, record.Offset, record.Key, record.Value)
 		})
 		left -= fetches.NumRecords()
+	}
+}
+
+func subscribe(args records.Args) {
+	consumer := client(args, kgo.ConsumerGroup(args.More[0]), kgo.ConsumeTopics(args.Topic))
+	for {
+		fetches := consumer.PollFetches(context.Background())
+		records.Warn(fetches.Err())
+		fetches.EachRecord(func(record *kgo.Record) {
+			records.Show(record.Partition, record.Offset, record.Key, record.Value)
+		})
 	}
 }
 

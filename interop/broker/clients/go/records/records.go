@@ -60,6 +60,13 @@ func Check(err error) {
 	}
 }
 
+// Warn prints an error from which the client recovers.
+func Warn(err error) {
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "warning:", err)
+	}
+}
+
 // Partition is where a record belongs.
 func Partition(number int) int32 {
 	return int32(number % Partitions)

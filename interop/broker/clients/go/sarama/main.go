@@ -2,6 +2,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"time"
@@ -21,12 +22,13 @@ var codecs = map[string]sarama.CompressionCodec{
 
 func main() {
 	records.Main(map[string]records.Operation{
-		"create":  create,
-		"produce": produce,
-		"consume": consume,
-		"offsets": offsets,
-		"elect":   elect,
-		"delete":  remove,
+		"create":    create,
+		"produce":   produce,
+		"consume":   consume,
+		"subscribe": subscribe,
+		"offsets":   offsets,
+		"elect":     elect,
+		"delete":    remove,
 	})
 }
 
@@ -109,6 +111,33 @@ func consume(args records.Args) {
 		message := <-all
 		records.Show(message.Partition, message.Offset, message.Key, message.Value)
 	}
+}
+
+func subscribe(args records.Args) {
+	config := sarama.NewConfig()
+	config.Consumer.Offsets.Initial = sarama.OffsetOldest
+	group, err := sarama.NewConsumerGroup(servers(args), args.More[0], config)
+	records.Check(err)
+	// Consume returns at the end of each group session.
+	for {
+		records.Warn(group.Consume(context.Background(), []string{args.Topic}, printer{}))
+	}
+}
+
+type session = sarama.ConsumerGroupSession
+
+// printer prints each record and marks its offset for the next commit.
+type printer struct{}
+
+func (printer) Setup(session) error   { return nil }
+func (printer) Cleanup(session) error { return nil }
+
+func (printer) ConsumeClaim(session session, claim sarama.ConsumerGroupClaim) error {
+	for message := range claim.Messages() {
+		records.Show(message.Partition, message.Offset, message.Key, message.Value)
+		session.MarkMessage(message, "")
+	}
+	return nil
 }
 
 func offsets(args records.Args) {
