@@ -99,6 +99,11 @@ impl ConsumerGroup {
         }
         self.delete_unused_regexes(scope);
         self.bump_epoch(scope);
+        // An empty group receives no heartbeat that would compute its assignment.
+        if self.members.is_empty() {
+            self.assignment_epoch = self.epoch;
+            self.store_assignment_epoch(scope);
+        }
     }
 
     /// Lets another member take over a static member's instance id and partitions until its session
