@@ -252,9 +252,7 @@ pub(crate) fn cluster(context: &mut Context) {
         "{versions}"
     );
     assert_eq!(
-        versions
-            .matches("\tFindCoordinator(10): 0 to ")
-            .count(),
+        versions.matches("\tFindCoordinator(10): 0 to ").count(),
         3,
         "{versions}"
     );
