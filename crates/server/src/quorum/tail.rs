@@ -10,6 +10,9 @@ use super::replay::batches;
 
 /// Bytes of written records that stay in memory for followers that are caught up.
 const KEPT_BYTES: usize = 4 << 20;
+/// The most bytes that a read copies to join appends. Larger appends are returned one at a time, so
+/// that all followers share their memory.
+const MAX_JOINED_BYTES: usize = 256 << 10;
 
 /// An in-memory cache of metadata log appends: all that are not on disk yet, and the most recent
 /// ones that are.
@@ -62,8 +65,9 @@ impl Tail {
             return Some(found.slice(..whole_batches(&found, max_bytes)));
         }
         let mut rest = self.chunks.range(at + 1..).peekable();
-        let fits = |found: &BytesMut, next: &Append| found.len() + next.batches.len() <= max_bytes;
-        if rest.peek().is_some() {
+        let limit = max_bytes.min(MAX_JOINED_BYTES);
+        let fits = |found: &[u8], next: &Append| found.len() + next.batches.len() <= limit;
+        if rest.peek().is_some_and(|next| fits(&found, next)) {
             let mut joined = BytesMut::from(found);
             while let Some(next) = rest.next_if(|next| fits(&joined, next)) {
                 joined.extend_from_slice(&next.batches);
@@ -153,6 +157,15 @@ mod tests {
         assert_eq!(all(12, one * 2), [12, 13], "and no part of one");
         assert_eq!(all(13, one * 2), [13, 14]);
         assert_eq!(all(14, one * 2), [14, 15]);
+    }
+
+    #[test]
+    fn large_append_is_shared_between_readers() {
+        let mut tail = Tail::default();
+        tail.push(append(1, 0, 1, MAX_JOINED_BYTES));
+        tail.push(append(2, 1, 1, 10));
+        let [first, second] = [(); 2].map(|()| tail.read(Offset(0), usize::MAX).unwrap());
+        assert_eq!(first.as_ptr(), second.as_ptr());
     }
 
     #[test]
