@@ -216,25 +216,26 @@ fn a_broker_that_connects_again_is_not_fenced() {
     }
 }
 
-/// No session expires in these runs and odd seeds have no grace period, so only probes can fence.
+/// Crashed brokers restart within their sessions here, and odd seeds have no grace period, so the
+/// additional fencings come from probes.
 #[test]
 fn crashed_brokers_are_fenced_on_the_evidence_of_probes() {
-    let mut total = Report::default();
-    for seed in (1..40).step_by(2) {
-        let mut plan = plan(seed, |brokers| {
-            brokers.grace = Some(Duration::from_millis(300));
-            brokers.session = Duration::from_secs(3_600);
-            brokers.metadata_level = 33;
-            brokers.unclean = false;
-            brokers.elr = false;
-        });
-        // If a connection close were lost, the restarted broker would wait for the session.
-        plan.lost = 0;
-        plan.slow = 0;
-        plan.partition_every = None;
-        total.add(run(plan).unwrap());
-    }
-    assert!(total.fenced >= 3, "{total:?}");
+    let [with_probes, without] = [Some(Duration::from_millis(300)), None].map(|grace| {
+        let mut total = Report::default();
+        for seed in (1..40).step_by(2) {
+            let mut plan = plan(seed, |brokers| {
+                brokers.grace = grace;
+                brokers.session = Duration::from_secs(15);
+                brokers.metadata_level = 33;
+            });
+            plan.lost = 0;
+            plan.slow = 0;
+            plan.partition_every = None;
+            total.add(run(plan).unwrap());
+        }
+        total.fenced
+    });
+    assert!(with_probes >= without + 3, "{with_probes} and {without}");
 }
 
 /// Frequent step-downs with slow disks make controllers discard uncommitted records.

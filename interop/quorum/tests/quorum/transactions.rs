@@ -14,9 +14,10 @@ pub(crate) fn large_topic(context: &mut Context) {
     const PHANTOM: i32 = 9;
     let name = context.topic("large");
     let cluster = context.whole();
+    // Reading the log is slow, and must not use up the scripted broker's only session.
+    let from = cluster.metadata_end();
     let mut connection = Wire::connect(&cluster.controller(CONTROLLER));
     let phantom = Phantom::start(&mut connection, cluster.id(), PHANTOM);
-    let from = cluster.metadata_end();
     let replicas = vec![[PHANTOM]; PARTITIONS];
     cluster.admin(
         "create_topic",
