@@ -60,6 +60,10 @@ impl Transactions {
 
     /// Runs an operation on a transactional id that this broker coordinates.
     pub(crate) async fn execute(&self, id: &str, operation: Operation) -> Result<Reply, ErrorCode> {
+        // Checked before routing, so that every broker rejects it.
+        if id.is_empty() {
+            return Err(ErrorCode::INVALID_REQUEST);
+        }
         let mut new_producer_id = None;
         loop {
             let request = Request::Transaction {

@@ -1,5 +1,6 @@
 //! DescribeTransactions and ListTransactions.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use klamm_metadata::Operation::Describe;
@@ -17,9 +18,12 @@ use regex_lite::Regex;
 use super::call::{Call, Handler, Outcome};
 
 impl Handler for DescribeTransactionsRequest {
-    async fn handle(self, call: Call) -> Outcome<Self> {
+    async fn handle(mut self, call: Call) -> Outcome<Self> {
         let access = call.access();
         let mut response = DescribeTransactionsResponse::default();
+        // Repeating an id must not multiply the size of the response.
+        let mut seen = HashSet::new();
+        self.transactional_ids.retain(|id| seen.insert(id.clone()));
         for id in self.transactional_ids {
             let result = match access.allows(Describe, TransactionalId, &id) {
                 true => {

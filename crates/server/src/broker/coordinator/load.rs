@@ -18,9 +18,9 @@ pub(super) struct Loaded<C> {
 
 #[derive(Debug, Error)]
 pub(super) enum LoadError {
-    /// The replica is not open yet, is offline, or is no longer the leader.
+    /// The replica is not open yet, is offline, is no longer the leader, or is corrupt.
     #[error("failed to read the log: {0}")]
-    Unavailable(ErrorCode),
+    Read(ErrorCode),
     #[error("failed to replay the batch at offset {offset}: {source}")]
     Corrupt { offset: Offset, source: ReplayError },
 }
@@ -36,8 +36,8 @@ pub(super) async fn load<C: Hosted>(
     let log = host
         .replicas
         .partition(config.topic, partition.0, Some(epoch));
-    let log = log.map_err(LoadError::Unavailable)?;
-    let offsets = log.offsets().map_err(LoadError::Unavailable)?;
+    let log = log.map_err(LoadError::Read)?;
+    let offsets = log.offsets().map_err(LoadError::Read)?;
     let loaded = Loaded {
         coordinator: host.driver.create(partition, epoch),
         log,
@@ -56,7 +56,7 @@ impl<C: Coordinator> Loaded<C> {
         while offset < self.log_end {
             let bytes = self.log.read(offset, buffer_size);
             let start = offset;
-            for batch in Batches::new(bytes.map_err(LoadError::Unavailable)?) {
+            for batch in Batches::new(bytes.map_err(LoadError::Read)?) {
                 let corrupt = |source| LoadError::Corrupt { offset, source };
                 let batch = batch.map_err(ReplayError::from).map_err(corrupt)?;
                 replay(&mut self.coordinator, &batch).map_err(corrupt)?;

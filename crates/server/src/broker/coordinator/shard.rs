@@ -156,7 +156,7 @@ impl<C: Hosted> Task<C> {
                 }
                 RELOAD_BACKOFF
             }
-            Err(LoadError::Unavailable(_)) => RELOAD_BACKOFF,
+            Err(LoadError::Read(error)) if error != ErrorCode::CORRUPT_MESSAGE => RELOAD_BACKOFF,
             Err(error) => {
                 tracing::error!(
                     topic, partition, %error,
