@@ -17,4 +17,5 @@ mod restarts;
 #[cfg(target_os = "linux")]
 mod sending;
 mod serving;
+mod sessions;
 mod transactions;

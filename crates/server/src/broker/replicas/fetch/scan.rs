@@ -170,8 +170,8 @@ impl Shared {
                 Ok(reply) => reply,
                 Err(error) => return Ok(Err(ErrorCode::from(error))),
             };
-            // Process outputs before watching, so this fetch's own commit does not wake it.
-            state.drain_outputs(context, hosted)?;
+            // Subscribe before the outputs run. If this fetch advanced the high watermark, `reply`
+            // has the old one, and the partition must be scanned again.
             if !wanted.is_watched {
                 state.watch(scan.watch, Session::watch_name(scan.slot));
                 wanted.is_watched = true;

@@ -1,0 +1,42 @@
+//! Incremental fetch sessions of followers.
+
+use super::clients::{FETCH, batch, fetch_request, produce};
+use super::cluster::{Cluster, LISTENER, place};
+
+#[tokio::test]
+async fn follower_learns_the_high_watermark_that_its_own_fetch_advanced() {
+    let mut cluster = Cluster::start(2, "").await;
+    cluster.stop(2).await;
+    cluster.create(&[&[1, 2]]);
+    cluster.hosts(1, 0).await;
+    let leader = cluster.replicas(1);
+    produce(leader, 0, 1, batch(&["a"])).await;
+
+    let (mut session_id, mut high_watermarks) = (0, Vec::new());
+    for (epoch, offset) in (0..).zip([Some(0), Some(1), None]) {
+        let mut request = offset
+            .map(|offset| fetch_request(0, offset))
+            .unwrap_or_default();
+        request.replica_state.replica_id = 2;
+        (request.session_id, request.session_epoch) = (session_id, epoch);
+        let response = leader.fetch(request, FETCH, LISTENER).await.read();
+        session_id = response.session_id;
+        high_watermarks.extend(
+            response
+                .responses
+                .iter()
+                .map(|topic| topic.partitions[0].high_watermark),
+        );
+        if epoch == 0 {
+            // Any change to the partition ends the session's subscription.
+            let hosted = leader.0.hosted(place(0)).unwrap();
+            hosted
+                .with(&leader.0.context(), |state| {
+                    state.wake();
+                    Ok(())
+                })
+                .unwrap();
+        }
+    }
+    assert_eq!(high_watermarks, [0, 1]);
+}
