@@ -117,7 +117,11 @@ impl Asking {
             true => nodes.controllers().into(),
             false => brokers.into(),
         };
-        self.call(|peer| peer.call(op, args))
+        match self.call(|peer| peer.call(op, args)) {
+            // Callers retry errors, but a peer that has exited never recovers.
+            Err(error @ PeerError::Broken { .. }) => panic!("{op}: {error}"),
+            result => result,
+        }
     }
 
     fn quorum_leader(&self, nodes: &Nodes) -> Option<u32> {
