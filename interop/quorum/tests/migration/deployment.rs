@@ -1,5 +1,6 @@
 //! The cluster, and the operator's procedures on it.
 
+use std::cell::Cell;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -16,7 +17,7 @@ pub(crate) enum QuorumKind {
 }
 
 /// `klamm quorum` or `kafka-metadata-quorum`.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Tool {
     Klamm,
     Apache,
@@ -24,7 +25,7 @@ pub(crate) enum Tool {
 
 pub(crate) struct Deployment {
     pub(crate) cluster: Cluster,
-    kind: QuorumKind,
+    kind: Cell<QuorumKind>,
     /// The path of the properties with which tools connect to the controllers.
     client_config: String,
     started: Instant,
@@ -48,6 +49,7 @@ impl Deployment {
                 "controller.quorum.fetch.timeout.ms",
                 "10000",
             )
+            .property("controller.quorum.request.timeout.ms", "10000")
             .property("broker.session.timeout.ms", "30000")
             .role_property(
                 Role::Controller,
@@ -66,7 +68,7 @@ impl Deployment {
         }
         Self {
             cluster: spec.start(),
-            kind,
+            kind: Cell::new(kind),
             client_config,
             started,
             _credentials: credentials,
@@ -78,7 +80,7 @@ impl Deployment {
         let status = parse(&self.via_controllers(Tool::Klamm, "status --wait 3m --output json"));
         assert_eq!(
             status["dynamic"],
-            self.kind == QuorumKind::Dynamic,
+            self.kind.get() == QuorumKind::Dynamic,
             "{status}"
         );
         assert_eq!(status["tolerated_failures"], 1, "{status}");
@@ -127,7 +129,7 @@ impl Deployment {
         let old_directory = directory_id(&cluster.data_dir(id));
         cluster.kill(id);
         cluster.restart_with_empty_disk(id);
-        if self.kind == QuorumKind::Dynamic {
+        if self.kind.get() == QuorumKind::Dynamic {
             let config = cluster.config_file(id).display().to_string();
             let add = format!("add --config {config} --wait 3m");
             match tool {
@@ -153,6 +155,22 @@ impl Deployment {
         self.wait_until_healthy();
         let log_start = self.file_offsets(id, ".log").min();
         assert!(log_start > Some(0), "controller {id} fetched no snapshot");
+    }
+
+    /// Converts the static quorum to a dynamic one.
+    pub(crate) fn upgrade_kraft_version(&self) {
+        self.log("upgrading kraft.version");
+        // The leader refuses until every voter has reported its directory id.
+        self.cluster.wait("the upgrade to be accepted", || {
+            let (status, output) = self.cluster.tool(
+                "FeatureCommand",
+                &["upgrade", "--feature", "kraft.version=1"],
+            );
+            self.log(output.trim());
+            status == 0
+        });
+        self.kind.set(QuorumKind::Dynamic);
+        self.wait_until_healthy();
     }
 
     /// The offsets in the names of a controller's metadata log segments or snapshots.

@@ -27,6 +27,9 @@ fn migrate_and_roll_back(kind: QuorumKind) {
             workload.wait_for_progress();
         }
         deployment.replace_disk(followers[0], leader, tool);
+        if kind == QuorumKind::Static && tool == Tool::Apache {
+            deployment.upgrade_kraft_version();
+        }
         workload.wait_for_progress();
         assert_eq!(
             deployment.leader(tool),
