@@ -184,6 +184,9 @@ impl Leader {
             if let Some(voter) = self.voters.get_mut(&replica.id) {
                 voter.fetched(now, from, leader_end);
             }
+            // After a disk replacement, an upgrade must not write the voter's old directory id.
+            self.reported
+                .retain(|&id, voter| id != replica.id || replica.stands_for(voter.key));
             return self.advance();
         }
         if !self.observers.contains_key(&replica) {

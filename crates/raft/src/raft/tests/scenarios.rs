@@ -272,3 +272,28 @@ fn static_quorum_upgrades_with_the_directories_that_its_voters_reported() {
         .unwrap();
     wait_for_voters(&mut network, [1, 2, 3].map(voter));
 }
+
+#[test]
+fn upgrade_does_not_use_the_directory_of_a_replaced_disk() {
+    let mut network = Network::new(3, &static_voters(1..=3), 0);
+    let (leader, now) = (network.leader().unwrap(), network.now);
+    let follower = leader % 3 + 1;
+    let leader = network.node(leader);
+    let epoch = leader.epoch();
+    assert!(leader.check_upgrade(epoch, KRaftVersion::DYNAMIC).is_ok());
+
+    // Apache Kafka fetches for a while before it sends UpdateRaftVoter.
+    let mut request = fetch(follower, epoch.0, (epoch.0, 1));
+    request.topics[0].partitions[0].replica_directory_id = directory(9);
+    let inbound = Inbound {
+        id: AnswerId(0),
+        listener: LISTENER.into(),
+        version: 17,
+        request: Request::Fetch(request),
+    };
+    leader.handle_request(inbound, now);
+    assert_eq!(
+        leader.check_upgrade(epoch, KRaftVersion::DYNAMIC),
+        Err(UpgradeError::UnknownDirectories)
+    );
+}
