@@ -67,10 +67,9 @@ pub(crate) struct Testbed {
 }
 
 impl Testbed {
-    /// Starts the processes. [`Testbed::restore`] waits for them.
+    /// Starts the controllers. [`Testbed::restore`] waits for them and adds the brokers.
     pub(crate) fn start(side: Side, brokers: Brokers, klamm: &Path) -> Self {
-        let processes = if brokers == Brokers::Apache { 3 } else { 0 };
-        let mut spec = Spec::separate(3, processes)
+        let mut spec = Spec::separate(3, 0)
             .dynamic_quorum()
             .as_scripts_do()
             .heap_mib(768);
@@ -85,6 +84,8 @@ impl Testbed {
             spec = spec
                 .property("broker.session.timeout.ms", "86400000")
                 .property("klamm.broker.connection.loss.grace.ms", "0");
+        } else {
+            spec = BROKERS.iter().fold(spec, |spec, _| spec.spare_broker());
         }
         Self {
             nodes: spec.start_nodes(|_| true),
@@ -211,7 +212,7 @@ impl Testbed {
         Ok(clients)
     }
 
-    /// Registers the phantom brokers, or creates [`TOPIC`] on the real ones.
+    /// Registers the phantom brokers, or starts the real ones and creates [`TOPIC`].
     async fn populate(&self) -> Result<()> {
         if self.brokers == Brokers::Phantom {
             let mut wire = Wire::try_connect(&self.nodes.controller(self.leader().await?))?;
@@ -221,6 +222,10 @@ impl Testbed {
             }
             return Ok(());
         }
+        for id in BROKERS {
+            self.nodes.join(id);
+        }
+        self.sync().await?;
         let replicas = (0..PARTITIONS).map(|partition| {
             let mut replicas = BROKERS.map(|id| BrokerId(id as i32));
             replicas.rotate_left(partition % BROKERS.len());
