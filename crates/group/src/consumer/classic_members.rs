@@ -5,7 +5,7 @@
 //! epoch, and no member is the leader.
 
 use klamm_protocol::data::clients::ConsumerProtocolSubscription;
-use klamm_protocol::data::group_coordinator::consumer_group_member_metadata_value::ClassicMemberMetadata;
+use klamm_protocol::data::group_coordinator::consumer_group_member_metadata_value as stored;
 use klamm_protocol::messages::heartbeat::HeartbeatRequest;
 use klamm_protocol::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
 use klamm_protocol::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
@@ -172,7 +172,7 @@ pub(crate) fn classic_metadata(
         client_host: member.client_host.clone(),
         subscribed_topic_names: subscription.topics,
         rebalance_timeout_ms: member.rebalance_timeout_ms,
-        classic_member_metadata: Some(ClassicMemberMetadata {
+        classic_member_metadata: Some(stored::ClassicMemberMetadata {
             session_timeout_ms: member.session_timeout_ms,
             supported_protocols: member.protocols.clone(),
             ..Default::default()
