@@ -1,5 +1,5 @@
 //! Measures how soon clients see the effect of a cluster start, an election or a topic creation, on
-//! three brokers of klamm and of Apache Kafka. docs/benchmarks.md describes the method.
+//! three brokers of klamm and of Apache Kafka.
 
 mod elections;
 
