@@ -291,6 +291,13 @@ pub(crate) fn files(context: &mut Context) {
     let mut first: Option<Vec<(String, Vec<u8>)>> = None;
     for broker in 1..=3 {
         let dir = context.up.partition_dir(broker, "files-0");
+        // A new segment is named `.log.pending` until its predecessor has been fsynced.
+        let rolled = wait_until(DEADLINE, || {
+            let entries = std::fs::read_dir(&dir).unwrap();
+            let mut names = entries.map(|entry| entry.unwrap().file_name());
+            names.all(|name| !name.to_string_lossy().ends_with(".pending"))
+        });
+        assert!(rolled, "a segment roll is still pending in {dir:?}");
         let mut segments: Vec<(String, Vec<u8>)> = Vec::new();
         for entry in std::fs::read_dir(&dir).unwrap() {
             let path = entry.unwrap().path();

@@ -13,7 +13,7 @@ use crate::{CONTROLLER, Context};
 const REFERENCE: &str = include_str!("../../../../docs/metrics.md");
 
 /// While a broker is away, with partitions that only it has: the same numbers from both, under the same
-/// names; and every name of Kafka's that the reference has.
+/// names; and every name of Kafka's that the reference lists for a controller.
 pub(crate) fn as_told(context: &mut Context) {
     const GONE: u32 = 3;
     let names = [0; 2].map(|_| context.topic("gauges"));
@@ -43,8 +43,11 @@ pub(crate) fn as_told(context: &mut Context) {
         }
         differences.is_empty()
     });
+    // A controller-only node has no broker metrics.
     let rows = REFERENCE
-        .lines()
+        .split("\n### ")
+        .filter(|section| !section.starts_with("Brokers\n"))
+        .flat_map(str::lines)
         .filter_map(|line| line.strip_prefix("| `"));
     let names = rows.filter_map(|row| Some(row.split_once('`')?.0));
     let names: Vec<&str> = names.filter(|name| name.starts_with("kafka_")).collect();
