@@ -442,6 +442,8 @@ impl State {
                         None => "uncommitted records have no leader epoch",
                     };
                     let end = removal::truncate(&mut self.log, &hosted.name, end, reason)?;
+                    // In a compaction gap, the log ends below the requested offset.
+                    hosted.dir.lower_recovery_point(&hosted.name, end)?;
                     self.replica.truncated(end);
                 }
                 Output::Restart(at) => {

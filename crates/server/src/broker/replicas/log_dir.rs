@@ -156,6 +156,10 @@ impl LogDir {
     /// Reads the checkpoints and deletes the clean shutdown marker, since the logs will now change.
     pub(super) fn load_checkpoints(&self) -> Result<Checkpoints, LogError> {
         self.first_dirty.load()?;
+        if !self.has_transaction_indexes() {
+            // klamm 0.1.0 did not update a cleaner checkpoint that Apache Kafka had written.
+            self.first_dirty.reset()?;
+        }
         let clean = CleanShutdown::read(&*self.root)?;
         if clean.is_some() {
             CleanShutdown::remove(&*self.root)?;
@@ -343,6 +347,16 @@ mod tests {
         );
         assert_eq!(checkpoints.of(&partition(2)).recovery_point, None);
         assert!(dir.load_checkpoints().unwrap().clean.is_none());
+    }
+
+    #[test]
+    fn cleaner_checkpoint_of_another_program_is_reset() {
+        let temporary = tempfile::tempdir().unwrap();
+        let file = temporary.path().join("cleaner-offset-checkpoint");
+        std::fs::write(&file, "0\n1\nt 0 5\n").unwrap();
+        let dir = LogDir::open(temporary.path(), Uuid::from_bytes([1; 16])).unwrap();
+        dir.load_checkpoints().unwrap();
+        assert_eq!(std::fs::read_to_string(file).unwrap(), "0\n0\n");
     }
 
     #[test]

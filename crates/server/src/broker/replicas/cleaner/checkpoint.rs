@@ -65,6 +65,16 @@ impl FirstDirtyOffsets {
         self.write()
     }
 
+    /// Marks every log as entirely dirty.
+    pub(crate) fn reset(&self) -> Result<(), LogError> {
+        let before = std::mem::take(&mut *self.offsets());
+        if before.is_empty() {
+            Ok(())
+        } else {
+            self.write()
+        }
+    }
+
     /// Writes the file, without the logs that have been deleted.
     pub(super) fn write(&self) -> Result<(), LogError> {
         let mut offsets = self.offsets();
