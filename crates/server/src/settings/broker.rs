@@ -149,11 +149,23 @@ fn check_node(node: &NodeSettings, reading: &mut Reading<'_>) {
 /// Resolves the inter-broker listener, which must be one of the broker's listeners.
 pub(super) fn inter_broker_listener(node: &NodeSettings, reading: &mut Reading<'_>) -> String {
     const KEY: &str = "inter.broker.listener.name";
+    const PROTOCOL: &str = "security.inter.broker.protocol";
     let values = reading.values();
     let named = values.string(KEY).filter(|name| !name.is_empty());
-    let protocol = values.word("security.inter.broker.protocol");
+    let protocol = values.word(PROTOCOL);
     let name = named.or(protocol).unwrap_or_default().to_uppercase();
     let is_it = |listener: &Listener| listener.name == name;
+    if let Some(listener) = node.broker_listeners.iter().find(|it| is_it(it))
+        && named.is_some()
+        && reading.has(PROTOCOL)
+        && protocol != Some(listener.security_protocol)
+    {
+        let actual = listener.security_protocol;
+        reading.wrong(
+            PROTOCOL,
+            format!("conflicts with {KEY}, whose listener uses {actual}; set only one of them"),
+        );
+    }
     if !node.broker_listeners.is_empty() && !node.broker_listeners.iter().any(is_it) {
         let is_of_controllers = node.controller_listeners.iter().any(is_it);
         let why = match is_of_controllers {

@@ -2,7 +2,7 @@
 
 use klamm_config::{ConfigError, Properties, Warning};
 
-use super::listeners::PROTOCOL_MAP;
+use super::listeners::{PROTOCOL_MAP, mapped_protocols};
 use super::{BrokerSettings, ControllerSettings, NodeSettings, ServerSettings, keys};
 
 impl ControllerSettings {
@@ -34,8 +34,15 @@ impl ServerSettings {
 
 fn require_plaintext(node: &NodeSettings, properties: &Properties) -> Result<(), ConfigError> {
     let mut reading = keys::KEYS.begin(properties);
-    for listener in node.listeners().filter(|listener| !listener.is_plaintext()) {
-        let (name, protocol) = (&listener.name, listener.security_protocol);
+    // A broker connects to the controller listener without binding it.
+    let mut protocols = mapped_protocols(&mut reading);
+    protocols.retain(|name, _| node.controller_listener_names.first() == Some(name));
+    protocols.extend(
+        node.listeners()
+            .map(|it| (it.name.clone(), it.security_protocol)),
+    );
+    protocols.retain(|_, protocol| *protocol != "PLAINTEXT");
+    for (name, protocol) in protocols {
         reading.wrong(
             PROTOCOL_MAP,
             format!("{name} is {protocol}; load these settings with read_secured"),

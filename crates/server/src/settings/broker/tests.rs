@@ -106,3 +106,22 @@ fn topic_defaults_are_validated() {
     assert!(error.contains("log.retention.bytes=lots"), "{error}");
     assert!(error.contains("log.segment.bytes=1"), "{error}");
 }
+
+#[test]
+fn outgoing_connections_never_fall_back_to_plaintext() {
+    for (settings, problem) in [
+        (
+            "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SSL",
+            "CONTROLLER is SSL",
+        ),
+        (
+            "inter.broker.listener.name=PLAINTEXT\nsecurity.inter.broker.protocol=SSL",
+            "conflicts with inter.broker.listener.name",
+        ),
+    ] {
+        let error = read(&format!("{BROKER}{settings}\n"))
+            .unwrap_err()
+            .to_string();
+        assert!(error.contains(problem), "{error}");
+    }
+}
