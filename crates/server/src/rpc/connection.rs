@@ -87,6 +87,11 @@ impl<S: Service> Connection<S> {
                     false => CloseReason::Unauthenticated(error.to_string()),
                 })?;
         if let Some(user) = user {
+            // A forwarded request carries the principal as a protocol string.
+            if i16::try_from(user.len()).is_err() {
+                let reason = "the certificate's principal name exceeds 32767 bytes";
+                return Err(CloseReason::Unauthenticated(reason.to_owned()));
+            }
             self.origin.client.principal = format!("User:{user}");
             tracing::debug!(principal = self.origin.client.principal, "authenticated");
         }

@@ -1,5 +1,7 @@
 //! Metadata, which also triggers topic auto-creation.
 
+use std::collections::HashSet;
+
 use klamm_controller::is_topic_name;
 use klamm_metadata::{Operation, Partition, ResourceType, Topic, is_internal_topic};
 use klamm_protocol::messages::metadata::{
@@ -41,6 +43,15 @@ impl Handler for MetadataRequest {
     }
 }
 
+/// Skips repeated topics, with which a small request could cause a huge response.
+fn distinct(topics: &[MetadataRequestTopic]) -> impl Iterator<Item = &MetadataRequestTopic> {
+    let mut seen = HashSet::new();
+    topics.iter().filter(move |topic| {
+        let name = topic.name.as_deref().filter(|_| topic.topic_id.is_zero());
+        seen.insert((topic.topic_id, name))
+    })
+}
+
 fn describe(request: &MetadataRequest, call: &Call, auto_creates: bool) -> MetadataResponse {
     let published = call.broker.published();
     let view = ClusterView {
@@ -58,8 +69,7 @@ fn describe(request: &MetadataRequest, call: &Call, auto_creates: bool) -> Metad
     let topics = match request.topics.as_deref() {
         Some([]) if call.version < NULLABLE_TOPICS => describer.all(),
         None => describer.all(),
-        Some(topics) => topics
-            .iter()
+        Some(topics) => distinct(topics)
             .map(|topic| describer.look_up(topic))
             .collect(),
     };
@@ -212,5 +222,21 @@ impl Describer<'_> {
             offline_replicas: self.view.offline(partition),
             ..MetadataResponsePartition::default()
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeated_topics_are_described_once() {
+        let topic = |(id, name): (u8, &str)| MetadataRequestTopic {
+            topic_id: Uuid::from_bytes([id; 16]),
+            name: Some(name.into()),
+            ..Default::default()
+        };
+        let topics = [(0, "a"), (0, "b"), (1, "c"), (0, "a"), (1, "d")].map(topic);
+        assert!(distinct(&topics).eq(&topics[..3]));
     }
 }
