@@ -43,7 +43,7 @@ pub(crate) struct Cluster {
 
 /// A broker or a combined node.
 enum Node {
-    Broker(BrokerNode),
+    Broker(Box<BrokerNode>),
     Combined(Box<ServerNode>),
 }
 
@@ -150,7 +150,7 @@ impl Cluster {
     pub(crate) async fn start(&mut self, id: i32) {
         let mut node = self.begin(id).await;
         node.ready().await.expect("it serves");
-        self.brokers.push((id, Node::Broker(node)));
+        self.brokers.push((id, Node::Broker(Box::new(node))));
     }
 
     /// Starts a broker whose directories are formatted.
