@@ -66,7 +66,6 @@ impl Node {
         if let Some(user) = user {
             let handshake = SaslHandshakeRequest {
                 mechanism: "PLAIN".into(),
-                ..Default::default()
             };
             assert_eq!(wire.call(1, &handshake).error_code, 0);
             let login = SaslAuthenticateRequest {
