@@ -183,9 +183,8 @@ async fn clients_find_the_controllers() {
     assert_eq!(ErrorCode(oldest.error_code), ErrorCode::INVALID_REQUEST);
 }
 
-/// As in Apache Kafka, a controller registers again if its registration is removed.
 #[tokio::test]
-async fn unregistered_controller_registers_again() {
+async fn active_controller_refuses_to_unregister_itself() {
     let home = NodeDir::new();
     let controller = home.start().await;
     let client = controller.connect().await;
@@ -194,12 +193,12 @@ async fn unregistered_controller_registers_again() {
         ..UnregisterControllerRequest::default()
     };
     let response = client.ask(&request).await;
-    assert_eq!(ErrorCode(response.error_code), ErrorCode::NONE);
+    assert_eq!(ErrorCode(response.error_code), ErrorCode::INVALID_REQUEST);
     let request = DescribeClusterRequest {
         endpoint_type: 2,
         ..DescribeClusterRequest::default()
     };
-    until("the controller is registered again", async || {
+    until("the controller is still registered", async || {
         let found = client.ask(&request).await.brokers;
         found.iter().any(|found| found.broker_id == NODE)
     })
