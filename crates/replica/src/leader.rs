@@ -41,7 +41,7 @@ impl Leader {
         }
     }
 
-    /// Starts a leader epoch. `is_new` is false if this replica was already the leader.
+    /// Starts a leader epoch. `is_new` is false if this replica also led the preceding epoch.
     pub(crate) fn begin(&mut self, start: Offset, is_new: bool, now: Duration) {
         self.epoch_start = start;
         for (id, progress) in &mut self.followers {

@@ -174,7 +174,7 @@ impl Replica {
         if is_stale || matches!(self.role, Role::Offline) {
             return false;
         }
-        let is_new_epoch = partition.leader_epoch() > self.leader_epoch;
+        let previous_epoch = self.leader_epoch;
         // An AlterPartition response already delivered this ISR. Keep any proposal made since then
         // pending.
         let is_known_isr = partition.partition_epoch() == self.partition_epoch;
@@ -182,10 +182,10 @@ impl Replica {
         self.leader_epoch = partition.leader_epoch();
         self.partition_epoch = partition.partition_epoch();
         if self.leader == Some(self.broker) {
-            self.lead(partition, is_new_epoch, is_known_isr, now);
+            self.lead(partition, previous_epoch, is_known_isr, now);
             self.advance(now, brokers);
         } else {
-            self.follow(is_new_epoch);
+            self.follow(self.leader_epoch > previous_epoch);
         }
         true
     }
@@ -193,7 +193,7 @@ impl Replica {
     fn lead(
         &mut self,
         partition: &Partition,
-        is_new_epoch: bool,
+        previous_epoch: LeaderEpoch,
         is_known_isr: bool,
         now: Duration,
     ) {
@@ -210,8 +210,11 @@ impl Replica {
         if is_new || !is_known_isr {
             leader.commit(partition.isr().clone());
         }
-        if is_new || is_new_epoch {
-            leader.begin(start, is_new, now);
+        if is_new || self.leader_epoch > previous_epoch {
+            // Metadata updates can be merged. Another broker may have led in a skipped epoch, and
+            // the followers may have truncated their logs to match it.
+            let has_skipped = self.leader_epoch.0 > previous_epoch.0.saturating_add(1);
+            leader.begin(start, is_new || has_skipped, now);
             let epoch = self.leader_epoch;
             if self.log.begin_epoch(epoch) {
                 self.outputs.push_back(Output::BeginEpoch { epoch, start });

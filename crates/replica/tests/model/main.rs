@@ -44,7 +44,10 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(150))]
+    #![proptest_config(ProptestConfig {
+        rng_seed: proptest::test_runner::RngSeed::Fixed(1),
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn acknowledged_records_stay(steps in steps()) {
@@ -72,6 +75,28 @@ fn a_proposal_outlives_metadata_that_is_known() {
         Step::Fetch(1),
         Step::Fetch(1),
         Step::Answer(true),
+    ] {
+        world.step(step);
+    }
+    assert!(world.acknowledged.is_empty());
+    world.settle();
+    assert_eq!(world.acknowledged[0].header().base_offset, Offset(0));
+}
+
+/// Broker 0 never sees the epoch in which broker 2 led and broker 1 truncated the record.
+#[test]
+fn leader_that_skips_an_epoch_forgets_its_followers_offsets() {
+    let mut world = World::new();
+    for step in [
+        Step::Produce(0, true),
+        Step::Fetch(1),
+        Step::Fetch(1),
+        Step::Elect(2),
+        Step::Tell(1),
+        Step::Tell(2),
+        Step::Fetch(1),
+        Step::Crash(2),
+        Step::Tell(0),
     ] {
         world.step(step);
     }
