@@ -1,9 +1,20 @@
+use std::net::TcpListener;
+use std::sync::LazyLock;
+
 use klamm_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
 use klamm_protocol::messages::broker_registration::{BrokerRegistrationRequest, Feature, Listener};
 use klamm_protocol::messages::unregister_broker::UnregisterBrokerRequest;
 use klamm_protocol::{ErrorCode, Uuid};
 
 use crate::Wire;
+
+/// A loopback port that closes every connection. Apache Kafka refuses to register port 0.
+static CLOSING_PORT: LazyLock<u16> = LazyLock::new(|| {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a loopback port is free");
+    let port = listener.local_addr().expect("the listener is bound").port();
+    std::thread::spawn(move || listener.incoming().for_each(drop));
+    port
+});
 
 const FEATURES: [&str; 7] = [
     "eligible.leader.replicas.version",
@@ -45,8 +56,7 @@ impl Phantom {
             listeners: vec![Listener {
                 name: "PLAINTEXT".into(),
                 host: "127.0.0.1".into(),
-                // The broker has no listener, and a controller never probes port 0.
-                port: 0,
+                port: *CLOSING_PORT,
                 ..Default::default()
             }],
             features: FEATURES
