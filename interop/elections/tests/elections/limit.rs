@@ -60,6 +60,13 @@ pub(crate) fn ten_thousand(context: &mut Context) {
     let mut rest = String::new();
     phantoms.cluster.wait("the controller to be back", || {
         let answer = phantoms.wire.call(2, &elect(PREFERRED, None));
+        if ErrorCode(answer.error_code) == ErrorCode::POLICY_VIOLATION {
+            // Apache Kafka sometimes discards the 10,000 changes when it steps down. Repeat them.
+            for topic in lists.chunks(1) {
+                phantoms.wire.call(2, &elect(PREFERRED, Some(topic)));
+            }
+            return false;
+        }
         rest = summary(2, &answer);
         ErrorCode(answer.error_code) != ErrorCode::NOT_CONTROLLER
     });
