@@ -64,7 +64,7 @@ impl Figures {
 
         let mut rows = vec![
             self.ready.row(ready, time, Target::most(500.0)),
-            self.memory.row(idle, Unit::MiB, at_most(30.0)),
+            self.memory.row(idle, Unit::MiB, at_most(25.0)),
         ];
         rows.extend(self.small.rows("produce, 100 B", CPU_TIME, Some(SPEED)));
         rows.extend(self.large.rows("produce, 1 KB", CPU_TIME, Some(SPEED)));

@@ -82,8 +82,7 @@ fn run(options: &Options) -> Result<bool, String> {
         rows.push(row);
     }
     if options.json {
-        let json = serde_json::to_string_pretty(&rows);
-        println!("{}", json.map_err(|error| error.to_string())?);
+        options.print(&rows)?;
     }
     let counts = |row: &&Row| !options.quick || row.is_steady();
     Ok(rows.iter().filter(counts).all(Row::is_met))
