@@ -283,14 +283,19 @@ async fn early_fencing_waits_while_most_brokers_are_disconnected() {
     let mut home = home("1", LONG_SESSION);
     home.set("metadata.max.idle.interval.ms", "1");
     let controller = home.start().await;
-    drop(Broker::started(&controller, 1).await);
+    let one = Broker::started(&controller, 1).await;
+    let _two = Broker::started(&controller, 2).await;
+    share_isr(&controller, &[1, 2]).await;
+    // Broker 3 shares no ISR, so it stays unfenced and counts as disconnected.
+    drop(Broker::started(&controller, 3).await);
     let mut observer = Follower::new(&controller, -1).await;
-    observer.until_fenced(1, false).await;
+    observer.until_fenced(3, false).await;
+    observer.fetch_records(50).await;
+    drop(one);
     // Each record takes at least 1 ms, so these outlast the detector's 30 ms delay.
     observer.fetch_records(50).await;
     assert!(!observer.is_fenced(1));
-    // A connected broker shows that the controller's network works.
-    let _two = Broker::started(&controller, 2).await;
-    share_isr(&controller, &[1, 2]).await;
+    // With half of the brokers connected, the controller trusts its own network again.
+    let _four = Broker::started(&controller, 4).await;
     observer.until_fenced(1, true).await;
 }

@@ -16,7 +16,7 @@ pub(crate) fn rejections() -> usize {
 
 /// Puts a firewall in front of every advertised listener of a broker, from its next start.
 pub(crate) fn install(nodes: &Nodes, broker: u32) {
-    let path = nodes.dir().join(format!("node-{broker}/server.properties"));
+    let path = nodes.config_file(broker);
     let config = std::fs::read_to_string(path).unwrap();
     let advertised = config
         .lines()
