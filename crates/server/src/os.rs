@@ -25,3 +25,11 @@ pub(crate) async fn joined<T>(task: JoinHandle<T>) -> T {
         Err(Err(_)) => pending().await,
     }
 }
+
+/// Awaits `future`, or never completes if there is none.
+pub(crate) async fn or_pending<F: Future>(future: Option<F>) -> F::Output {
+    match future {
+        Some(future) => future.await,
+        None => pending().await,
+    }
+}

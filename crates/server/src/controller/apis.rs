@@ -89,12 +89,9 @@ impl Service for ControllerService {
     }
 
     async fn account(&self, query: AccountQuery) -> Option<Account> {
-        let (respond, response) = tokio::sync::oneshot::channel();
-        let submitted = self
-            .0
-            .run(move |controller| drop(respond.send(controller.account(&query))));
-        match (submitted.await, response.await) {
-            (Ok(()), Ok(account)) => account,
+        let account = self.0.query(move |controller| controller.account(&query));
+        match account.await {
+            Ok(account) => account,
             // The controller has stopped. Clients retry after the disconnect that follows, but not
             // after a rejected login.
             _ => std::future::pending().await,

@@ -53,6 +53,18 @@ impl Handle {
         self.work.send(work).await.map_err(|_| Stopped)
     }
 
+    /// Runs `read` on the controller's task and returns its result.
+    pub(crate) async fn query<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&mut Controller) -> T + Send + 'static,
+    ) -> Result<T, Stopped> {
+        let (respond, response) = oneshot::channel();
+        // The caller may have stopped waiting.
+        self.run(|controller| drop(respond.send(read(controller))))
+            .await?;
+        response.await.map_err(|_| Stopped)
+    }
+
     /// Reports that a connection has closed.
     pub(crate) fn closed(&self, peer: &Peer) {
         peer.close();

@@ -220,14 +220,11 @@ impl ControllerNode {
 
     /// The quorum's leader epoch, if this node is the active controller.
     pub(crate) async fn active_epoch(&self) -> Option<LeaderEpoch> {
-        let (respond, response) = oneshot::channel();
-        let submitted = self.handle.run(move |controller| {
-            if controller.readiness() == Readiness::Active {
-                let _ = respond.send(controller.quorum().raft().epoch());
-            }
+        let epoch = self.handle.query(|controller| {
+            let is_active = controller.readiness() == Readiness::Active;
+            is_active.then(|| controller.quorum().raft().epoch())
         });
-        submitted.await.ok()?;
-        response.await.ok()
+        epoch.await.ok()?
     }
 
     /// The metadata log for the broker of a combined node.

@@ -9,7 +9,7 @@ use hyper::body::Incoming;
 use hyper::header::{self, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
 use klamm_net::ServerAddress;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::StartError;
@@ -98,18 +98,10 @@ impl Endpoint {
         let Some(handle) = &self.controller else {
             return Ok(None);
         };
-        let (reply, replied) = oneshot::channel();
-        let queued = async {
-            let work = move |controller: &mut Controller| {
-                // The query may have timed out.
-                let _ = reply.send(read(controller));
-            };
-            handle.run(work).await.map_err(|_| Unresponsive)?;
-            replied.await.map(Some).map_err(|_| Unresponsive)
-        };
-        timeout(QUERY_TIMEOUT, queued)
-            .await
-            .map_err(|_| Unresponsive)?
+        match timeout(QUERY_TIMEOUT, handle.query(read)).await {
+            Ok(Ok(result)) => Ok(Some(result)),
+            _ => Err(Unresponsive),
+        }
     }
 
     async fn healthz(&self) -> Response<Full<Bytes>> {

@@ -2,7 +2,7 @@
 
 use klamm_coordinator::Producer;
 use klamm_metadata::Operation::{Alter, ClusterAction, Read, Write};
-use klamm_metadata::{CLUSTER_NAME, ResourceType, is_internal_topic};
+use klamm_metadata::{ResourceType, is_internal_topic};
 use klamm_protocol::ErrorCode;
 use klamm_protocol::messages::add_offsets_to_txn::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse,
@@ -213,9 +213,7 @@ impl Handler for WriteTxnMarkersRequest {
     async fn handle(self, call: Call) -> Outcome<Self> {
         // An administrator with ALTER may abort a hanging transaction (KIP-1037).
         let access = call.access();
-        if !access.allows_quietly(Alter, ResourceType::Cluster, CLUSTER_NAME)
-            && !access.allows_on_cluster(ClusterAction)
-        {
+        if !access.allows_on_cluster_quietly(Alter) && !access.allows_on_cluster(ClusterAction) {
             let error = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
             return Ok(self.error_response(call.version, error, None));
         }

@@ -17,7 +17,7 @@ use tokio::time::{sleep, sleep_until};
 use super::load::{LoadError, Loaded, load};
 use super::{Host, Hosted, Leadership};
 use crate::broker::replicas::LeaderLog;
-use crate::os::Clock;
+use crate::os::{Clock, or_pending};
 
 const QUEUE_CAPACITY: usize = 256;
 /// How long requests wait for a load before they fail with COORDINATOR_LOAD_IN_PROGRESS. Most loads
@@ -329,11 +329,4 @@ impl PartitionWriter for Writer {
 fn context(clock: Clock, image: &Image) -> Context<'_> {
     let now = clock.now();
     Context::new(now.elapsed, now.timestamp_ms, image)
-}
-
-async fn or_pending<F: Future>(future: Option<F>) -> F::Output {
-    match future {
-        Some(future) => future.await,
-        None => pending().await,
-    }
 }

@@ -9,7 +9,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use klamm_protocol::ErrorCode;
 use klamm_protocol::messages::*;
-use tokio::sync::oneshot;
 
 use super::call::{ActiveHandler, Call, run_active};
 use crate::controller::Handle;
@@ -67,11 +66,8 @@ async fn serve<R: Timed>(call: Call, frame: Bytes) -> RequestResult {
 async fn expired(controller: Handle, timeout_ms: i32) {
     if let Ok(millis @ 1..) = u64::try_from(timeout_ms) {
         tokio::time::sleep(Duration::from_millis(millis)).await;
-        let (sender, voters) = oneshot::channel();
-        let queued = controller.run(|controller| {
-            let _ = sender.send(controller.quorum().raft().voters().len());
-        });
-        if queued.await.is_ok() && voters.await.is_ok_and(|voters| voters > 1) {
+        let voters = controller.query(|controller| controller.quorum().raft().voters().len());
+        if voters.await.is_ok_and(|voters| voters > 1) {
             return;
         }
     }

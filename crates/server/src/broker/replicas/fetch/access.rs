@@ -41,6 +41,8 @@ pub(super) fn denied_topics(
         Some((topic.clone(), error))
     };
     let denied: DeniedTopics = session.topics().into_iter().filter_map(denial).collect();
-    session.mark_due(|topic| denied.contains_key(topic));
+    if !denied.is_empty() {
+        session.mark_due(|topic| denied.contains_key(topic));
+    }
     Some(denied)
 }

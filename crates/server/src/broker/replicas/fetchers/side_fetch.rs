@@ -5,7 +5,6 @@
 //! connection would wait behind it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::{Future, pending};
 use std::pin::pin;
 
 use klamm_metadata::Place;
@@ -18,6 +17,7 @@ use super::link::{FetchError, Link};
 use super::session::Draft;
 use super::task::until;
 use super::{Fetcher, Revised};
+use crate::os::or_pending;
 
 /// The most consecutive failures for which a new partition is retried on the temporary second
 /// connection. It then waits for the next regular Fetch, since metadata lag on the leader is no
@@ -59,20 +59,13 @@ pub(super) async fn run_during<T>(
                 fetcher.renew(late.seen);
                 return answer;
             }
-            went = ended(&mut side_fetch) => {
+            went = or_pending(side_fetch.as_mut()) => {
                 side_fetch = None;
                 other = went;
             }
             () = fetcher.changed.notified() => {}
             () = until(due) => {}
         }
-    }
-}
-
-async fn ended<F: Future + Unpin>(side_fetch: &mut Option<F>) -> F::Output {
-    match side_fetch {
-        Some(side_fetch) => side_fetch.await,
-        None => pending().await,
     }
 }
 
