@@ -1,4 +1,4 @@
-//! ListGroups, DescribeGroups and ConsumerGroupDescribe.
+//! Handles ListGroups, DescribeGroups and ConsumerGroupDescribe requests.
 
 use std::collections::BTreeMap;
 

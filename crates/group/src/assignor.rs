@@ -48,7 +48,7 @@ pub(crate) struct Subscriber<'a> {
     pub(crate) previous: &'a Partitions,
 }
 
-/// Groups partitions by topic, as messages list them.
+/// Groups partition indexes by topic id, which is the layout used in protocol messages.
 pub(crate) fn by_topic<'a>(
     partitions: impl Iterator<Item = &'a Partition>,
 ) -> impl Iterator<Item = (Uuid, SmallVec<[i32; 14]>)> {
@@ -59,7 +59,7 @@ pub(crate) fn by_topic<'a>(
     topics.into_iter()
 }
 
-/// The inverse of [`by_topic`].
+/// Flattens per-topic lists of partition indexes into a set. The inverse of [`by_topic`].
 pub(crate) fn flatten<'a>(topics: impl Iterator<Item = (Uuid, &'a [i32])>) -> Partitions {
     let partitions = topics.flat_map(|(id, indexes)| indexes.iter().map(move |&it| (id, it)));
     partitions.collect()
@@ -112,7 +112,7 @@ fn uniform(subscribers: &[Subscriber<'_>], topics: &BTreeMap<Uuid, i32>) -> Vec<
 struct Balancer<'a> {
     subscribers: &'a [Subscriber<'a>],
     assigned: Vec<Partitions>,
-    /// The partition count and index of every member.
+    /// The members as `(assigned partition count, member index)`, least loaded first.
     by_load: BTreeSet<(usize, usize)>,
 }
 
@@ -132,8 +132,9 @@ impl Balancer<'_> {
         has_moved
     }
 
-    /// Finds the least loaded member that can take one of `donor`'s partitions and has at least two
-    /// fewer.
+    /// Picks a recipient and a partition to move to it from the member `donor`. The recipient is
+    /// the least loaded member that subscribes to one of the donor's assigned topics and has at
+    /// least two partitions fewer than the donor.
     fn find_move(&self, donor: usize) -> Option<(usize, Partition)> {
         let offered = &self.assigned[donor];
         let mut recipients = self

@@ -1,7 +1,8 @@
 //! Classic groups, in which all members rejoin for a rebalance and one of them assigns partitions.
 //!
 //! A classic group is stored as a single record when a rebalance completes. A new coordinator
-//! therefore resumes from the last stable generation, and session timeouts repeat any removals.
+//! therefore resumes from the last stable generation. Members that were removed after that
+//! generation reappear until their sessions time out.
 
 mod join;
 mod member;
@@ -33,7 +34,8 @@ pub(crate) enum State {
     /// Waiting for the members' JoinGroup requests.
     PreparingRebalance {
         deadline: Duration,
-        /// Set if the group was empty, in which case it always waits until the deadline.
+        /// The initial rebalance delay, if the group was empty when the rebalance began. The join
+        /// phase then lasts until the deadline, even if all known members have joined.
         initial_delay: Option<InitialDelay>,
     },
     /// Waiting for the leader's SyncGroup request.
@@ -41,7 +43,8 @@ pub(crate) enum State {
     Stable,
 }
 
-/// `group.initial.rebalance.delay.ms`, which repeats for as long as new members arrive.
+/// The state of the `group.initial.rebalance.delay.ms` wait in a previously empty group. The wait
+/// is repeated for as long as new members keep joining.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct InitialDelay {
     /// The end of the rebalance timeout, beyond which the delay is not extended.
@@ -55,7 +58,7 @@ pub(crate) struct ClassicGroup {
     /// The wall-clock time of the last state change.
     pub(crate) state_timestamp: Option<i64>,
     pub(crate) generation: i32,
-    /// Empty until the first member joins.
+    /// The group's protocol type, such as `consumer`. Empty until the first member joins.
     pub(crate) protocol_type: SmallString,
     /// The protocol, usually an assignor name, that was selected for this generation.
     pub(crate) protocol: Option<SmallString>,
@@ -129,7 +132,8 @@ impl ClassicGroup {
         scope.write(Key::Group(CLASSIC_GROUP), RECORD_VERSION, &value);
     }
 
-    /// Writes the group's tombstone. Members remain only if the group is being upgraded.
+    /// Writes the group's tombstone and fails its members' waiting requests. A deleted group has
+    /// members only if it is being upgraded to a consumer group.
     pub(crate) fn delete(&mut self, scope: &mut Scope<'_>) {
         for (id, member) in self.members.iter_mut() {
             member.fail_requests(id, ErrorCode::REBALANCE_IN_PROGRESS, scope);
@@ -203,7 +207,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Fences an offset commit. A member's non-transactional commit also counts as a heartbeat.
+    /// Checks that an offset commit comes from a member of the current generation. A
+    /// non-transactional commit also counts as a heartbeat.
     pub(crate) fn admit_commit(
         &mut self,
         committer: &Committer<'_>,

@@ -61,7 +61,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// Indexes the owned partitions and starts the members' timers.
+    /// Prepares the group to serve requests: collects the partitions that its members own into
+    /// `owned`, and starts their session and rebalance timers.
     pub(crate) fn activate(&mut self, scope: &mut Scope<'_>) {
         for member in self.members.values_mut() {
             self.owned.extend(member.current.owned());
@@ -106,8 +107,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// Lets another member take over a static member's instance id and partitions until its session
-    /// expires.
+    /// Marks a static member as temporarily gone (member epoch -2). Until its session expires, a
+    /// member that joins with the same instance id takes over its partitions.
     pub(crate) fn release_instance_id(&mut self, member_id: &SmallString, scope: &mut Scope<'_>) {
         let member = self.members.existing(member_id);
         member.rebalance_deadline = None;

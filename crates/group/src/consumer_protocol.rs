@@ -11,7 +11,8 @@ use crate::record::encode_versioned;
 /// The protocol type of consumers.
 pub(crate) const TYPE: &str = "consumer";
 
-/// Decodes a subscription or assignment. Later versions only append fields.
+/// Decodes a consumer protocol subscription or assignment. An unknown newer version is decoded as
+/// the latest known one, which is safe because new versions only append fields.
 pub(crate) fn decode<M: Message>(bytes: &Bytes) -> Option<M> {
     decode_up_to(bytes, M::VERSIONS.max)
 }

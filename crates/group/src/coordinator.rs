@@ -20,7 +20,7 @@ use crate::{GroupCall, GroupSettings, Request, Response, admin};
 pub struct GroupCoordinator {
     settings: Arc<GroupSettings>,
     groups: BTreeMap<SmallString, Group>,
-    /// An index of [`Group::wakeup`].
+    /// Each group's next timeout check ([`Group::wakeup`]) and group id, earliest first.
     wakeups: BTreeSet<(Duration, SmallString)>,
     /// The groups in which each producer has pending transactional offsets.
     transactions: BTreeMap<i64, BTreeSet<SmallString>>,
@@ -45,7 +45,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// Runs an event in a group, which need not exist, and writes the resulting records.
+    /// Calls `event` on the group `group_id` and writes the records that it produces. If the group
+    /// does not exist, `event` receives an empty `Group`.
     fn with_group(
         &mut self,
         group_id: &SmallString,

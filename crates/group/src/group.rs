@@ -46,8 +46,8 @@ impl Group {
         Ok(())
     }
 
-    /// Offsets without group metadata belong to a simple group: a classic group that has no
-    /// protocol type, because its consumers assign partitions themselves.
+    /// Creates a simple group if this group id has offsets but no group metadata. A simple group is
+    /// a classic group without a protocol type, whose consumers assign partitions themselves.
     pub(crate) fn create_for_offsets(&mut self) {
         if !self.exists() && !self.offsets.is_empty() {
             self.membership = Membership::Classic(ClassicGroup::default());

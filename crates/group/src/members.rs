@@ -23,8 +23,8 @@ impl<M: InstanceId> Members<M> {
         found.map(|(id, _)| id)
     }
 
-    /// Returns the sender of a request, unless it is unknown or another member has taken over its
-    /// instance id.
+    /// Looks up the member that sent a request. Fails with FENCED_INSTANCE_ID if another member
+    /// holds `instance_id`, or with UNKNOWN_MEMBER_ID if no member matches.
     pub(crate) fn find(
         &self,
         member_id: &SmallString,

@@ -1,4 +1,5 @@
-//! Dispatches membership requests by group type, and changes the type when its members require it.
+//! Dispatches membership requests by group type. Converts a group between the classic and consumer
+//! types when the protocols of its members require it.
 
 use std::collections::BTreeSet;
 
@@ -35,8 +36,9 @@ pub(crate) enum Membership {
 }
 
 impl Membership {
-    /// Applies a record. Compaction may have removed any earlier record of the group, so a value
-    /// creates the group that it needs, and a tombstone for another group type is ignored.
+    /// Replays a group metadata record. Compaction may have removed any of the group's earlier
+    /// records, so a record with a value creates a group of the matching type if necessary. A
+    /// tombstone for a different group type is ignored.
     pub(crate) fn replay(&mut self, key: Key, record: &Record) -> Result<(), ReplayError> {
         match (key, &mut *self, &record.value) {
             (Key::Group(CLASSIC_GROUP), Self::Classic(_), None)
@@ -80,7 +82,7 @@ impl Membership {
         }
     }
 
-    /// Explains why a request for another type of group does not apply to this one.
+    /// Builds the error message for a request whose group does not exist or has the wrong type.
     pub(crate) fn mismatch(&self, scope: &Scope<'_>) -> String {
         let reason = match self {
             Self::None => "does not exist",
@@ -201,7 +203,8 @@ impl Membership {
         })
     }
 
-    /// Resolves an entry of LeaveGroup. An admin client names a static member by instance id alone.
+    /// Returns the id of the member that an entry of a LeaveGroup request refers to. An admin
+    /// client identifies a static member only by its instance id, and leaves `member_id` empty.
     fn find_leaving(
         &self,
         member_id: &SmallString,

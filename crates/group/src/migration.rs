@@ -1,4 +1,4 @@
-//! Converts a group with members between the classic and consumer types.
+//! Online migration: converts a non-empty classic group to a consumer group, and back.
 
 use std::collections::BTreeSet;
 
@@ -81,8 +81,8 @@ fn assigned_partitions(encoded: &Bytes, scope: &Scope<'_>) -> Result<Partitions,
     Ok(consumer_protocol::resolve(topics, scope.image))
 }
 
-/// Builds a classic group of the members that are not `leaving`, if they all use the classic
-/// protocol. The leaving members are replaced with [`PLACEHOLDER`].
+/// Converts a consumer group to a classic group without the `leaving` members, if all the other
+/// members use the classic protocol. A dummy member, [`PLACEHOLDER`], replaces the leaving ones.
 pub(crate) fn downgrade(
     group: &ConsumerGroup,
     leaving: &BTreeSet<SmallString>,

@@ -31,7 +31,7 @@ pub(crate) struct Offsets {
 #[derive(Debug)]
 struct Commit {
     value: OffsetCommitValue,
-    /// Increases with the record's position in the log.
+    /// A counter that orders commits by the position of their records in the log.
     sequence: u64,
 }
 
@@ -59,15 +59,18 @@ impl Offsets {
         table.insert(partition, Commit { value, sequence });
     }
 
-    /// Applies a tombstone, which also covers the pending offsets that precede it in the log.
+    /// Applies an offset tombstone: removes the partition's committed offset, and its pending
+    /// offsets in all open transactions.
     pub(crate) fn remove(&mut self, partition: &TopicPartition) {
         for table in self.pending.values_mut().chain([&mut self.committed]) {
             table.remove(partition);
         }
     }
 
-    /// Applies a marker. The latest record wins rather than the latest marker, because compaction
-    /// keeps the latest record.
+    /// Applies a transaction marker: commits or discards the producer's pending offsets.
+    ///
+    /// A pending offset does not replace a committed offset whose record is later in the log. This
+    /// matches compaction, which keeps the latest record regardless of the order of the markers.
     pub(crate) fn end_transaction(&mut self, producer_id: i64, is_commit: bool) {
         let pending = self.pending.remove(&producer_id).filter(|_| is_commit);
         for (partition, commit) in pending.unwrap_or_default() {
@@ -77,7 +80,7 @@ impl Offsets {
         }
     }
 
-    /// The partitions with a committed or pending offset that matches.
+    /// Returns the partitions that have a committed or pending offset for which `matches` is true.
     pub(crate) fn select(
         &self,
         matches: impl Fn(&TopicPartition, &OffsetCommitValue) -> bool,
@@ -121,8 +124,10 @@ impl Offsets {
         }
     }
 
-    /// Deletes the offsets of topics that were deleted while no coordinator was active. The image
-    /// includes this coordinator's election, and thus every topic that its predecessors knew.
+    /// Deletes the offsets of topics that were deleted while no coordinator was active.
+    ///
+    /// The metadata image is at least as recent as this coordinator's election. A topic id that an
+    /// earlier coordinator stored and the image lacks must therefore have been deleted.
     pub(crate) fn remove_unknown_topics(&mut self, scope: &mut Scope<'_>) {
         let is_unknown = |id: Uuid| !id.is_zero() && scope.image.topics().by_id(id).is_none();
         let stale = self.select(|_, offset| is_unknown(offset.topic_id));
@@ -133,7 +138,8 @@ impl Offsets {
         self.pending.values().chain([&self.committed])
     }
 
-    /// The topics of each table, found without visiting every partition.
+    /// Iterates over the topics with committed or pending offsets, without visiting every
+    /// partition. A topic may be returned more than once.
     fn topics(&self) -> impl Iterator<Item = &SmallString> {
         let first_partitions = self.tables().flat_map(|table| {
             iter::successors(table.keys().next(), |(topic, _)| {

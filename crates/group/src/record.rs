@@ -6,14 +6,16 @@ use klamm_protocol::data::group_coordinator::{
 };
 use klamm_protocol::{Message, SmallString};
 
-/// Records hold only strings from requests and other records, and member ids of bounded length.
+/// The `expect` message for encoding a record. No string can be too long to encode: each was
+/// decoded from a request or another record, or is a generated member id of bounded length.
 const ENCODABLE: &str = "the strings of a record are within the protocol's limit";
 
 pub(crate) const LEGACY_OFFSET_COMMIT: i16 = 0;
 pub(crate) const OFFSET_COMMIT: i16 = 1;
 pub(crate) const CLASSIC_GROUP: i16 = 2;
 pub(crate) const GROUP_EPOCH: i16 = 3;
-/// Written only by Kafka 4.0 and earlier, but deleted with its group.
+/// The record type of ConsumerGroupPartitionMetadata. Only Kafka 4.0 and earlier write such
+/// records, but klamm still writes the tombstone when it deletes a group.
 pub(crate) const PARTITION_METADATA: i16 = 4;
 pub(crate) const MEMBER_METADATA: i16 = 5;
 pub(crate) const ASSIGNMENT_EPOCH: i16 = 6;

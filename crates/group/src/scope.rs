@@ -1,4 +1,4 @@
-//! The inputs and outputs of one event in one group.
+//! The context in which a group handles one event, such as a request or a timeout.
 
 use std::cell::OnceCell;
 use std::time::Duration;
@@ -12,7 +12,8 @@ use crate::{GroupCoordinator, GroupSettings, Response};
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
-/// Gives a group the time, metadata and settings, and collects its records, responses and timers.
+/// The context in which a group handles one event, such as a request or a timeout. It provides the
+/// time, cluster metadata and settings, and collects the resulting records, responses and timers.
 pub(crate) struct Scope<'a> {
     pub(crate) group_id: &'a SmallString,
     pub(crate) now: Duration,
@@ -22,7 +23,7 @@ pub(crate) struct Scope<'a> {
     pub(crate) out: &'a mut Outbox<GroupCoordinator>,
     pub(crate) next_member_id: &'a mut u128,
     pub(crate) cluster_hash: &'a OnceCell<i64>,
-    /// The records to write atomically at the end of the event.
+    /// The records to write as one atomic batch once the request or timeout has been handled.
     pub(crate) batch: Vec<Record>,
     /// The earliest time at which the group must check its timeouts.
     pub(crate) wakeup: Option<Duration>,
@@ -37,7 +38,7 @@ impl Scope<'_> {
         self.batch.push(key.tombstone(self.group_id));
     }
 
-    /// Ends the current atomic batch.
+    /// Queues the records collected so far for writing as one atomic batch, and starts a new batch.
     pub(crate) fn flush(&mut self) {
         self.out.write(std::mem::take(&mut self.batch));
     }
@@ -46,10 +47,10 @@ impl Scope<'_> {
         self.out.respond(id, response.into());
     }
 
-    /// Returns the deadline that is `timeout` from now, and schedules a wakeup for it.
+    /// Returns the deadline that is `timeout` from now, and schedules the group to wake up by then.
     ///
-    /// Wakeups are never cancelled, so that a heartbeat costs no timer update. A group that wakes
-    /// up passes each of its current deadlines to [`Self::is_due`].
+    /// Wakeups are never cancelled, so that a heartbeat need not update a timer. A wakeup may thus
+    /// be stale, and the group must check each of its current deadlines with [`Self::is_due`].
     pub(crate) fn start_timer(&mut self, timeout: Duration) -> Duration {
         let deadline = self.now + timeout;
         self.wake_at(deadline);

@@ -1,4 +1,4 @@
-//! The C interface of GSS-API (RFC 2744), and owners for the objects that it allocates.
+//! The C interface of GSS-API (RFC 2744), and RAII wrappers for the objects that it allocates.
 
 use std::ffi::{c_char, c_int, c_void};
 use std::marker::PhantomData;
@@ -13,7 +13,7 @@ use crate::Error;
 /// they differ in struct layout and extensions.
 const LIBRARY: &str = "libgssapi_krb5.so.2";
 
-/// `gss_OID_desc`.
+/// An ASN.1 object identifier, in the layout of GSS-API's `gss_OID_desc`.
 #[repr(C)]
 pub(crate) struct Oid {
     length: u32,
@@ -65,7 +65,7 @@ impl<'a, T> Slice<'a, T> {
     }
 }
 
-/// `gss_key_value_set_desc`.
+/// An array of key-value string pairs, in the layout of GSS-API's `gss_key_value_set_desc`.
 #[repr(C)]
 pub(crate) struct KeyValueSet {
     pub(crate) count: u32,

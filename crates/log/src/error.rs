@@ -123,7 +123,7 @@ pub enum After {
     Batch {
         /// The byte position of the batch.
         position: u64,
-        /// The valid batch's base offset.
+        /// The base offset of the valid batch that follows the invalid one.
         offset: Offset,
     },
     /// There is a later segment.

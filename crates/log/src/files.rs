@@ -153,7 +153,7 @@ pub(crate) struct LogFiles {
     pub(crate) dir: Arc<dyn Dir>,
     open: Arc<OpenFiles>,
     log: u64,
-    /// The extra suffix of all other files, such as `.cleaned`.
+    /// A suffix, such as `.cleaned`, appended to the name of every file not listed in `pending`.
     suffix: &'static str,
     /// The files whose names still end in [`PENDING`].
     pending: Vec<(Offset, Kind)>,
@@ -172,25 +172,27 @@ impl LogFiles {
         }
     }
 
-    /// Returns separately cached access to the files in this directory that have an extra suffix.
+    /// Creates a `LogFiles` for the same directory that appends `suffix`, such as `.cleaned`, to
+    /// file names. It shares no cache entries with `self`.
     pub(crate) fn view(&self, suffix: &'static str) -> Self {
         let mut view = Self::new(Arc::clone(&self.dir), Arc::clone(&self.open));
         view.suffix = suffix;
         view
     }
 
-    /// The current name of a segment file.
+    /// The name of a segment file, including any temporary suffix such as `.pending`.
     pub(crate) fn name(&self, base: Offset, kind: Kind) -> String {
         let is_pending = self.pending.contains(&(base, kind));
         kind.name(base) + if is_pending { PENDING } else { self.suffix }
     }
 
-    /// Uses the [`PENDING`] suffix for a file until [`LogFiles::publish`].
+    /// Marks a file as pending: its name has the [`PENDING`] suffix until [`LogFiles::publish`]
+    /// renames it.
     pub(crate) fn set_pending(&mut self, base: Offset, kind: Kind) {
         self.pending.push((base, kind));
     }
 
-    /// Renames a pending file to its final name.
+    /// Renames a file to remove its `.pending` suffix.
     pub(crate) fn publish(&mut self, base: Offset, kind: Kind) -> Result<(), LogError> {
         self.rename(&(kind.name(base) + PENDING), &kind.name(base))?;
         self.pending.retain(|file| *file != (base, kind));
@@ -203,7 +205,7 @@ impl LogFiles {
             .map_err(LogError::io("rename", self.dir.file(from)))
     }
 
-    /// Deletes a file that is not in the cache, if it exists.
+    /// Deletes the file `name` if it exists. The file must not be in the open file cache.
     pub(crate) fn remove_named(&self, name: &str) -> Result<(), LogError> {
         self.dir
             .remove_if_there(name)

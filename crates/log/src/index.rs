@@ -39,7 +39,8 @@ pub(crate) struct Index {
 
 /// The maximum number of buffered entries.
 const MAX_PENDING: usize = 256;
-/// The read size for lookups: less than a page, and a multiple of both entry sizes.
+/// The read size in bytes for index lookups. It is less than a page, and a multiple of the entry
+/// sizes of both the offset index (8) and the time index (12).
 const BLOCK_LEN: usize = 4080;
 
 impl Index {

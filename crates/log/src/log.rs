@@ -109,7 +109,7 @@ impl Log {
         self.end
     }
 
-    /// Everything before this offset survives a crash.
+    /// The flushed offset: all records before it are fsynced and survive a crash.
     pub fn flushed(&self) -> Offset {
         self.flushed
     }

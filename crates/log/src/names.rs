@@ -5,7 +5,7 @@ use klamm_protocol::Offset;
 /// The number of digits in the zero-padded offset of a file name.
 pub(crate) const OFFSET_DIGITS: usize = 20;
 
-/// The extra suffix of a file whose segment roll is incomplete.
+/// The temporary suffix of a newly rolled segment's file, until the previous segment is fsynced.
 pub(crate) const PENDING: &str = ".pending";
 
 /// The type of a segment file, which determines its suffix.

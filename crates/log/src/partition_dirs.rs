@@ -19,7 +19,7 @@ const MAX_NAME_LEN: usize = 255;
 pub struct PartitionDir {
     /// The topic's name.
     pub topic: String,
-    /// The partition.
+    /// The partition index.
     pub partition: PartitionIndex,
 }
 

@@ -17,7 +17,7 @@ const CRC_COVERS_FROM: u64 = 21;
 const MAGIC_AT: usize = 16;
 /// The smallest length field of a message in format v0 or v1.
 const MIN_LEGACY_LENGTH: i64 = 14;
-/// The largest v0 or v1 message that is read to verify its CRC: the default of
+/// The maximum size of a v0 or v1 message whose CRC the scanner verifies. Equals the default of
 /// `socket.request.max.bytes`.
 const MAX_LEGACY_BYTES: usize = 100 * 1024 * 1024;
 
@@ -49,7 +49,7 @@ pub(crate) enum Step {
 /// Validation rules for batch headers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rules {
-    /// The segment's base offset: other offsets are at most 2^31 - 1 from it.
+    /// The segment's base offset. No offset in the segment may exceed it by more than 2^31 - 1.
     pub(crate) base: Offset,
     /// Whether offset gaps are forbidden, as in a log that is never compacted.
     pub(crate) contiguous: bool,
@@ -86,8 +86,8 @@ impl Rules {
     }
 }
 
-/// Iterates over a segment's batches with a bounded buffer, regardless of their actual or declared
-/// size.
+/// Iterates over a segment's batches. The read buffer stays bounded even if a batch is huge or has
+/// a corrupt length field.
 #[derive(Debug)]
 pub(crate) struct Scanner {
     file: Arc<dyn File>,

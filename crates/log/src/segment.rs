@@ -16,7 +16,8 @@ use crate::scan::{Found, Scanner, Step};
 pub(crate) const LOOKUP_WINDOW: usize = 4096;
 /// The read size for full segment scans.
 pub(crate) const SCAN_WINDOW: usize = 256 * 1024;
-/// The decompression limit for stored batches. The leader enforced the topic's limit on append.
+/// The decompression limit for batches read from the log. It is effectively unlimited, because the
+/// leader already enforced the topic's limit on append.
 pub(crate) const STORED_BATCH_LIMIT: DecompressLimit = DecompressLimit(i32::MAX as usize);
 
 /// A segment's base offset and size.

@@ -79,7 +79,8 @@ pub trait File: fmt::Debug + Send + Sync {
 }
 
 impl dyn File + '_ {
-    /// Appends `len` bytes from position `at` to `buf`, or fewer where the file ends before.
+    /// Reads `len` bytes at position `at` and appends them to `buf`. Returns the number read, which
+    /// is less than `len` only at end of file.
     pub fn read_full(&self, buf: &mut Vec<u8>, len: usize, at: u64) -> io::Result<usize> {
         let mut done = 0;
         while done < len {

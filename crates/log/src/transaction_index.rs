@@ -33,7 +33,8 @@ struct IndexFile {
 }
 
 impl TransactionIndex {
-    /// Registers the index file of a segment, or its absence.
+    /// Loads the entry count of a segment's `.txnindex` file, or stops tracking the file if it does
+    /// not exist.
     pub(crate) fn load(&mut self, files: &LogFiles, base: Offset) -> Result<(), LogError> {
         match files.file(base, KIND).and_then(|file| file.size()) {
             Ok(len) => {
@@ -90,8 +91,8 @@ impl TransactionIndex {
         Ok(())
     }
 
-    /// Returns the aborted transactions that overlap `offsets`, which start in the segment at
-    /// `first_base`.
+    /// Returns the aborted transactions that overlap `offsets`. `first_base` is the base offset of
+    /// the segment that contains `offsets.start`.
     pub(crate) fn overlapping(
         &self,
         files: &LogFiles,
@@ -126,8 +127,8 @@ impl TransactionIndex {
         Ok(aborted)
     }
 
-    /// Removes torn entries and those with markers at or after `offset`, which is in the segment at
-    /// `first_base`.
+    /// Removes partially written entries, and entries whose abort markers are at or after `offset`.
+    /// `first_base` is the base offset of the segment that contains `offset`.
     pub(crate) fn truncate(
         &mut self,
         files: &LogFiles,
@@ -150,7 +151,7 @@ impl TransactionIndex {
         Ok(())
     }
 
-    /// The base offsets below `end` whose files need an fsync.
+    /// The base offsets of the segments before `end` whose `.txnindex` files need an fsync.
     pub(crate) fn dirty_before(&self, end: Offset) -> impl Iterator<Item = Offset> {
         self.0
             .range(..end)
@@ -190,7 +191,8 @@ impl IndexFile {
     }
 }
 
-/// Reads `count` entries from position `first` on. An invalid or missing entry is `None`.
+/// Reads `count` entries of a segment's transaction index, starting at entry number `first`. An
+/// invalid or missing entry is `None`.
 fn read(
     files: &LogFiles,
     base: Offset,

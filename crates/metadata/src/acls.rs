@@ -359,8 +359,9 @@ impl Acl {
             && self.is_operation(action.operation)
     }
 
-    /// Whether this ACL covers the operation `wanted`. In allow ACLs only, Read, Write, Delete and
-    /// Alter imply Describe, and AlterConfigs implies DescribeConfigs.
+    /// Whether this ACL covers the operation `wanted`. Allowing Read, Write, Delete or Alter also
+    /// allows Describe, and allowing AlterConfigs also allows DescribeConfigs. Deny ACLs imply no
+    /// other operations.
     fn is_operation(&self, wanted: Operation) -> bool {
         use Operation::*;
         if self.operation == All || self.operation == wanted {

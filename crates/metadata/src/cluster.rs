@@ -75,9 +75,11 @@ impl Broker {
         self.log_dirs.is_empty() || self.log_dirs.iter().any(|id| !cordoned.contains(id))
     }
 
-    /// Whether the broker has group and transaction coordinators. Only early klamm brokers lack
-    /// them. Those advertise the ELR feature without `group.version`, whereas Apache Kafka
-    /// advertises both since 4.0 and neither before.
+    /// Whether the broker has group and transaction coordinators. Only early klamm releases lack
+    /// them.
+    ///
+    /// Such a broker is recognized by registering the ELR feature without `group.version`. Apache
+    /// Kafka registers both features since 4.0, and neither before.
     pub fn has_coordinators(&self) -> bool {
         let names = |feature: Feature| self.features.contains_key(feature.name);
         names(Feature::GROUP_VERSION) || !names(Feature::ELIGIBLE_LEADER_REPLICAS_VERSION)

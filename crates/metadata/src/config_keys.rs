@@ -114,7 +114,8 @@ pub struct ConfigKey {
 pub struct Synonym {
     /// The name of the broker config.
     pub name: &'static str,
-    /// The multiplier that converts to the unit of the inheriting key.
+    /// The multiplier from this broker config's unit to the unit of the topic or group config, such
+    /// as 60,000 from minutes to milliseconds.
     pub factor: i64,
 }
 
@@ -217,7 +218,7 @@ const fn of(name: &'static str) -> Synonym {
     Synonym { name, factor: 1 }
 }
 
-/// Validates each value that a resource sets, in table order.
+/// Validates the value that `new` returns for each config key in `table`, in order.
 fn check_each<'a>(
     table: &'static [ConfigKey],
     new: impl Fn(&str) -> Option<&'a str>,

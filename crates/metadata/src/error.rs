@@ -30,7 +30,7 @@ pub enum ApplyError {
     /// The directory count differs from the replica count.
     #[error("{place} has {replicas} replicas and {directories} directories")]
     Directories {
-        /// The partition.
+        /// The partition whose directory and replica counts differ.
         place: Place,
         /// The partition's replica count.
         replicas: usize,
@@ -40,9 +40,9 @@ pub enum ApplyError {
     /// A leader recovery state is unknown.
     #[error("{place} has the unknown leader recovery state {code}")]
     RecoveryState {
-        /// The partition.
+        /// The partition that the record refers to.
         place: Place,
-        /// The code in the record.
+        /// The unknown leader recovery state in the record.
         code: i8,
     },
     /// The leader epoch or partition epoch would overflow.
@@ -54,7 +54,7 @@ pub enum ApplyError {
     /// The record's broker epoch does not match the current registration.
     #[error("broker {id} is registered with epoch {known}, not {epoch}")]
     BrokerEpoch {
-        /// The broker.
+        /// The id of the broker that the record refers to.
         id: BrokerId,
         /// The epoch in the record.
         epoch: BrokerEpoch,
@@ -64,11 +64,11 @@ pub enum ApplyError {
     /// A registration change record contains an unknown value.
     #[error("registration change for broker {broker} has unknown {field} value {code}")]
     RegistrationChange {
-        /// The broker.
+        /// The id of the broker whose registration the record changes.
         broker: BrokerId,
-        /// The field of BrokerRegistrationChangeRecord.
+        /// The name of the BrokerRegistrationChangeRecord field that has the unknown value.
         field: &'static str,
-        /// The code in the record.
+        /// The unknown value of the record's field.
         code: i8,
     },
     /// There is no such ACL.

@@ -11,8 +11,8 @@ pub struct Loader {
     image: Image,
     /// The records of the transaction that is open.
     open: Option<Vec<Record>>,
-    /// Whether a bootstrap transaction is open directly inside another one. Earlier versions of
-    /// klamm wrote this when the bootstrap records exceeded one batch.
+    /// Whether a "Bootstrap records" transaction is open, nested in another metadata transaction.
+    /// Earlier klamm releases nested them when the bootstrap records exceeded one batch.
     in_nested_bootstrap: bool,
 }
 
@@ -40,8 +40,9 @@ impl Loader {
         self.open.is_some()
     }
 
-    /// Replays the next record. A transaction is buffered until its end marker. If one of its
-    /// records then fails to apply, the error refers to it and the earlier ones remain applied.
+    /// Replays the next record. The records of a transaction are buffered and applied at its end
+    /// marker. If a buffered record fails to apply, that record's error is returned and the records
+    /// before it remain applied.
     pub fn apply(&mut self, record: Record) -> Result<(), ApplyError> {
         let (_, name) = record.kind();
         match (record, &mut self.open) {

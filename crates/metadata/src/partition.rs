@@ -102,7 +102,8 @@ impl Partition {
         self.rare.as_ref().map_or(&NONE, |rare| &rare.elr)
     }
 
-    /// The last known leader, if the partition is leaderless.
+    /// The `LastKnownElr` field (KIP-966). Despite its name, it holds the last known leader while
+    /// the partition is leaderless.
     pub fn last_known_elr(&self) -> &Replicas {
         self.rare
             .as_ref()

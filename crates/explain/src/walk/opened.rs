@@ -14,9 +14,9 @@ use crate::{Contents, RecordType};
 /// The format of an embedded message.
 #[derive(Clone, Copy)]
 pub(crate) enum Embedded {
-    /// A request with its header, without a size.
+    /// A request header and body, without the 4-byte size prefix.
     Request,
-    /// A response with its header, without a size.
+    /// A response header and body, without the 4-byte size prefix.
     Response(ApiVersion),
     /// An int16 version, then a message.
     Versioned(&'static Schema),
@@ -28,7 +28,7 @@ pub(crate) enum Embedded {
     /// A record of the metadata log or of `__remote_log_metadata`: frame version, record type and
     /// record version, then a message.
     Metadata(Contents),
-    /// A coordinator's key: an int16 type, then a message of version 0.
+    /// The key of a coordinator record: an int16 record type, then the key's fields in version 0.
     Key(Contents),
 }
 

@@ -1,7 +1,8 @@
-/// Resource limits for decoding one tree.
+/// Resource limits for decoding one input into a tree of fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// The maximum number of nodes, at about 300 bytes each. Further input becomes one unread node.
+    /// The maximum number of nodes in the decoded tree; each takes about 300 bytes. At the limit,
+    /// the remaining input is left undecoded and shown as a single node.
     pub nodes: usize,
     /// The maximum number of problems recorded.
     pub problems: usize,
@@ -10,7 +11,7 @@ pub struct Limits {
 }
 
 impl Default for Limits {
-    /// 200,000 nodes, 1,000 problems, 64 MiB.
+    /// Allows 200,000 tree nodes, 1,000 recorded problems and 64 MiB of decompressed data.
     fn default() -> Self {
         Self {
             nodes: 200_000,

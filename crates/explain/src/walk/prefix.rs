@@ -22,7 +22,8 @@ pub(super) struct Length {
 }
 
 impl Length {
-    /// Creates a separate node for the prefix, for values that have child nodes.
+    /// Creates a tree node that shows only the length prefix. Used when the prefixed value has
+    /// child nodes, as an array does.
     pub(super) fn node(self, name: &'static str, part: Part) -> Node {
         Node {
             value: self.len.map_or(Value::Null, |len| Value::Int(len as i64)),

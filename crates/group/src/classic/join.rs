@@ -1,4 +1,4 @@
-//! JoinGroup in a classic group.
+//! Handles JoinGroup requests for a classic group.
 
 use std::time::Duration;
 
@@ -89,7 +89,8 @@ impl ClassicGroup {
         Ok(())
     }
 
-    /// Applies `group.max.size`. During a rebalance, the first members to join get the places.
+    /// Whether `group.max.size` allows this member to join. During the join phase of a rebalance,
+    /// only the members that have already sent JoinGroup count towards the limit.
     fn has_room_for(&self, member_id: &SmallString, scope: &Scope<'_>) -> bool {
         let is_rebalancing = matches!(self.state, State::PreparingRebalance { .. });
         let has_place = |member: &&Member| !is_rebalancing || member.awaiting_join.is_some();
@@ -160,8 +161,11 @@ impl ClassicGroup {
         }
     }
 
-    /// The response to a static member that keeps its assignment. A restarted leader must not
-    /// compute a new one; before version 9 it can be stopped only by hiding its leadership.
+    /// Builds the JoinGroup response for a static member that rejoins without a rebalance.
+    ///
+    /// If the member is the group leader, it must not compute a new assignment. Version 9 and later
+    /// set `SkipAssignment`. Older versions report `previous_leader` as the leader, so that the
+    /// member acts as a follower.
     fn static_rejoin_response(
         &self,
         member_id: &SmallString,

@@ -32,8 +32,8 @@ pub(crate) struct Member {
     /// The SyncGroup request that waits for the leader.
     pub(crate) awaiting_sync: Option<RequestId>,
     pub(crate) session_deadline: Duration,
-    /// The deadline for a new member's first join to complete. Its client may have timed out and
-    /// joined again under another id.
+    /// The time at which a new member is removed if its first JoinGroup has not completed. This
+    /// cleans up after a client that timed out and joined again under another member id.
     pub(crate) first_join_deadline: Option<Duration>,
     /// The deadline for sending SyncGroup in the current generation.
     pub(crate) sync_deadline: Option<Duration>,
@@ -46,8 +46,8 @@ impl InstanceId for Member {
 }
 
 impl Member {
-    /// The metadata for `protocol`. A member that is waiting for a rebalance may not support the
-    /// current protocol, in which case its preferred protocol is used.
+    /// The member's JoinGroup metadata for `protocol`. Falls back to the metadata of its preferred
+    /// protocol, because a member that awaits a rebalance may not support the group's current one.
     pub(crate) fn metadata(&self, protocol: Option<&SmallString>) -> Bytes {
         let found = self.protocols.iter().find(|it| Some(&it.name) == protocol);
         let found = found.or(self.protocols.first());
@@ -101,7 +101,8 @@ pub(crate) fn protocols_of(request: &JoinGroupRequest) -> Vec<Protocol> {
     protocols.collect()
 }
 
-/// JoinGroup version 0 uses the session timeout as the rebalance timeout.
+/// Returns a JoinGroup request's rebalance timeout. Version 0 has no such field, so its session
+/// timeout is used.
 pub(crate) fn rebalance_timeout_ms(request: &JoinGroupRequest, version: i16) -> i32 {
     match version {
         0 => request.session_timeout_ms,

@@ -179,7 +179,8 @@ impl ClassicGroup {
         }
     }
 
-    /// The longest rebalance timeout of any member. Never zero, because the join phase may repeat.
+    /// The longest rebalance timeout of any member, and at least 1 ms. A join phase that times out
+    /// may restart, so a zero timeout could cause a busy loop.
     fn rebalance_timeout(&self) -> Duration {
         let timeouts = self.members.values().map(|it| it.rebalance_timeout_ms);
         millis(timeouts.fold(1, i32::max))

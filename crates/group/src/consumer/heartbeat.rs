@@ -1,4 +1,4 @@
-//! ConsumerGroupHeartbeat.
+//! Handles ConsumerGroupHeartbeat requests.
 
 use klamm_metadata::Operation;
 use klamm_protocol::messages::consumer_group_heartbeat::{
@@ -15,7 +15,7 @@ use crate::scope::Scope;
 use crate::{GroupCall, GroupSettings};
 
 impl ConsumerGroup {
-    /// Handles the heartbeat of a member that is joining or staying.
+    /// Handles a ConsumerGroupHeartbeat request, other than one that leaves the group.
     pub(crate) fn heartbeat(
         &mut self,
         request: &ConsumerGroupHeartbeatRequest,
@@ -64,8 +64,8 @@ impl ConsumerGroup {
         })
     }
 
-    /// Rejects a second live member with the same instance id. A classic static member does not
-    /// announce that it stops, so it can always be replaced.
+    /// Rejects a join if another live member holds the instance id. A holder that uses the classic
+    /// protocol can always be replaced, because it sends no leave request when it shuts down.
     fn check_instance_id_is_free(
         &self,
         member_id: &SmallString,
@@ -83,7 +83,9 @@ impl ConsumerGroup {
     }
 }
 
-/// Accepts the current epoch, and the previous one if the response that advanced it was lost.
+/// Checks that a heartbeat carries the member's current epoch. The response that bumped the epoch
+/// may have been lost, so the previous epoch is also accepted if all the `reported` partitions are
+/// still assigned to the member.
 fn check_epoch(
     member: &Member,
     epoch: i32,

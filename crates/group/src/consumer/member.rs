@@ -37,10 +37,10 @@ pub(crate) struct Assignment {
     pub(crate) revoking: BTreeMap<Partition, i32>,
 }
 
-/// The discriminants are stored in the log.
+/// A member's reconciliation state. The discriminants are stored in `__consumer_offsets`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum MemberState {
-    /// The member has the whole target assignment of its epoch.
+    /// The member owns every partition of its target assignment for its current epoch.
     #[default]
     Stable = 0,
     /// The member must revoke partitions before it moves to the next epoch.
@@ -142,8 +142,11 @@ impl Member {
             || previous.server_assignor != self.metadata.server_assignor
     }
 
-    /// Returns the next step towards the target assignment, or `None` if there is none yet.
-    /// `reported` is the partitions that the member says it owns, and `owned` those of all members.
+    /// Computes the member's next assignment on the way to its target assignment. Returns `None` if
+    /// the member is already reconciled or cannot advance yet.
+    ///
+    /// `reported` holds the partitions that the member's request lists as owned. `owned` holds the
+    /// partitions owned by any member of the group.
     pub(super) fn reconcile(
         &self,
         target_epoch: i32,
@@ -182,8 +185,8 @@ impl Member {
         (next != *current).then_some(next)
     }
 
-    /// Whether a commit for `partition` is valid in `epoch`. An older epoch is valid for a
-    /// partition that the member has owned ever since (KIP-1251).
+    /// Whether the member may commit an offset for `partition` with the member epoch `epoch`. An
+    /// older epoch is accepted if the member has owned the partition since that epoch (KIP-1251).
     pub(crate) fn may_commit(&self, partition: Partition, epoch: i32) -> bool {
         let Assignment {
             assigned, revoking, ..

@@ -25,8 +25,8 @@ use crate::record::{
 use crate::scope::Scope;
 
 impl ConsumerGroup {
-    /// Applies a record. The tombstones of assignments and of the assignment epoch are ignored,
-    /// because the same batch deletes their member or group.
+    /// Replays a `__consumer_offsets` record. Tombstones for member assignments and for the
+    /// assignment epoch are ignored, because the same batch also deletes the whole member or group.
     pub(crate) fn replay(&mut self, key: Key, record: &Record) -> Result<(), ReplayError> {
         match key {
             Key::Group(GROUP_EPOCH) => {
@@ -68,7 +68,8 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    /// Writes a group that is new or has been upgraded.
+    /// Writes the member and epoch records of a group that is new or was just upgraded from a
+    /// classic group.
     pub(crate) fn store(&self, scope: &mut Scope<'_>) {
         for (id, member) in self.members.iter() {
             member.store(id, scope);

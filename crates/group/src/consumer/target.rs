@@ -154,7 +154,7 @@ impl ConsumerGroup {
     }
 }
 
-/// Compiles a subscription, which must match the whole topic name.
+/// Compiles a subscription's regular expression, anchored to match whole topic names.
 pub(super) fn compile_regex(regex: &str) -> Result<Regex, regex_lite::Error> {
     // The enclosing group would make an expression such as `a)(b` valid.
     Regex::new(regex)?;

@@ -1,4 +1,4 @@
-//! OffsetCommit and TxnOffsetCommit.
+//! Handles OffsetCommit and TxnOffsetCommit requests.
 
 use klamm_coordinator::Producer;
 use klamm_metadata::Topic;

@@ -1,4 +1,4 @@
-//! OffsetDelete.
+//! Handles OffsetDelete requests.
 
 use std::collections::BTreeSet;
 

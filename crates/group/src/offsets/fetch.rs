@@ -1,4 +1,4 @@
-//! OffsetFetch.
+//! Handles OffsetFetch requests.
 
 use std::collections::BTreeSet;
 

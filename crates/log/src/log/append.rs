@@ -1,4 +1,4 @@
-//! Appends.
+//! Appends record batches to a log.
 
 use bytes::Bytes;
 use klamm_protocol::records::{
@@ -210,9 +210,11 @@ impl Log {
         self.or_failed(stored)
     }
 
-    /// Writes a log's first leader epoch checkpoint. Unlike later ones it is written after the
-    /// batches, so that a checkpoint without batches proves data loss. If a crash leaves no
-    /// checkpoint, opening the log scans all batches.
+    /// Writes a log's first leader epoch checkpoint.
+    ///
+    /// Later checkpoints are written before their batches, but this one is written after them. An
+    /// empty log with a checkpoint has therefore lost data. If a crash leaves batches but no
+    /// checkpoint, opening the log rebuilds it by scanning all batches.
     fn write_first_epochs(&self) -> Result<(), LogError> {
         if self.options.refuse_emptied {
             self.unflushed()?.flush()?;
@@ -220,8 +222,8 @@ impl Log {
         self.write_epochs()
     }
 
-    /// Durably rolls back a failed write. Otherwise its bytes could reappear after a crash,
-    /// following the next write.
+    /// Rolls back a failed write by truncating and fsyncing the active segment. Without the fsync,
+    /// a crash could leave bytes of the failed write behind the next appended batch.
     fn roll_back(&mut self, error: std::io::Error) -> LogError {
         let segment = self.active.segment;
         let undone = self.files.file(segment.base, Kind::Log).and_then(|file| {

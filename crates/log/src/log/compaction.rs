@@ -30,7 +30,8 @@ use offset_map::OffsetMap;
 pub use plan::CompactionPolicy;
 pub use swap::CleanedSegment;
 
-/// Receives the number of bytes just read or written. It may sleep, or break to cancel the pass.
+/// A callback that throttles compaction I/O. It receives the number of bytes just read or written,
+/// and may sleep, or return `Break` to cancel the compaction pass.
 type Throttle<'a> = &'a mut dyn FnMut(u64) -> ControlFlow<()>;
 
 /// One compaction pass over a log, from [`Log::plan_compaction`](crate::Log::plan_compaction).
@@ -45,10 +46,11 @@ pub struct Compaction {
     transactions: TransactionIndex,
     /// The segments that have not been replaced yet, oldest first.
     sources: VecDeque<Source>,
-    /// The offsets whose keys this pass maps. The end is lowered if the map fills up.
+    /// The dirty offset range, whose keys are loaded into `map`. Its end is lowered if the map
+    /// fills up.
     dirty: Range<Offset>,
     dirty_ratio: f64,
-    /// `None` until the dirty records have been read.
+    /// The latest offset of each key in the dirty range; `None` until that range has been read.
     map: Option<OffsetMap>,
     filter: Filter,
     /// Detects a truncation since the pass was planned.
@@ -68,8 +70,11 @@ impl Compaction {
         self.dirty_ratio
     }
 
-    /// Keeps the batch from which a replica would rebuild a producer's state: its last data batch,
-    /// even if that becomes empty, or else its markers in `epoch`.
+    /// Registers an active producer, so that compaction keeps what a replica needs to rebuild the
+    /// producer's state.
+    ///
+    /// The producer's last data batch, which ends at `last_offset`, is kept even if it becomes
+    /// empty. If `last_offset` is `None`, its transaction markers with `epoch` are kept instead.
     pub fn retain_producer(&mut self, id: i64, epoch: i16, last_offset: Option<Offset>) {
         self.filter.producers.insert(id, (epoch, last_offset));
     }
@@ -79,11 +84,11 @@ impl Compaction {
         self.sources.is_empty().then_some(self.dirty.end)
     }
 
-    /// Writes the replacement for the next group of segments. Returns `None` when the pass is
-    /// complete or `throttle` has cancelled it. After that, or after an error, the pass is over.
+    /// Compacts the next group of segments into one new segment. Returns `None` when the pass is
+    /// complete or `throttle` has cancelled it. Do not call this again after `None` or an error.
     ///
-    /// The first call builds the key map in about `map_bytes` of memory. `throttle` receives the
-    /// number of bytes just read or written, and may sleep.
+    /// The first call builds the key-to-offset map in about `map_bytes` of memory. `throttle`
+    /// receives the number of bytes just read or written, and may sleep.
     pub fn clean_next(
         &mut self,
         map_bytes: usize,
@@ -145,7 +150,8 @@ impl Compaction {
         Ok(AbortedTransactions::new(aborted))
     }
 
-    /// The leading sources that fit in one segment, and at least one of them.
+    /// Selects the next segments to merge: as many of the oldest remaining ones as fit in a single
+    /// segment, and always at least one.
     fn next_group(&self, base: Offset) -> Vec<Source> {
         let mut len = 0;
         let fits = |source: &Source| {
@@ -210,7 +216,7 @@ impl Compaction {
     }
 }
 
-/// Reads and verifies a segment's batches, each with whether it is the last one.
+/// Reads and verifies a segment's batches. Each item's flag is true for the segment's last batch.
 fn batches(
     files: &LogFiles,
     segment: Segment,
@@ -240,7 +246,7 @@ struct Writer<'a> {
     files: &'a LogFiles,
     active: Active,
     transactions: TransactionIndex,
-    /// The last batches of `active`, which are not in the file yet.
+    /// The write buffer: batches added to the new segment but not yet written to its file.
     buffer: Vec<u8>,
 }
 
@@ -282,7 +288,7 @@ impl<'a> Writer<'a> {
         self.active.store_if_full(self.files)
     }
 
-    /// Makes all files durable.
+    /// Writes the buffered batches, then fsyncs the cleaned segment and its indexes.
     fn finish(mut self) -> Result<Segment, LogError> {
         self.write_buffer()?;
         self.active.finish(self.files, false)?;

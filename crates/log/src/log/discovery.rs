@@ -16,7 +16,7 @@ use crate::transaction_index::TransactionIndex;
 pub(super) struct Discovered {
     /// The segments, oldest first.
     pub(super) segments: Vec<Segment>,
-    /// The segments of incomplete rolls, oldest first.
+    /// The `.log.pending` segments, left by segment rolls that did not complete, oldest first.
     pub(super) pending: Vec<Segment>,
     pub(super) transactions: TransactionIndex,
 }

@@ -24,7 +24,8 @@ pub struct Unflushed {
 /// A completed flush, to pass to [`Log::note_flushed`].
 #[derive(Debug)]
 pub struct Flushed {
-    /// The roll that this flush advances, in which case it does not cover `end`.
+    /// The deferred segment roll whose files were fsynced, if any. Such a flush does not make the
+    /// log durable up to `end`.
     roll: Option<DeferredRoll>,
     end: Offset,
     log: LogPrefix,
@@ -57,7 +58,8 @@ impl Log {
     /// Prepares a flush that runs without a lock on the log. Pass the result of
     /// [`Unflushed::flush`] to [`Log::note_flushed`].
     ///
-    /// While [`Log::has_deferred_rolls`] is true, a flush only advances the oldest roll by one step.
+    /// While [`Log::has_deferred_rolls`] is true, a flush does not fsync the active segment. It
+    /// performs the next of the two fsync steps that complete the oldest deferred segment roll.
     pub fn unflushed(&self) -> Result<Unflushed, LogError> {
         let roll = self.rolls.front().copied();
         let files = match roll {

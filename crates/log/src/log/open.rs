@@ -49,9 +49,9 @@ impl Recover {
 pub struct Recovery {
     /// The torn write that was truncated, if any.
     pub cut: Option<Cut>,
-    /// The log end offset without the last batch, if that batch follows an offset gap and its base
-    /// offset cannot be verified. A replica that can fetch the batch again should truncate to this
-    /// offset.
+    /// The offset from which the log cannot be trusted. Set if the last batch follows an offset gap
+    /// and its base offset cannot be verified; the value is the start of that gap. A replica that
+    /// can fetch the batch again should truncate to this offset.
     pub unsure_from: Option<Offset>,
     /// The number of bytes whose checksums were verified.
     pub verified_bytes: u64,
@@ -217,12 +217,12 @@ fn read_epochs(dir: &dyn Dir) -> Result<Option<LeaderEpochs>, LogError> {
     Ok((!entries.is_empty()).then(|| LeaderEpochs::from_entries(entries)))
 }
 
-/// Returns the last checkpointed leader epoch of an empty log if it shows that records were lost.
-/// An epoch that starts at or before the recovery point `known_to` shows no loss, because it is
-/// retained when a snapshot replaces the earlier records.
+/// Detects data loss in an empty log: returns the last leader epoch checkpoint entry if it shows
+/// that the log had records. An entry that starts at or before the recovery point `known_to` does
+/// not count, because such an entry remains when a snapshot replaces the earlier records.
 ///
 /// Apache Kafka checkpoints an epoch before writing its first batch. A new Apache Kafka controller
-/// killed between the two is indistinguishable from one that lost its log, and must be reformatted.
+/// killed between those writes looks like one that lost its log, and must be reformatted.
 fn lost(epochs: &LeaderEpochs, known_to: Option<Offset>) -> Option<EpochEntry> {
     let last = epochs.entries().last().copied()?;
     known_to.is_none_or(|to| last.start > to).then_some(last)
@@ -314,8 +314,9 @@ impl Opening {
         Ok(scanned)
     }
 
-    /// Completes an interrupted roll and returns the new active segment. Deletes the pending segment
-    /// instead if it does not continue `previous`, as when a power failure lost records before it.
+    /// Recovers a `.log.pending` segment left by an interrupted roll, and returns it as the new
+    /// active segment. If it does not start where `previous` ends, deletes it and returns `None`.
+    /// That happens when a power failure loses the tail of `previous`.
     fn pending(
         &mut self,
         previous: &mut Active,

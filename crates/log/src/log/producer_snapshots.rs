@@ -52,8 +52,9 @@ impl Log {
         written.map_err(LogError::io("write", dir.file(&name)))
     }
 
-    /// Writes a producer snapshot that becomes visible only once the transaction index before it is
-    /// durable. A snapshot at the offset of a deferred roll is fsynced with that roll.
+    /// Writes a producer snapshot, which becomes visible only once the transaction index is durable
+    /// up to `offset`. If a segment roll at `offset` is still waiting for its fsyncs, the snapshot
+    /// is fsynced later, together with that roll.
     pub fn save_producer_snapshot(&mut self, offset: Offset, bytes: &[u8]) -> Result<(), LogError> {
         self.check()?;
         let Some(roll) = self

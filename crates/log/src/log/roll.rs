@@ -17,7 +17,8 @@ use crate::error::LogError;
 use crate::names::Kind;
 use crate::segment::Active;
 
-/// The number of incomplete rolls at which an append waits for the disk.
+/// The maximum number of segment rolls with outstanding fsyncs. At this limit, an append that rolls
+/// a segment blocks until the oldest roll is fsynced.
 const MAX_DEFERRED_ROLLS: usize = 64;
 
 /// A segment roll whose fsyncs are outstanding.
@@ -27,14 +28,15 @@ pub(super) struct DeferredRoll {
     previous: Offset,
     /// The base offset of the new segment.
     pub(super) base: Offset,
-    /// Whether a producer snapshot at `base` is pending too.
+    /// Whether a producer snapshot at offset `base` must be fsynced and renamed with this roll.
     pub(super) has_snapshot: bool,
-    /// Whether the first step is complete.
+    /// Whether the previous segment has been fsynced and the new one renamed from `.log.pending` to
+    /// `.log`. Only the directory fsync then remains.
     pub(super) is_renamed: bool,
 }
 
 impl DeferredRoll {
-    /// The files to fsync in the next step, in addition to the directory.
+    /// The files that this roll still has to fsync. Empty if only the directory fsync remains.
     pub(super) fn unsynced_files(self, log: &Log) -> Vec<(Offset, Kind)> {
         if self.is_renamed {
             return Vec::new();
@@ -84,7 +86,8 @@ impl Log {
         Ok(())
     }
 
-    /// Continues in a new segment at the log end offset, deferring the fsyncs if that is enabled.
+    /// Rolls a new segment at the log end offset. If `defer_rolls` was called, the roll's fsyncs
+    /// are left to a later flush.
     pub(super) fn roll_for_append(&mut self) -> Result<(), LogError> {
         let (previous, base) = (self.active.segment.base, self.end);
         if !self.defers_rolls {
@@ -116,7 +119,7 @@ impl Log {
         Ok(())
     }
 
-    /// Completes the deferred rolls at or before `offset`, waiting for the disk.
+    /// Blocks until the deferred segment rolls at or before `offset` are fsynced and complete.
     pub(super) fn complete_rolls(&mut self, offset: Offset) -> Result<(), LogError> {
         while self.rolls.front().is_some_and(|roll| roll.base <= offset) {
             let flushed = self.unflushed().and_then(Unflushed::flush);
@@ -125,7 +128,9 @@ impl Log {
         Ok(())
     }
 
-    /// Finishes a step of a roll after its fsyncs, unless another flush has already done so.
+    /// Advances a deferred segment roll after a flush. After the first flush, renames the roll's
+    /// `.pending` files; after the second, advances the flushed offset. Does nothing if a
+    /// concurrent flush has already completed the same step.
     pub(super) fn advance_roll(&mut self, synced: DeferredRoll) -> Result<(), LogError> {
         self.check()?;
         let Some(roll) = self.rolls.front_mut().filter(|roll| **roll == synced) else {

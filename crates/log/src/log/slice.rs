@@ -41,10 +41,10 @@ impl LogPosition {
     };
 }
 
-/// The truncations of a log since a point in time. Bytes after a truncation point may be gone or
-/// overwritten.
+/// A linked list of the log truncations that happen after this handle was created. Readers use it
+/// to detect that their bytes may have been removed or overwritten.
 ///
-/// Each truncation links to the next, so any thread that holds a node sees later truncations
+/// Each truncation links to the next, so any thread that holds a list node sees later truncations
 /// without locking. Unreferenced nodes are freed.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Truncations(Arc<OnceLock<Truncation>>);

@@ -10,10 +10,12 @@ use crate::names::Kind;
 use crate::scan::Step;
 use crate::segment::{LOOKUP_WINDOW, Segment};
 
-/// The transaction index. The caller derives its entries from the producer state.
+/// Methods for the index of aborted transactions. The caller supplies the entries, which it derives
+/// from the producer state.
 ///
-/// The index is durable up to every snapshot written by [`Log::save_producer_snapshot`]. After
-/// opening a log, the caller truncates the index at a snapshot and replays the later batches.
+/// [`Log::save_producer_snapshot`] ensures that the index is durable up to the snapshot's offset.
+/// After opening a log, the caller truncates the index at a producer snapshot's offset, and
+/// rebuilds the rest by replaying the later batches.
 impl Log {
     /// Indexes a transaction whose abort marker has been appended. Calls must be in marker order.
     pub fn index_aborted_transaction(&mut self, aborted: &AbortedTxn) -> Result<(), LogError> {

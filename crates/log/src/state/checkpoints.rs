@@ -23,7 +23,7 @@ pub enum OffsetCheckpoint {
 pub struct PartitionOffset {
     /// The topic's name.
     pub topic: String,
-    /// The partition.
+    /// The partition index.
     pub partition: PartitionIndex,
     /// The checkpointed offset, whose meaning depends on the file.
     pub offset: Offset,

@@ -36,7 +36,7 @@ impl CleanShutdown {
         }))
     }
 
-    /// Writes the marker.
+    /// Writes the clean shutdown marker file to `dir`.
     pub fn write(self, dir: &dyn Dir) -> Result<(), LogError> {
         let json = Json {
             version: VERSION,
@@ -46,7 +46,7 @@ impl CleanShutdown {
         super::write(dir, Self::FILE_NAME, &text)
     }
 
-    /// Durably deletes the marker. Call this before modifying the directory.
+    /// Durably deletes the clean shutdown marker file. Call this before modifying the directory.
     pub fn remove(dir: &dyn Dir) -> Result<(), LogError> {
         let removed = dir
             .remove_if_there(Self::FILE_NAME)

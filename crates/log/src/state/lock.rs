@@ -57,7 +57,7 @@ pub enum LockError {
     /// The file cannot be created or locked.
     #[error("cannot lock {}: {source}", dir.display())]
     Io {
-        /// The directory.
+        /// The log directory that could not be locked.
         dir: PathBuf,
         /// The underlying error.
         source: io::Error,

@@ -66,7 +66,7 @@ impl MetaProperties {
         }))
     }
 
-    /// Writes the file.
+    /// Writes the `meta.properties` file to `dir`.
     pub fn write(&self, dir: &dyn Dir) -> Result<(), LogError> {
         let mut text = format!(
             "node.id={}\nversion=1\ncluster.id={}\n",

@@ -45,7 +45,7 @@ impl PartitionMetadata {
         }
     }
 
-    /// Writes the file.
+    /// Writes the `partition.metadata` file to `dir`.
     pub fn write(self, dir: &dyn Dir) -> Result<(), LogError> {
         let text = format!("version: 0\ntopic_id: {}", self.topic_id);
         super::write(dir, Self::FILE_NAME, &text)

@@ -68,7 +68,7 @@ impl QuorumState {
         let wrong = |problem| unreadable(dir, Self::FILE_NAME, problem);
         let json: Json = serde_json::from_str(&text).map_err(|e| {
             wrong(format!(
-                "{e}. Without it the node could vote twice in an epoch; restore it"
+                "{e}. Restore this file; without it the node could vote twice in an epoch"
             ))
         })?;
         if !(0..=1).contains(&json.data_version) {

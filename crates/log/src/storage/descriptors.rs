@@ -8,7 +8,7 @@ use rustix::io::Errno;
 
 use crate::files;
 
-/// The timeout and polling interval when waiting for a free file descriptor.
+/// The maximum time to wait for a free file descriptor, retrying every `PAUSE`.
 const MAX_WAIT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(10);
 

@@ -22,11 +22,11 @@ pub struct AclFilter<'a> {
 /// How a filter's resource name is compared with that of an ACL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PatternFilter {
-    /// The names are equal, with any pattern type.
+    /// Selects ACLs with exactly the filter's resource name and any pattern type.
     Any,
     /// The ACL applies to the named resource, literally, by wildcard or by prefix.
     Match,
-    /// The names are equal and the ACL has this pattern type.
+    /// Selects ACLs with exactly the filter's resource name and this pattern type.
     Only(PatternType),
 }
 

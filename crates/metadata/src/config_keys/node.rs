@@ -23,7 +23,7 @@ const THREAD_POOLS: [&str; 6] = [
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Scope {
-    /// One node.
+    /// The config applies to a single broker or controller.
     Node,
     /// Every node: the cluster default.
     Cluster,
@@ -69,7 +69,8 @@ pub enum Explicit {
     Value(ConfigValue),
     /// Neither the topic, the node nor the cluster default sets the config.
     Unset,
-    /// Every value that is set is invalid, so the default is probably not what the operator wants.
+    /// The config is set, but only to invalid values. Falling back to the built-in default would
+    /// probably not be what the operator intended.
     Invalid,
 }
 
@@ -119,10 +120,11 @@ impl<'a> NodeConfig<'a> {
         }
     }
 
-    /// Whether a stored `log.retention.minutes` or `.hours` would keep records longer than `millis`.
+    /// Whether an ignored dynamic value of `log.retention.minutes` or `log.retention.hours` would
+    /// keep records longer than `millis`.
     ///
-    /// These keys are not dynamic, but release 5a1ea95 applied them. Falling back to a shorter
-    /// value from the file would delete records on upgrade.
+    /// These keys cannot be set dynamically, but an earlier klamm release (5a1ea95) applied such
+    /// values. Using a shorter retention from the properties file would delete records on upgrade.
     fn skips_retention_above(&self, millis: i64) -> bool {
         let exceeds = |name, unit: i64| {
             let stored = self.node.get(name).or(self.cluster.get(name));

@@ -61,7 +61,8 @@ pub fn topic_config<'a>(
     effective(key, own, node)
 }
 
-/// Checks that a node's defaults for local retention and copy lag fit its total retention.
+/// Checks a node's tiered storage defaults: local retention must not exceed total retention, and
+/// the remote copy lag must not exceed local retention.
 pub(super) fn validate_retention_defaults<'a>(
     node: &dyn Fn(&str) -> Option<&'a str>,
 ) -> Result<(), ConfigError> {

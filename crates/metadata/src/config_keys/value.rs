@@ -30,11 +30,11 @@ pub(super) enum Check {
     RetentionTime,
     /// A valid gzip compression level.
     GzipLevel,
-    /// One of these words.
+    /// The value must be one of these strings.
     OneOf(&'static [&'static str]),
-    /// Every item is one of these words.
+    /// Every item of a list value must be one of these strings.
     ItemsOf(&'static [&'static str]),
-    /// No item is empty.
+    /// A list value must not contain an empty item.
     Items,
     /// A list of `partition:broker` pairs, or `*` for all replicas.
     ThrottledReplicas,
@@ -257,8 +257,8 @@ fn is_duration(text: &str) -> bool {
     }
 }
 
-/// Counts the number-and-unit components of `text`. Returns `None` if one is malformed or they are
-/// not in the order of `units`.
+/// Counts the components in part of an ISO 8601 duration: `1H30M` has two. Returns `None` if a
+/// component is malformed, or if the unit letters are not in the order given by `units`.
 fn amounts(text: &str, units: &str) -> Option<usize> {
     let mut rest = text;
     let mut units = units.chars();

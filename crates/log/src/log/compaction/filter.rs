@@ -34,11 +34,13 @@ impl AbortedTransactions {
     }
 }
 
-/// The retention rules of one pass. It must see every batch, in order.
+/// Decides which batches and records a compaction pass keeps. The filter tracks open transactions,
+/// so the caller must pass it every batch in offset order.
 #[derive(Debug, Default)]
 pub(super) struct Filter {
     now_ms: i64,
-    /// The time after which a later pass may remove the tombstones and markers that this one finds.
+    /// The delete horizon that this compaction pass sets: the time after which a later pass may
+    /// remove the tombstones and transaction markers.
     delete_horizon_ms: i64,
     /// The epoch and last data offset of each active producer.
     pub(super) producers: BTreeMap<i64, (i16, Option<Offset>)>,
@@ -60,7 +62,8 @@ impl Filter {
         self.in_transaction.contains(&marker.producer_id)
     }
 
-    /// Notes the start or end of a transaction. [`Filter::apply`] includes this.
+    /// Records that `batch` starts or ends its producer's transaction. [`Filter::apply`] already
+    /// calls this method.
     pub(super) fn track_transaction(&mut self, batch: &BatchHeader) {
         if batch.attributes.is_control() {
             self.in_transaction.remove(&batch.producer_id);
@@ -69,7 +72,8 @@ impl Filter {
         }
     }
 
-    /// Returns what remains of a batch. With `is_boundary`, at least its header remains.
+    /// Compacts a batch and returns the result, or `None` if the whole batch is removed. If
+    /// `is_boundary` is set, a batch that loses all its records is kept as an empty batch.
     pub(super) fn apply(
         &mut self,
         batch: RecordBatch,
@@ -100,8 +104,11 @@ impl Filter {
         )
     }
 
-    /// Removes superseded and expired records. A tombstone, or a marker whose transaction has no
-    /// data left, first gets a delete horizon, so that a consumer has time to read it (KIP-534).
+    /// Removes a batch's superseded and expired records.
+    ///
+    /// Tombstones, and markers whose transactions have no data left, are removed in two passes so
+    /// that consumers have time to read them (KIP-534). The first pass sets the batch's delete
+    /// horizon, and a pass after that time removes them.
     fn retain_records(
         &self,
         batch: &RecordBatch,

@@ -11,8 +11,10 @@ use crate::segment::STORED_BATCH_LIMIT;
 /// The peak memory per hash table bucket: 25 bytes, and half as much again while the table grows.
 const BUCKET_BYTES: usize = 38;
 
-/// Stores 128-bit digests in place of keys, so its size does not depend on theirs. The digests are
-/// randomly keyed, so a producer cannot construct a collision that would delete another key.
+/// Maps each record key to its latest offset.
+///
+/// Keys are stored as 128-bit hashes, so memory use does not depend on key length. The hash is
+/// randomly seeded, so a producer cannot craft a collision that would delete another key's records.
 #[derive(Debug)]
 pub(super) struct OffsetMap {
     offsets: HashMap<[u64; 2], Offset>,
@@ -32,7 +34,8 @@ impl OffsetMap {
         }
     }
 
-    /// Whether all keys of a batch fit. An empty map accepts any batch, so every pass progresses.
+    /// Whether the map has room for all keys of a batch. An empty map accepts a batch of any size,
+    /// so that every compaction pass makes progress.
     pub(super) fn has_room_for(&self, batch: &BatchHeader) -> bool {
         let keys = self.offsets.len();
         keys == 0 || keys + batch.record_count.unsigned_abs() as usize <= self.max_keys

@@ -16,9 +16,10 @@ use crate::log::slice::LogPosition;
 pub struct CompactionPolicy {
     /// `min.cleanable.dirty.ratio`: the share of dirty bytes above which a log is compacted.
     pub min_dirty_ratio: f64,
-    /// `min.compaction.lag.ms`: a segment with a younger record is not compacted.
+    /// `min.compaction.lag.ms`: a segment is not compacted while it has a record younger than this.
     pub min_lag_ms: i64,
-    /// `max.compaction.lag.ms`: an older dirty record causes compaction at any dirty ratio.
+    /// `max.compaction.lag.ms`: an uncompacted record older than this triggers compaction,
+    /// regardless of the dirty ratio.
     pub max_lag_ms: i64,
     /// `delete.retention.ms`: how long tombstones and obsolete markers survive compaction.
     pub delete_retention_ms: i64,
@@ -91,7 +92,8 @@ impl Log {
         }))
     }
 
-    /// Whether a truncation or deletion has invalidated a pass. Its errors then mean nothing.
+    /// Whether a log truncation or segment deletion has invalidated a compaction pass since it was
+    /// planned. The caller should ignore errors from an invalidated pass.
     pub fn has_invalidated(&self, compaction: &Compaction) -> bool {
         let next = compaction.sources.front().map(|source| source.segment.base);
         compaction.log.is_truncated() || next.is_some() && next < self.segments().next()

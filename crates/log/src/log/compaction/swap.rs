@@ -26,9 +26,10 @@ const SWAP: &str = ".swap";
 pub struct CleanedSegment {
     pub(super) files: LogFiles,
     pub(super) segment: Segment,
-    /// The number of segments that it replaces.
+    /// The number of old segments that this compacted segment replaces.
     replaces: usize,
-    /// Whether the swap has begun. Deleting a `.cleaned` file would then commit a partial segment.
+    /// Whether renaming the `.cleaned` files to `.swap` has begun. Drop must then keep the files:
+    /// recovery treats a swap with no `.cleaned` file left as committed, even if it is incomplete.
     is_swapping: bool,
 }
 
@@ -107,8 +108,9 @@ impl Log {
     }
 }
 
-/// Completes the committed swaps that a crash interrupted, and deletes the `.swap` files of the
-/// others. Returns whether there were any.
+/// Recovers from a crash while compacted segments were replacing old ones. Completes each committed
+/// replacement and deletes the `.swap` files of uncommitted ones. Returns whether any `.swap` file
+/// was found.
 pub(in crate::log) fn recover(files: &LogFiles, names: &[String]) -> Result<bool, LogError> {
     let swaps = with_suffix(names, SWAP);
     let uncommitted = with_suffix(names, CLEANED).first().map(|(base, _)| *base);
@@ -125,7 +127,8 @@ pub(in crate::log) fn recover(files: &LogFiles, names: &[String]) -> Result<bool
     Ok(!swaps.is_empty())
 }
 
-/// Replaces the segments that start within `offsets` with the `.log.swap` file at its start.
+/// Deletes the segments whose base offsets are in `offsets`, then renames the `.log.swap` file with
+/// base offset `offsets.start()` to `.log`.
 fn replace_log(
     files: &LogFiles,
     names: &[String],
@@ -166,7 +169,8 @@ fn last_offset(files: &LogFiles, base: Offset) -> Result<Offset, LogError> {
         .try_fold(base, |_, batch| Ok(batch?.0.header().last_offset()))
 }
 
-/// The segment files that have an extra suffix, sorted by offset with each log file first.
+/// Parses the segment file names that end in `suffix`. The result is sorted by base offset, with
+/// each segment's log file before its other files.
 fn with_suffix(names: &[String], suffix: &str) -> Vec<(Offset, Kind)> {
     let mut files: Vec<_> = names
         .iter()

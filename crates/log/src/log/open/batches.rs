@@ -12,14 +12,16 @@ use crate::segment::{Active, SCAN_WINDOW, Segment};
 pub(super) struct End {
     pub(super) position: u64,
     pub(super) damage: Option<Damage>,
-    /// The start of the offset gap before the last batch, if there is one.
+    /// The first missing offset, if an offset gap directly precedes the last valid batch.
     pub(super) after_gap: Option<Offset>,
 }
 
 impl Opening {
-    /// Validates a segment's batches, skipping the already indexed prefix `known`, if given.
+    /// Validates a segment's batches. If given, `known` is the already indexed start of the
+    /// segment, which is skipped.
     ///
-    /// `ended` is an earlier log end offset, which no offset gap may span.
+    /// `ended` is an offset at which the log once ended, such as the recovery point. A batch that
+    /// skips over this offset is invalid, even in a log that allows offset gaps.
     pub(super) fn scan(
         &mut self,
         segment: Segment,
@@ -79,8 +81,9 @@ impl Opening {
         Ok((active, end))
     }
 
-    /// Checks a batch's epoch against the checkpoint, which records each epoch before its batches
-    /// are written. The checkpoint is trusted only if the previous batch agrees with it.
+    /// Rejects a batch whose leader epoch is newer than `leader-epoch-checkpoint` shows for its
+    /// offset, since an epoch is checkpointed before its batches are written. The check is skipped
+    /// if the previous batch's epoch also differs from that checkpoint entry.
     fn check_epoch(&self, header: &BatchHeader) -> Result<(), Damage> {
         let said = header.partition_leader_epoch;
         let known = self.known.of(header.base_offset);
@@ -90,8 +93,9 @@ impl Opening {
         }
     }
 
-    /// Records a batch's epoch. Consistent checkpoint entries are kept, because they include epochs
-    /// whose records were compacted away.
+    /// Adds the scanned batch's leader epoch to the epoch cache if the cache disagrees with it.
+    /// Otherwise the cache is left unchanged, because it may list epochs whose records were all
+    /// compacted away.
     fn learn_epoch(&mut self, base_offset: Offset) {
         if self.epoch.0 >= 0 && self.epochs.of(base_offset) != Some(self.epoch) {
             self.epochs.truncate(base_offset);

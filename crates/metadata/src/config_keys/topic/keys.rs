@@ -6,7 +6,7 @@ use super::super::value::Check::{
 };
 use super::super::{ConfigKey, Synonym, of, row};
 
-/// One minute and one hour in milliseconds.
+/// The number of milliseconds in a minute.
 const MINUTES: i64 = 60_000;
 const HOURS: i64 = 60 * MINUTES;
 
