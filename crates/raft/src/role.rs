@@ -106,8 +106,8 @@ impl Role {
         }
     }
 
-    /// The node's vote in this epoch. As in Apache Kafka, a leader's vote for itself is not
-    /// persisted.
+    /// The candidate that this node voted for in the current epoch, if any. Returns `None` for a
+    /// leader because, as in Apache Kafka, a leader's persisted state omits its vote for itself.
     pub(crate) fn voted(&self, local: ReplicaKey) -> Option<ReplicaKey> {
         match self {
             Self::Unattached(role) => role.voted,

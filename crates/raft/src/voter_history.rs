@@ -30,13 +30,14 @@ impl VoterHistory {
             .map_or(&self.static_voters, |(_, voters)| voters)
     }
 
-    /// The offset of the latest voter set: -1 in the bootstrap snapshot, `None` for static voters.
+    /// The offset of the latest `VotersRecord`. Returns -1 if that record is in the bootstrap
+    /// snapshot, and `None` if the voters are statically configured.
     pub(crate) fn voters_offset(&self) -> Option<Offset> {
         self.sets.last().map(|(offset, _)| *offset)
     }
 
-    /// The voter sets in the log that may still take effect: the last one before `high_watermark`,
-    /// and all later ones.
+    /// Returns the last committed voter set, followed by the uncommitted ones at or after
+    /// `high_watermark`. Any of them can become the current set if the log is truncated.
     pub(crate) fn possible(&self, high_watermark: Offset) -> impl Iterator<Item = &VoterSet> {
         let committed = self
             .sets
@@ -71,7 +72,8 @@ impl VoterHistory {
         }
     }
 
-    /// Drops the entries that were superseded before `start`.
+    /// Drops the voter sets and `kraft.version` levels recorded before offset `start`, except the
+    /// latest of each, which is still in effect at `start`.
     pub(crate) fn trim(&mut self, start: Offset) {
         let past = self.sets.partition_point(|(offset, _)| *offset < start);
         self.sets.drain(..past.saturating_sub(1));

@@ -11,7 +11,7 @@ use crate::{Endpoint, Endpoints, ReplicaKey};
 /// A member of the quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Voter {
-    /// The node and, with dynamic voters, its directory.
+    /// The voter's node id and, in a dynamic quorum (KIP-853), its directory id.
     pub key: ReplicaKey,
     /// The voter's controller listener endpoints.
     pub endpoints: Endpoints,
@@ -78,7 +78,8 @@ impl VoterSet {
         self.by_id.get(&id)
     }
 
-    /// Whether a replica is a voter: same node and, where the set knows it, same directory.
+    /// Whether `replica` is a voter. The node id must match, and so must the directory id if the
+    /// voter's entry has one.
     pub fn contains(&self, replica: ReplicaKey) -> bool {
         self.voter(replica.id)
             .is_some_and(|voter| voter.key.stands_for(replica))

@@ -135,7 +135,8 @@ pub enum AppendError {
     /// The batch fails a check that does not involve the transaction coordinator.
     #[error(transparent)]
     Produce(#[from] ProduceError),
-    /// The batch would start a transaction that the coordinator has not confirmed or has ended.
+    /// The batch would start a transaction in this partition, but the transaction coordinator has
+    /// not verified that transaction, or has already ended it (KIP-890).
     #[error("the batch of producer {0} is not part of an ongoing transaction")]
     Unverified(ProducerId),
     /// The marker comes from a transaction coordinator that has been replaced.

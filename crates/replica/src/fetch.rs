@@ -68,7 +68,7 @@ pub struct FetchReply {
 pub enum Readable {
     /// The records in `from..to`, which may be empty.
     Records {
-        /// The first offset.
+        /// The first offset to read.
         from: Offset,
         /// The exclusive end offset.
         to: Offset,
@@ -184,9 +184,10 @@ impl Replica {
         Ok(())
     }
 
-    /// Records that a follower repeated its last [`Replica::fetch`] at time `at`, with no change to
-    /// this replica in between. The call can be deferred until just before the next append, because
-    /// a follower at the log end offset never counts as lagging.
+    /// Updates a follower's lag tracking for a Fetch, received at time `at`, that the caller did
+    /// not pass to [`Replica::fetch`] because neither the request nor this replica had changed. The
+    /// caller may defer this call until just before the next append, because a follower at the log
+    /// end offset never counts as lagging.
     pub fn asked_again(&mut self, follower: BrokerId, at: Duration) {
         let end = self.log.end();
         if let Role::Leader(leader) = &mut self.role

@@ -63,8 +63,9 @@ pub enum Fetched {
     NoRecords,
     /// Write these batches, then call [`Replica::replicated`].
     Append(Replication),
-    /// A truncation was queued as an output; fetch again. Truncation below the high watermark loses
-    /// committed records and indicates an unclean election.
+    /// The follower's log diverges from the leader's. The caller must execute the queued
+    /// `Output::Truncate` and then fetch again. Truncation below the high watermark loses committed
+    /// records and indicates an unclean leader election.
     Cut {
         /// Whether committed records are truncated.
         below_high_watermark: bool,
@@ -221,13 +222,15 @@ impl Replica {
         Ok(Fetched::Append(replication))
     }
 
-    /// Reports that the batches were written. Must be the next input after [`Replica::fetched`].
+    /// Reports that the caller has written the fetched batches to the log. No other mutating method
+    /// may be called between [`Replica::fetched`] and this one.
     pub fn replicated(&mut self, replication: Replication) -> Result<(), FetchedError> {
         self.apply_replicated(&replication, &mut Vec::new())
     }
 
-    /// Like [`Replica::replicated`], and adds the transactions that the batches abort to `aborted`.
-    /// An error reports an unreadable marker; all other batches are applied.
+    /// Like [`Replica::replicated`], but also adds to `aborted` each transaction that these batches
+    /// abort. Returns an error if a transaction marker cannot be decoded. All other batches are
+    /// still applied in that case.
     pub fn apply_replicated(
         &mut self,
         replication: &Replication,
@@ -263,8 +266,9 @@ impl Replica {
         }
     }
 
-    /// Handles the leader's offsets after [`Fetched::AskOffsets`]. After an error, the caller
-    /// retries with a backoff.
+    /// Handles the leader's log start and end offsets, which the caller requested after an
+    /// out-of-range fetch ([`Fetched::AskOffsets`]). If `leader` is an error, the caller must back
+    /// off before it retries.
     pub fn leader_offsets(&mut self, asked: &Fetch, leader: Result<LeaderOffsets, ErrorCode>) {
         let is_open = matches!(&self.role, Role::Follower(it) if it.phase == Phase::OutOfRange);
         if !is_open || asked.leader_epoch != self.leader_epoch {

@@ -6,8 +6,7 @@ use klamm_protocol::messages::alter_partition::{
 };
 use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch, PartitionEpoch, PartitionIndex};
 
-/// Identifies an ISR proposal. Ids increase while the replica remains the leader, and restart when
-/// it regains leadership.
+/// Identifies an ISR proposal. A replica's proposal ids keep increasing across role changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProposalId(pub u64);
 

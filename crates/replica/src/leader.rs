@@ -50,8 +50,9 @@ impl Leader {
         }
     }
 
-    /// Applies a committed ISR. A removed follower stops counting as caught up until it fetches
-    /// again, so that a failed log directory on a live broker cannot hold back the high watermark.
+    /// Applies an ISR that the controller has committed. A follower removed from the ISR no longer
+    /// counts as caught up until it fetches again. Otherwise the high watermark would keep waiting
+    /// for a follower whose broker is alive but whose log directory has failed.
     pub(crate) fn commit(&mut self, isr: Replicas) {
         for (id, progress) in &mut self.followers {
             if self.isr.committed().contains(id) && !isr.contains(id) {
@@ -104,8 +105,9 @@ impl Leader {
         Some(to)
     }
 
-    /// Whether to propose adding a follower to the ISR. It must have reached both the high
-    /// watermark and the start of this epoch, because more may be committed than this leader knows.
+    /// Whether to propose adding a follower to the ISR. The follower must have reached both the
+    /// high watermark and the start offset of this leader epoch. The high watermark alone is not
+    /// enough, because the previous leader may have committed records beyond it.
     pub(crate) fn is_joining(&self, id: BrokerId, log: &LogState, brokers: &dyn Brokers) -> bool {
         let Some(progress) = self.followers.get(&id) else {
             return false;

@@ -16,7 +16,8 @@ pub struct TransactionMarker {
     pub(crate) producer_epoch: i16,
     pub(crate) coordinator_epoch: i32,
     pub(crate) is_commit: bool,
-    /// Whether the marker must have a newer producer epoch than its transaction (KIP-890).
+    /// Whether the marker's producer epoch must be higher than that of the transaction's batches,
+    /// as in transaction version 2 (KIP-890).
     pub(crate) bumps_epoch: bool,
 }
 

@@ -7,7 +7,8 @@ use crate::{ProduceError, ProposedIsr, WaiterId};
 /// An action for the caller to perform. Outputs must be executed in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
-    /// Record a new leader epoch at the log end offset. This replica is its leader.
+    /// This replica has become the leader in a new leader epoch. Record that the epoch starts at
+    /// the current log end offset.
     BeginEpoch {
         /// The new leader epoch.
         epoch: LeaderEpoch,

@@ -40,11 +40,13 @@ impl Acks {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum AppendOrigin {
-    /// A Produce request. The first batch of a transaction needs a guard.
+    /// The batch comes from a Produce request. The first batch of a transaction must carry the
+    /// guard returned by `Replica::begin_verification`.
     Client(Option<VerificationGuard>),
     /// A coordinator writing to its internal topic. Its batches have no sequence numbers.
     Coordinator(Option<VerificationGuard>),
-    /// A transaction coordinator. The batch must be [`TransactionMarker::to_batch`].
+    /// The batch is a commit or abort marker from a transaction coordinator. It must have been
+    /// built with [`TransactionMarker::to_batch`].
     Marker(TransactionMarker),
 }
 
@@ -133,8 +135,8 @@ impl Replica {
         Ok(admission)
     }
 
-    /// The transaction that an admitted marker aborts, if any, for the log's transaction index.
-    /// Must be called before [`Replica::appended`].
+    /// Returns the transaction index entry to write if `prepared` is a marker that aborts a
+    /// transaction. Must be called before [`Replica::appended`].
     pub fn aborted_by(&self, prepared: &Prepared) -> Option<AbortedTxn> {
         self.producers.aborted_by(prepared.marker?, prepared.base())
     }
@@ -211,8 +213,8 @@ impl Replica {
         Ok(None)
     }
 
-    /// Cancels a waiter after a timeout. Returns `true` if it was still pending, in which case it
-    /// produces no output.
+    /// Stops waiting for the high watermark on behalf of an acks=all request that has timed out.
+    /// Returns `true` if the request was still waiting. No `Output::Acked` is then emitted for it.
     pub fn stop_waiting(&mut self, waiter: WaiterId) -> bool {
         match &mut self.role {
             Role::Leader(leader) => leader.waiting.remove(waiter),

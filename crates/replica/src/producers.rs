@@ -183,7 +183,7 @@ impl Producers {
     }
 }
 
-/// The successor of an offset.
+/// An extension trait whose `next` method returns an offset plus one.
 trait Next {
     fn next(self) -> Self;
 }

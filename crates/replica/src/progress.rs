@@ -37,9 +37,10 @@ impl Progress {
         self.caught_up_at = since;
     }
 
-    /// Records a fetch. A follower that has reached the leader's log end offset as of its previous
-    /// fetch counts as caught up at that earlier time. Without this rule, it might never count as
-    /// caught up under continuous writes.
+    /// Records a follower's fetch and updates its last caught-up time. Under continuous writes, a
+    /// follower may never reach the current log end offset. So if it has reached the offset at
+    /// which the leader's log ended during its previous fetch, it counts as caught up at the time
+    /// of that previous fetch.
     pub(crate) fn fetched(&mut self, follower: FollowerLog, log_end: Offset, now: Duration) {
         let caught_up = if follower.end >= log_end {
             Some(now)

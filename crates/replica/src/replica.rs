@@ -256,8 +256,8 @@ impl Replica {
         }
     }
 
-    /// Reports that the log ends before the offset in [`Output::Truncate`], which was inside a
-    /// batch.
+    /// Reports the actual log end offset after an [`Output::Truncate`] that removed more than
+    /// requested. This happens when the requested offset is inside a batch.
     pub fn truncated(&mut self, end: Offset) {
         if end < self.log.end() {
             self.truncate(end);
@@ -295,8 +295,9 @@ impl Replica {
         }
     }
 
-    /// Proposes removing lagging followers from the ISR. Also stops holding back the high watermark
-    /// for lagging followers that were about to join.
+    /// Runs the leader's periodic lag check, which proposes removing lagging followers from the
+    /// ISR. Also recomputes the high watermark, which may have been waiting for a follower that was
+    /// about to join the ISR but is now lagging.
     pub fn tick(&mut self, now: Duration, brokers: &dyn Brokers) {
         let Role::Leader(leader) = &mut self.role else {
             return;

@@ -1,9 +1,12 @@
 //! Transaction verification (KIP-890).
 //!
-//! Before a leader appends the first batch of a transaction, the coordinator must confirm that the
-//! partition belongs to it. Otherwise no marker would follow, and the last stable offset would stop
-//! advancing. A marker can overtake that confirmation, so the batch also presents a guard that was
-//! issued before the request to the coordinator and that a marker revokes.
+//! Before a leader appends the first batch of a transaction, the transaction coordinator must
+//! confirm that the partition was added to that transaction. Otherwise no commit or abort marker
+//! would follow, and the last stable offset would stop advancing.
+//!
+//! The transaction can end while that confirmation is in flight. To detect this, the leader issues
+//! a `VerificationGuard` before it contacts the coordinator. Appending a marker invalidates the
+//! guard, and the batch is accepted only if its guard is still valid.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +15,8 @@ use klamm_protocol::records::{BatchHeader, NO_SEQUENCE};
 
 use crate::{AppendError, ProduceError, ProducerId, Replica};
 
-/// Permits a producer to start a transaction in a partition, unless a marker arrives first.
+/// A token that allows a producer to append the first batch of a transaction to a partition
+/// (KIP-890). The token becomes invalid if the transaction's marker is appended first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VerificationGuard {
     leader_epoch: LeaderEpoch,
@@ -38,7 +42,8 @@ struct Verification {
 }
 
 impl Verifications {
-    /// Ends the verification that an appended transactional batch or marker makes obsolete.
+    /// Removes a producer's pending transaction verification after one of its transactional batches
+    /// or markers is appended.
     pub(crate) fn finish(&mut self, header: &BatchHeader) {
         let producer = ProducerId(header.producer_id);
         // In version 2, a marker with the epoch being verified ends the previous transaction.
@@ -104,7 +109,8 @@ impl Replica {
         Ok(Some(pending.guard))
     }
 
-    /// Checks that a transactional batch continues an open transaction or has a valid guard.
+    /// Checks that a transactional batch either continues a transaction that is open in this
+    /// partition, or carries a still valid guard from `begin_verification`.
     pub(crate) fn check_verified(
         &self,
         header: &BatchHeader,

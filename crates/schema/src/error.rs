@@ -19,7 +19,7 @@ pub enum SchemaError {
     /// A schema file is invalid.
     #[error("{}: {source}", path.display())]
     File {
-        /// The file.
+        /// The path of the invalid schema file.
         path: PathBuf,
         /// The error in the file.
         source: Box<SchemaError>,

@@ -13,7 +13,8 @@ pub enum Kind {
     Header,
     /// A record of the metadata log.
     Metadata,
-    /// Anything else that is stored: raft, storage and embedded data.
+    /// A schema of type `data`: any other serialized structure, such as a Raft control record, a
+    /// storage file or data embedded in another message.
     Data,
     /// The key of a coordinator's record.
     CoordinatorKey,
@@ -30,7 +31,8 @@ pub struct Schema {
     pub kind: Kind,
     /// The message's name, such as `ElectLeadersRequest`.
     pub name: String,
-    /// On requests: `broker` and `controller`, the listeners that serve the API.
+    /// The listener types that serve the API: `broker`, `controller` or both. Only request schemas
+    /// set this.
     pub listeners: Vec<String>,
     /// The message's supported versions (`validVersions`).
     pub valid_versions: Versions,
@@ -72,7 +74,8 @@ pub struct Field {
     pub tagged_versions: Versions,
     /// The tag, if the field is tagged in any version.
     pub tag: Option<u32>,
-    /// The versions in which the field has a compact length, if it overrides the message's.
+    /// The field's own `flexibleVersions`: the versions in which its length has the compact
+    /// encoding. If `None`, the message's flexible versions apply.
     pub flexible_versions: Option<Versions>,
     /// Whether a non-default value is silently dropped when encoding a version that lacks the
     /// field. If not, encoding fails.

@@ -126,8 +126,9 @@ impl ClientSecurity {
     }
 }
 
-/// Fails if an option that was read has an unresolved config provider reference, which is the real
-/// cause of whatever its literal text led to.
+/// Fails if a setting that was read contains a config provider reference, such as `${file:...}`,
+/// that could not be resolved. The reference was then used as a literal value, so any other error
+/// about that setting would be misleading.
 pub(crate) fn check_resolved(
     properties: &Properties,
     options: &Options,

@@ -142,7 +142,7 @@ impl Endpoint {
                 }
                 Err(error) => {
                     return Err(SecurityError::Login(format!(
-                        "{authority}: {error} (for a token endpoint, ssl.* are JAAS options)"
+                        "{authority}: {error} (for a token endpoint, set the ssl.* options in sasl.jaas.config)"
                     )));
                 }
             },

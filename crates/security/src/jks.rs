@@ -18,11 +18,11 @@ pub struct Jks<'a> {
 
 /// An encrypted private key and its certificate chain.
 pub struct KeyEntry<'a> {
-    /// The salt from which, with the key password, the decryption key stream is derived.
+    /// The salt that is hashed with the key password to derive the decryption key stream.
     pub salt: &'a [u8; 20],
     /// The encrypted PKCS#8 key.
     pub ciphertext: &'a [u8],
-    /// The digest of the key password and the plaintext.
+    /// The SHA-1 digest of the key password and the decrypted key, used to detect a wrong password.
     pub digest: &'a [u8; 20],
     /// The DER certificate chain, leaf first.
     pub chain: Vec<&'a [u8]>,

@@ -107,7 +107,8 @@ impl Options {
             .filter_map(move |key| Some((key.strip_prefix(prefix)?, self.raw(key)?)))
     }
 
-    /// Runs `read` on a view in which `prefix` + `key` overrides `key`.
+    /// Calls `read` with a copy of these options in which a setting named `<prefix><key>` overrides
+    /// the setting `<key>`.
     pub(crate) fn scoped<T>(&self, prefix: &str, read: impl FnOnce(&Self) -> T) -> T {
         let plain = self.0.keys().map(|key| (key.as_str(), key));
         let prefixed = self

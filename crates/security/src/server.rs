@@ -23,9 +23,9 @@ pub use subject::distinguished_name;
 /// How a listener encrypts connections and authenticates clients. The default is `PLAINTEXT`.
 #[derive(Debug, Default)]
 pub struct ListenerSecurity {
-    /// Set for `SSL` and `SASL_SSL`.
+    /// The TLS settings, if the listener's protocol is `SSL` or `SASL_SSL`.
     pub tls: Option<TlsServer>,
-    /// Set for `SASL_PLAINTEXT` and `SASL_SSL`.
+    /// The SASL settings, if the listener's protocol is `SASL_PLAINTEXT` or `SASL_SSL`.
     pub sasl: Option<SaslServer>,
 }
 
@@ -54,9 +54,9 @@ pub struct Mechanism {
 /// How a mechanism verifies passwords.
 #[derive(Debug)]
 pub enum Verifier {
-    /// Against the users in the JAAS configuration.
+    /// PLAIN: passwords are checked against the users in the JAAS configuration.
     Plain(PlainUsers),
-    /// Against credentials that the caller looks up.
+    /// SCRAM: the client's proof is checked against a stored credential, which the caller looks up.
     Scram(ScramHash),
 }
 

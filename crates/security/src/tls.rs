@@ -1,5 +1,6 @@
-//! TLS with OpenSSL, which accepts the certificates that Kafka accepts: X.509 v1, a host name in
-//! the common name only, and a self-signed CA certificate as the leaf.
+//! TLS, implemented with OpenSSL. Like Kafka, OpenSSL accepts X.509 v1 certificates, certificates
+//! that have the host name only in the common name, and self-signed CA certificates used as the
+//! leaf.
 
 mod client;
 mod context;

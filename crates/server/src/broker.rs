@@ -1,10 +1,10 @@
 //! The broker: follows the metadata log, hosts partition replicas and serves clients.
 //!
-//! The observer replicates the metadata log on its own thread; a combined node reads its
-//! controller's log instead. Committed metadata passes through a feed to the publisher, which
-//! applies it to the replicas before request handlers can see it. The lifecycle manager registers
-//! the broker with the controller and sends heartbeats. It has its own thread, so a slow disk does
-//! not get the broker fenced.
+//! A Raft observer replicates the metadata log on its own thread. A node that is both broker and
+//! controller reads its local controller's log instead. Committed metadata passes through a mailbox
+//! (`Feed`) to the metadata publisher, which applies it to the replicas before request handlers can
+//! see it. The lifecycle manager registers the broker with the controller and sends heartbeats. It
+//! has its own thread, so a slow disk does not get the broker fenced.
 //!
 //! Graceful shutdown moves leaderships away first, then closes the listeners, and finally closes
 //! the logs and marks their directories clean.

@@ -17,7 +17,7 @@ use crate::{Endpoint, Inbound, METADATA_TOPIC, Response};
 pub struct VoterProgress {
     /// The voter's node id.
     pub id: BrokerId,
-    /// The leader's records that the voter has not acknowledged in this epoch.
+    /// The number of records in the leader's log that the voter has not acknowledged in this epoch.
     pub lag: i64,
     /// Whether the voter had all of the leader's records within the last fetch timeout.
     pub is_caught_up: bool,

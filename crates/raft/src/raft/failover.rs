@@ -1,8 +1,8 @@
 //! Replaces a failed leader without waiting for the fetch and election timeouts.
 //!
-//! These rules change only when a node sends its requests, so they cannot affect safety. A healthy
-//! leader is deposed only if a majority of the voters cannot fetch from it, because the others
-//! reject the pre-vote.
+//! This module changes only the timing of a node's requests, so it cannot affect Raft's safety.
+//! Voters that can still fetch from the leader reject pre-votes. A healthy leader is therefore
+//! replaced only if a majority of the voters cannot fetch from it.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -14,12 +14,14 @@ use crate::role::Role;
 use crate::time::Now;
 use crate::{Endpoint, OffsetAndEpoch};
 
-/// The shortest wait after a candidate is rejected. It doubles with each election.
+/// The initial backoff between a rejected Vote request and the candidate's next election. The
+/// backoff doubles with each consecutive election.
 const ELECTION_BACKOFF: Duration = Duration::from_millis(40);
 
 impl Raft {
-    /// Notes that `node` is unreachable or denies being the leader. If this happens to a voter's
-    /// leader twice in a row, it was not just a dropped connection, and a pre-vote is scheduled.
+    /// Records that `node` is unreachable or has responded that it is not the leader. A voter
+    /// schedules an early pre-vote after two such failures of its leader in a row. One failure is
+    /// not enough, because it may be only a dropped connection.
     pub(super) fn suspect_leader(&mut self, node: BrokerId, now: Now) {
         if !self.is_voter() {
             return;
@@ -42,16 +44,18 @@ impl Raft {
         }
     }
 
-    /// Abandons this node's pre-vote in favour of a rival with a longer log or, failing that, a
-    /// lower id. Otherwise both could win their pre-votes and split the vote.
+    /// Abandons this node's pre-vote if `rival`, whose log ends at `tip`, has a more up-to-date
+    /// log, or an equal log and a lower node id. If both nodes continued, both could win their
+    /// pre-votes and then split the vote.
     pub(super) fn yield_pre_vote(&mut self, rival: BrokerId, tip: OffsetAndEpoch, now: Now) {
         if (tip, Reverse(rival)) > (self.log.tip(), Reverse(self.settings.id)) {
             self.lose_pre_vote(now);
         }
     }
 
-    /// Shortens the election after a rejection. The vote may be split, and the missing response may
-    /// be that of the failed leader. Exponential backoff keeps candidates from using up epochs.
+    /// Shortens this candidate's election timeout after a voter rejects its Vote request. The vote
+    /// may be split, with the deciding vote held by the failed leader, which will never respond.
+    /// The shortened timeout grows exponentially, so that repeated elections do not use up epochs.
     pub(super) fn shorten_election(&mut self, now: Now) {
         let base = ELECTION_BACKOFF * (1 << self.elections.saturating_sub(1).min(16));
         let longest = self.settings.election_backoff_max / 2;
@@ -66,9 +70,9 @@ impl Raft {
         }
     }
 
-    /// After an observer's fetch timeout, polls only the other controllers for one election
-    /// timeout, because each request to a frozen leader costs a request timeout. The observer then
-    /// tries the leader again.
+    /// Makes an observer whose fetch timeout has expired stop fetching from the leader for one
+    /// election timeout, and fetch from the other controllers instead. The leader may be hung, in
+    /// which case every request to it would block the observer for a full request timeout.
     pub(super) fn avoid_silent_leader(&mut self, now: Now) {
         let Some(leader) = self.leader_node() else {
             return;

@@ -76,7 +76,8 @@ impl Raft {
         Ok(())
     }
 
-    /// Responds to a Fetch, or returns it to be delayed if `may_wait` is set and there is no data.
+    /// Responds to a Fetch request and returns `None`. If `may_wait` is set and there is no data
+    /// yet, returns the request instead, so that the caller can delay it.
     fn serve(&mut self, id: AnswerId, fetch: Fetch, may_wait: bool) -> Option<Fetch> {
         if let Err(error) = self.check_fetch(&fetch) {
             let response = self.fetch_response(&fetch, error, Position::Valid);
@@ -164,8 +165,8 @@ impl Raft {
 }
 
 impl Fetch {
-    /// Extracts the fetch parameters, or `None` unless the request is for the metadata partition
-    /// only.
+    /// Extracts the parameters of a Fetch request. Returns `None` if the request names anything
+    /// other than exactly the metadata partition.
     fn of(inbound: &Inbound, request: &FetchRequest) -> Option<Self> {
         let [topic] = request.topics.as_slice() else {
             return None;

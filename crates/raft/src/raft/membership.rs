@@ -1,4 +1,5 @@
-//! A node's own place in the voter set (KIP-853): keeping its entry current, and auto-join.
+//! The requests with which a node updates its own voter entry or automatically joins the voter set
+//! (KIP-853).
 
 use klamm_protocol::messages::add_raft_voter::{self, AddRaftVoterRequest};
 use klamm_protocol::messages::remove_raft_voter::RemoveRaftVoterRequest;
@@ -30,8 +31,10 @@ impl Raft {
         }
     }
 
-    /// Whether this node may start elections and lead. A removed voter may until its removal
-    /// commits: the others may still need its vote, which their shorter logs cannot win.
+    /// Whether this node may start an election and become the leader. Voters may, and so may a
+    /// removed voter until its removal is committed. Otherwise elections could deadlock: nodes that
+    /// lack the removal record may need the removed voter's vote, but it rejects them because their
+    /// logs are shorter.
     pub(super) fn may_campaign(&self) -> bool {
         let mut possible = self
             .voters
@@ -39,7 +42,8 @@ impl Raft {
         self.is_voter() || possible.any(|voters| voters.contains(self.settings.replica()))
     }
 
-    /// The voter change that a caught-up follower must request instead of its next Fetch, if any.
+    /// Returns the AddRaftVoter, RemoveRaftVoter or UpdateRaftVoter request that this follower must
+    /// send in place of its next Fetch, if one is due. Only a caught-up follower sends these.
     pub(super) fn membership_request(&mut self, now: Now) -> Option<Request> {
         let Role::Follower(role) = &self.role else {
             return None;
@@ -62,7 +66,8 @@ impl Raft {
         request.inspect(|_| self.delay_membership_request(now))
     }
 
-    /// Handles the response to a membership request. Returns false if requests should back off.
+    /// Handles the response to this node's AddRaftVoter, RemoveRaftVoter or UpdateRaftVoter
+    /// request. Returns false if requests to `node` should back off.
     pub(super) fn membership_response(
         &mut self,
         node: BrokerId,

@@ -119,9 +119,9 @@ impl Raft {
         }
     }
 
-    /// Appends the first records of the epoch; committing them commits all earlier records. Also
-    /// writes the voter set if the leader's entry is outdated or the set exists only in the
-    /// bootstrap snapshot.
+    /// Appends the LeaderChange record that starts this leader's epoch. Committing that record also
+    /// commits all earlier records. The voter set is appended too if the leader's own voter entry
+    /// is outdated, or if the set so far exists only in the bootstrap snapshot.
     pub(super) fn append_epoch_start(&mut self, granting: &[ReplicaKey], now: Now) {
         let version = self.kraft_version();
         let voter = |key: ReplicaKey| LeaderChangeVoter {

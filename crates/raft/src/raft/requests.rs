@@ -30,8 +30,9 @@ impl Raft {
         Some(Node { id, endpoint })
     }
 
-    /// The other nodes that may know the leader: the bootstrap servers, which get placeholder ids,
-    /// and any further voters in the log, because the configuration may predate a voter change.
+    /// Returns the nodes to contact for leader discovery: the bootstrap servers and the voters
+    /// recorded in the log, except this node. Bootstrap servers get placeholder node ids. The
+    /// voters are included because the bootstrap list may be outdated after a voter change.
     pub(super) fn discovery_nodes(&self) -> Vec<Node> {
         let bootstrap = &self.settings.bootstrap;
         let servers = bootstrap.iter().zip(0..).map(|(endpoint, index)| Node {

@@ -43,8 +43,8 @@ impl Raft {
         Ok(())
     }
 
-    /// Advances the log start offset to a snapshot. Call it before deleting the log prefix and
-    /// older snapshots.
+    /// Advances the log start offset to the end offset of snapshot `id`. Must be called before the
+    /// earlier records and older snapshots are deleted from disk.
     pub fn trim(&mut self, id: OffsetAndEpoch) -> Result<(), SnapshotError> {
         if self.log.snapshot_len(id).is_none() || id.offset < self.log.start() {
             return Err(SnapshotError::Unknown(id));
@@ -54,8 +54,9 @@ impl Raft {
         Ok(())
     }
 
-    /// Completes [`Output::InstallSnapshot`]. `control` holds the snapshot's control records. They
-    /// have no log offsets, so the caller gives each the last offset that the snapshot covers.
+    /// Reports that the caller has carried out [`Output::InstallSnapshot`]. `control` holds the
+    /// snapshot's control records. Records in a snapshot have no log offsets, so the caller must
+    /// pair each record with the last offset that the snapshot covers.
     pub fn snapshot_installed(
         &mut self,
         id: OffsetAndEpoch,

@@ -10,8 +10,9 @@ use crate::time::Now;
 use crate::{Incident, Node, ReplicaKey};
 
 impl Raft {
-    /// Performs all due work, repeating after each role change. This terminates because every cycle
-    /// of roles includes a timeout.
+    /// Handles expired timers and sends the requests that are due, repeating until the node's role
+    /// stops changing. The loop ends because a node cannot return to an earlier role without first
+    /// waiting for a timeout.
     pub(super) fn advance(&mut self, now: Now) {
         if self.installing.is_some() {
             // The log state is unknown until the snapshot is installed.
@@ -117,7 +118,8 @@ impl Raft {
         false
     }
 
-    /// Fetches from the leader, or from another controller if an observer's leader is unresponsive.
+    /// Sends this follower's next request to the leader. If this node is an observer and the leader
+    /// is unresponsive, fetches from another controller instead.
     fn follow(&mut self, now: Now) {
         let Role::Follower(role) = &self.role else {
             return;

@@ -219,7 +219,8 @@ impl Raft {
         true
     }
 
-    /// Whether learning these leader endpoints in the current epoch requires a transition.
+    /// Whether this node should transition to Follower on learning the current leader's
+    /// `endpoints`. A node that is already a follower does so only if it knew fewer endpoints.
     fn wants(&self, endpoints: &Endpoints) -> bool {
         match &self.role {
             Role::Unattached(_) | Role::Candidate(_) => true,
@@ -298,8 +299,9 @@ impl Raft {
         }
     }
 
-    /// Completes a transition: starts a voter's election timer, persists and announces the new
-    /// state, and fails the requests that were pending on a former leader.
+    /// Finishes a role change: starts the election timer of an unattached voter, and persists and
+    /// announces the new state. If this node was the leader, also fails its delayed fetches and its
+    /// pending voter change.
     fn complete_transition(&mut self, now: Now) {
         let may_campaign = self.may_campaign();
         let random_at = now.after(self.random.spread(self.settings.election_timeout));

@@ -15,7 +15,7 @@ pub enum UpgradeError {
     #[error("not the leader of epoch {0}")]
     NotLeader(LeaderEpoch),
     /// A voter has not sent UpdateRaftVoter to this leader, so its directory id is unknown.
-    #[error("not all voters have reported their directory ids; check that all run, and retry")]
+    #[error("not all voters have reported their directory ids; start all voters and retry")]
     UnknownDirectories,
     /// A voter does not support the requested `kraft.version` level.
     #[error("kraft.version {0} is not supported")]

@@ -36,8 +36,9 @@ enum Requester {
 
 #[derive(Debug)]
 enum Stage {
-    /// The leader has sent BeginQuorumEpoch to a new voter, which proves that the endpoint leads to
-    /// a controller with the right node and directory id.
+    /// The leader has sent BeginQuorumEpoch to the voter being added, and is waiting for the
+    /// response. A successful response proves that the voter's endpoint reaches a controller with
+    /// the expected node id and directory id.
     Probing {
         request: RequestId,
         voter: Voter,
@@ -137,7 +138,8 @@ impl Raft {
         self.respond_to_change(requester, Ok(()));
     }
 
-    /// The request that is probing a new voter, if any.
+    /// The id of the in-flight BeginQuorumEpoch request that checks the endpoint of a voter being
+    /// added, if there is one.
     pub(super) fn probe(&self) -> Option<RequestId> {
         let Role::Leader(leader) = &self.role else {
             return None;
@@ -148,7 +150,8 @@ impl Raft {
         }
     }
 
-    /// Fails an addition whose probe has timed out.
+    /// Fails the pending AddRaftVoter request if the BeginQuorumEpoch request that checks the new
+    /// voter's endpoint has timed out.
     pub(super) fn expire_probe(&mut self, now: Now) {
         if self
             .probe()
@@ -158,7 +161,8 @@ impl Raft {
         }
     }
 
-    /// Adds the new voter if it has accepted the probe, and returns whether it has.
+    /// Handles the result of the BeginQuorumEpoch request that checks a new voter's endpoint. On
+    /// success, adds the voter and returns true. Otherwise fails the AddRaftVoter request.
     pub(super) fn probe_finished(&mut self, result: Result<Response, SendError>, now: Now) -> bool {
         let Role::Leader(leader) = &mut self.role else {
             return false;
@@ -230,7 +234,8 @@ impl Raft {
         }
     }
 
-    /// Fails the pending change of a former leader. Its record may still commit.
+    /// Responds to a pending voter change with NOT_LEADER_OR_FOLLOWER after this node loses
+    /// leadership. If the new voter set was already appended, the next leader may still commit it.
     pub(super) fn abort_change(&mut self, change: VoterChange) {
         self.respond_to_change(change.requester, Err(Refusal::not_leader()));
     }
@@ -277,7 +282,7 @@ impl Raft {
         }
     }
 
-    /// Validates an addition, and returns the new voter's entry and address.
+    /// Validates an AddRaftVoter request, and returns the new voter's entry and address.
     fn added_voter(
         &self,
         request: &AddRaftVoterRequest,
@@ -317,7 +322,7 @@ impl Raft {
         Ok((voter, Node { id, endpoint }))
     }
 
-    /// Validates a removal, and returns the new voter set.
+    /// Validates a RemoveRaftVoter request, and returns the voter set without the removed voter.
     fn remaining_voters(&self, request: &RemoveRaftVoterRequest) -> Result<VoterSet, Refusal> {
         self.check_change(request.cluster_id.as_deref())?;
         let key = voter_key(request.voter_id, request.voter_directory_id).ok_or_else(no_voter)?;
@@ -333,7 +338,7 @@ impl Raft {
         Ok(self.voters().without(key.id))
     }
 
-    /// Validates an update and returns the new voter entry.
+    /// Validates an UpdateRaftVoter request, and returns the voter's updated entry.
     fn updated_voter(&self, request: &UpdateRaftVoterRequest) -> Result<Voter, ErrorCode> {
         if !self.has_cluster_id(request.cluster_id.as_deref()) {
             return Err(ErrorCode::INCONSISTENT_CLUSTER_ID);

@@ -34,7 +34,8 @@ pub(crate) struct Leader {
     pub(crate) parked: Vec<Parked>,
     /// The voter change whose response is pending.
     pub(crate) change: Option<VoterChange>,
-    /// The entries that static voters sent in UpdateRaftVoter, for a `kraft.version` upgrade.
+    /// The directory id, endpoints and supported versions that each voter of a static quorum has
+    /// reported with UpdateRaftVoter. A `kraft.version` upgrade needs them to write the voter set.
     pub(crate) reported: BTreeMap<BrokerId, Voter>,
 }
 
@@ -56,7 +57,8 @@ pub(crate) struct Fetch {
     /// The end of the fetching replica's log: its fetch offset and last fetched epoch.
     pub(crate) tip: OffsetAndEpoch,
     pub(crate) max_bytes: u32,
-    /// The replica's high watermark, or the maximum offset if the request version has none.
+    /// The high watermark known to the fetching replica. Set to the largest possible offset if the
+    /// request's version lacks this field.
     pub(crate) high_watermark: Offset,
 }
 
@@ -155,8 +157,8 @@ impl Leader {
             .is_some_and(|voter| voter.key.stands_for(key))
     }
 
-    /// The number of other voters needed for a majority. This node counts towards it if it is a
-    /// voter.
+    /// The number of voters, besides this leader, needed to form a majority. The leader counts
+    /// towards the majority only if it is in the voter set.
     fn others_for_majority(&self, local: ReplicaKey) -> usize {
         let majority = self.voters.len() / 2 + 1;
         majority - usize::from(self.is_voter(local))
@@ -202,9 +204,9 @@ impl Leader {
         false
     }
 
-    /// Whether a Fetch can complete, given the log end offset. A voter waits for any new records.
-    /// An observer waits for committed ones, which saves it a second Fetch to learn the high
-    /// watermark. A higher high watermark than the sender knows also completes the Fetch.
+    /// Whether the leader, whose log ends at `end`, has new records or a newer high watermark for a
+    /// Fetch request. For a voter, any new record counts. For an observer, only committed records
+    /// count, so that it receives the records and their high watermark in one response.
     pub(crate) fn has_data(&self, fetch: &Fetch, end: Offset) -> bool {
         let reach = match self.is_voter(fetch.replica) {
             true => Some(end),

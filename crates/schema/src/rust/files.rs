@@ -16,8 +16,9 @@ pub struct GeneratedFile {
     pub text: String,
 }
 
-/// Generates `messages.rs`, `data.rs`, `api_keys.rs` and the files that the first two include, from
-/// schemas by folder (`clients`, `metadata`, …).
+/// Generates `api_keys.rs`, `messages.rs` and `data.rs`, plus the module files that `messages.rs`
+/// and `data.rs` include. `folders` maps each schema folder's name, such as `clients` or
+/// `metadata`, to its schemas.
 ///
 /// Schemas without a valid version have no code.
 pub fn generate(folders: &BTreeMap<String, Vec<Schema>>) -> Vec<GeneratedFile> {

@@ -112,7 +112,7 @@ struct Reading<'a> {
     place: String,
 }
 
-/// The destination of a non-null value.
+/// How the generated decoder stores a non-null value in its field: directly or wrapped in `Some`.
 enum Target {
     /// The decoded value is stored directly in the field.
     Plain,

@@ -18,7 +18,7 @@ pub(super) struct Run<'a> {
     pub(super) fields: Vec<RunField<'a>>,
     /// The total size in bytes when all fields are present.
     pub(super) size: usize,
-    /// The first version that has all fields.
+    /// The first message version in which all of these fields are present.
     since: i16,
 }
 
@@ -27,7 +27,8 @@ pub(super) struct RunField<'a> {
     pub(super) field: &'a Field,
     /// The condition under which the field is present.
     pub(super) when: When,
-    /// The field's byte position within the group when all of the group's fields are present.
+    /// The field's byte offset within its group of adjacent fixed-size fields, in versions that
+    /// have all of those fields.
     pub(super) at: usize,
 }
 
@@ -56,8 +57,9 @@ impl<'a> Run<'a> {
     }
 }
 
-/// Groups a struct's fields into read or write steps, merging adjacent fixed-size fields. Fields
-/// that are tagged or absent in every version come first, so that they do not split a group.
+/// Splits a struct's fields into the steps in which the generated code reads or writes them.
+/// Adjacent fixed-size fields share one step. Fields that are always tagged or absent are listed
+/// first, so that they do not separate fields that are adjacent on the wire.
 pub(super) fn steps<'a>(shape: &Shape<'_>, owner: &'a Struct) -> Vec<Step<'a>> {
     let mut absent = Vec::new();
     let mut steps = Vec::new();

@@ -17,12 +17,14 @@ pub(super) struct Shape<'a> {
 pub(super) enum When {
     Always,
     Never,
-    /// A Rust expression over `version`.
+    /// The condition holds in only some versions. The string is the Rust expression that tests it,
+    /// such as `version >= 3`.
     If(String),
 }
 
 impl When {
-    /// The condition that the version is in `versions`, given that it is in `among`.
+    /// Builds the condition that tests whether the message version is in `versions`. The version is
+    /// already known to be in `among`, so comparisons that would always be true are omitted.
     pub(super) fn in_versions(versions: Versions, among: Versions) -> Self {
         let both = versions.intersect(among);
         if both.is_empty() {
@@ -82,8 +84,9 @@ impl<'a> Shape<'a> {
         When::in_versions(self.schema.flexible_versions, self.versions(owner))
     }
 
-    /// The Rust expression for whether a field's length is compact. This is the generated variable
-    /// `flexible`, unless the field has its own `flexibleVersions`.
+    /// Returns a Rust expression that is true when the field's length uses the compact encoding.
+    /// The expression is the generated code's `flexible` variable, or a version check if the field
+    /// has its own `flexibleVersions`.
     pub(super) fn compact(&self, owner: &Struct, field: &Field) -> String {
         match field.flexible_versions {
             None => "flexible".to_owned(),

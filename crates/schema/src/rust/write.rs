@@ -259,8 +259,8 @@ fn write_type(
     }
 }
 
-/// Returns a Rust expression that borrows the given one. The generated variables `value` and
-/// `element` are references already.
+/// Turns a generated Rust expression into a reference: `self.x` becomes `&self.x`. The generated
+/// code's local variables are already references, and are returned unchanged.
 fn borrowed(value: &str) -> String {
     if value.starts_with("self.") {
         format!("&{value}")

@@ -16,8 +16,8 @@ pub(super) const OAUTH_HANDLER: &str =
     "software.amazon.msk.auth.iam.IAMOAuthBearerLoginCallbackHandler";
 const IAM_HANDLER: &str = "software.amazon.msk.auth.iam.IAMClientCallbackHandler";
 
-/// How long AWS credentials are cached: enough for a burst of connections. AWS replaces temporary
-/// credentials minutes before they expire.
+/// How long AWS credentials are cached, so that a burst of connections needs only one lookup. They
+/// do not expire in this time, because AWS rotates temporary credentials minutes before expiry.
 const CREDENTIAL_REUSE: Duration = Duration::from_secs(30);
 
 pub(super) struct Iam {

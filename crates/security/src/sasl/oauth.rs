@@ -68,7 +68,7 @@ impl OAuth {
                 !matches!(name, "" | "auth") && name.bytes().all(|byte| byte.is_ascii_alphabetic());
             if !name_is_valid || !value.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
                 return Err(module.invalid(format!(
-                    "extension {name:?} must have a name of letters other than \"auth\", and a printable ASCII value"
+                    "extension {name:?} must have a letters-only name that is not \"auth\", and a printable ASCII value"
                 )));
             }
             extensions.extend([name, "=", value, "\x01"]);

@@ -24,8 +24,8 @@ pub(super) struct Scram {
     password: String,
     is_delegation_token: bool,
     hash: ScramHash,
-    /// The keys of the last login. All nodes of a cluster send the same salt, so a reconnect after
-    /// a failover does not wait for PBKDF2.
+    /// The keys derived from the password at the last login, cached to avoid repeating PBKDF2. All
+    /// nodes of a cluster send the same salt, so the keys can also be reused after a failover.
     keys: Arc<Mutex<Option<Keys>>>,
 }
 

@@ -28,7 +28,8 @@ const MECHANISMS: &str = "sasl.enabled.mechanisms";
 const PRINCIPAL_BUILDER: &str = "principal.builder.class";
 const NO_CLASSES: &str = "klamm cannot load Java classes; remove the key";
 
-/// The default of `sasl.server.max.receive.size`. Kafka's 512 KiB leave room for Kerberos tickets.
+/// The default of `sasl.server.max.receive.size`. Kafka's default is larger (512 KiB) to fit
+/// Kerberos tickets, which klamm's listeners do not accept.
 const DEFAULT_MAX_REQUEST_BYTES: u32 = 32 << 10;
 
 /// Builds the security settings of a node's listeners and outgoing connections, and loads the files
@@ -37,12 +38,13 @@ pub struct SecurityReader<'a> {
     properties: &'a Properties,
     options: Options,
     env: Environment,
-    /// Pairs of a JAAS setting and an option in it that has no effect.
+    /// The JAAS options that have no effect, kept for warnings. Each entry holds the key of the
+    /// JAAS setting and the name of the option.
     ignored_jaas_options: BTreeSet<(String, String)>,
 }
 
 impl<'a> SecurityReader<'a> {
-    /// Whether the reader either applies `key` or warns about it.
+    /// Whether `key` is a security setting, which this reader either applies or reports as unused.
     pub fn reads_key(key: &str) -> bool {
         ["ssl.", "sasl.", "listener.name."]
             .iter()
@@ -271,13 +273,15 @@ impl<'a> SecurityReader<'a> {
         config_error(self.properties, &(prefix(&scope) + jaas::KEY), what)
     }
 
-    /// The entry that sets `key` for exactly this scope.
+    /// Looks up `key` under the `listener.name.` prefix for `scope`, which names a listener and
+    /// optionally a SASL mechanism. Does not fall back to a less specific prefix.
     fn entry(&self, scope: &[&str], key: &str) -> Option<&'a Property> {
         self.properties.get(&(prefix(scope) + key))
     }
 
-    /// Runs `read` on the options of a scope: the node, a listener, or a listener and a mechanism.
-    /// An error names the entry that supplied the value.
+    /// Calls `read` with the settings in effect for `scope`, which is `[]` for the whole node,
+    /// `[listener]` or `[listener, mechanism]`. If a value is invalid, the error names the property
+    /// that set it, including any `listener.name.` prefix.
     fn read<T>(
         &self,
         scope: &[&str],

@@ -80,7 +80,9 @@ impl Rewrite {
         })
     }
 
-    /// Replaces every match like Java, which also finds an empty match right after another match.
+    /// Applies the rule to a certificate subject, or returns `None` if the pattern does not match
+    /// the whole subject. Matches are replaced as by Java's `replaceAll`, which includes an empty
+    /// match that directly follows another match.
     fn apply(&self, subject: &str) -> Option<String> {
         self.anchored.find(subject)?;
         let (mut name, mut copied, mut next) = (String::new(), 0, 0);
@@ -118,8 +120,9 @@ fn take_field<'a>(text: &mut &'a str) -> Option<&'a str> {
     Some(field)
 }
 
-/// Translates a Java replacement string. A reference takes as many digits as still number a group,
-/// and Kafka keeps a reference to a missing group as text.
+/// Converts a Java regex replacement string to `regex_lite` syntax, or returns `None` if it is
+/// malformed. As in Java, `$12` means group 12 if that group exists, and otherwise group 1 followed
+/// by `2`. As in Kafka, a reference to a group number that does not exist stays literal text.
 fn template(replacement: &str, pattern: &Regex) -> Option<String> {
     let mut template = String::new();
     let mut chars = replacement.chars();

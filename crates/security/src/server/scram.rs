@@ -13,14 +13,15 @@ pub struct Credential {
     pub salt: Vec<u8>,
     /// The PBKDF2 iteration count.
     pub iterations: u32,
-    /// Verifies the client's proof.
+    /// SCRAM's `StoredKey`, which the server uses to verify the client's proof.
     pub stored_key: Vec<u8>,
-    /// Signs the server's final message.
+    /// SCRAM's `ServerKey`, which the server uses to sign its final message.
     pub server_key: Vec<u8>,
 }
 
 impl Credential {
-    /// Derives the credential for a password with the minimum iteration count. Takes milliseconds.
+    /// Derives a SCRAM credential from a password, using the minimum iteration count. The PBKDF2
+    /// computation blocks for a few milliseconds.
     pub fn derive(hash: ScramHash, password: &str, salt: &[u8]) -> Self {
         let iterations = *ITERATIONS.start();
         let keys = hash.derive_keys(password, salt, iterations);

@@ -18,8 +18,9 @@ use crate::options::Options;
 const KEY_STORE: &str = "ssl.keystore.location";
 const TRUST_STORE: &str = "ssl.truststore.location";
 
-/// When a failed reload is retried although the files are unchanged. The cause may be temporary,
-/// such as exhausted file descriptors or a certificate that is not valid yet.
+/// The delay before a failed certificate reload is retried if the files have not changed again. The
+/// failure may be temporary, such as exhausted file descriptors or a certificate that is not valid
+/// yet.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The source of the OpenSSL context for new connections. Clones share it.
@@ -30,7 +31,8 @@ pub(super) enum ContextSource {
 }
 
 impl ContextSource {
-    /// Calls `build` now, and again whenever a store that `options` name has changed.
+    /// Creates a source that builds its TLS context by calling `build`, and rebuilds it whenever
+    /// the configured key store or trust store file changes.
     pub(super) fn reloading(
         options: &Options,
         env: &Environment,
@@ -75,7 +77,8 @@ pub(super) struct Reloader {
     context: SslContext,
     build: Box<dyn Fn() -> Result<SslContext, Invalid> + Send>,
     paths: Vec<String>,
-    /// The versions of `paths` at the last attempt to load them.
+    /// The inode, size and ctime of each file in `paths` at the last load attempt, used to detect
+    /// changes.
     versions: Vec<Option<FileVersion>>,
     retry_at: Option<Instant>,
 }
@@ -128,8 +131,8 @@ fn has_valid_certificate(context: &SslContext) -> bool {
         .is_some_and(|(leaf, now)| leaf.not_before() <= now && leaf.not_after() >= now)
 }
 
-/// Changes when a file is written, replaced or given other permissions. Symbolic links are
-/// followed, because Kubernetes updates a mounted secret by switching one.
+/// The file metadata used to detect that a file was written, replaced or given other permissions.
+/// Symbolic links are followed, because Kubernetes updates a mounted secret by repointing a link.
 #[derive(PartialEq)]
 struct FileVersion {
     inode: u64,

@@ -18,12 +18,14 @@ use crate::server::{PrincipalRules, distinguished_name};
 #[derive(Debug)]
 pub struct TlsServer {
     context: ContextSource,
-    /// `None` if certificates do not determine the principal.
+    /// The rules that map a client certificate's subject to a user name. `None` if this listener
+    /// does not take the principal from the certificate.
     rules: Option<PrincipalRules>,
 }
 
 impl TlsServer {
-    /// `client_auth` is the validated value of `ssl.client.auth`.
+    /// Builds a listener's TLS settings and loads its stores. `client_auth` is the validated value
+    /// of `ssl.client.auth`.
     pub(crate) fn new(
         options: &Options,
         env: &Environment,

@@ -200,8 +200,8 @@ impl<'a> Store<'a> {
         Ok(jks)
     }
 
-    /// Decrypts a JKS private key. JKS encrypts a key by XOR with a chain of SHA-1 digests, each of
-    /// the password and the previous digest.
+    /// Decrypts a JKS private key by XOR with a key stream. Each block of the stream is the SHA-1
+    /// digest of the password and the previous block, starting from the salt.
     fn jks_key(&self, entry: &KeyEntry<'_>) -> Result<PKey<Private>, Invalid> {
         let password = match self.options.get(KEY_PASSWORD) {
             Some(password) => utf16(password),
@@ -305,8 +305,9 @@ impl<'a> Store<'a> {
     }
 }
 
-/// Enables RC2 and DES, with which older keytool and openssl releases encrypt files. If OpenSSL's
-/// legacy provider is not installed, only such files fail to load.
+/// Loads OpenSSL's legacy provider, which is needed for files that older keytool and openssl
+/// releases encrypted with RC2 or DES. A missing provider is ignored, because other files load
+/// without it.
 fn load_legacy_ciphers() {
     static PROVIDER: OnceLock<Option<Provider>> = OnceLock::new();
     PROVIDER.get_or_init(|| Provider::try_load(None, "legacy", true).ok());

@@ -155,9 +155,10 @@ impl Service for BrokerService {
         query.find(&self.0.published().image, &self.0.tokens)
     }
 
-    /// Consecutive Produce requests are appended in order and then wait together, so that followers
-    /// replicate them with one Fetch. A transactional one may wait for its coordinator before it
-    /// appends, so it runs alone.
+    /// Decides whether a request may overlap with others on its connection. Only non-transactional
+    /// Produce requests may. They append in order and then wait for replication concurrently, so
+    /// that one follower Fetch covers them all. A transactional Produce request runs alone, because
+    /// a later request could append first while it waits for the transaction coordinator.
     fn pipelining(&self, frame: &Bytes) -> Pipelining {
         match frame::peek_request(frame) {
             Ok(api) if api.key == ApiKey::PRODUCE && lacks_transactional_id(frame, api.version) => {

@@ -53,7 +53,8 @@ to_controller! {
 }
 
 impl ToController for CreateTopicsRequest {
-    /// The response has no top-level error, so a standby returns NOT_CONTROLLER for every topic.
+    /// Returns the first topic's error code, because CreateTopics has no top-level error code. This
+    /// detects a standby controller, which returns NOT_CONTROLLER for every topic.
     fn code(response: &Self::Response) -> ErrorCode {
         let first = response.topics.first();
         first.map_or(ErrorCode::NONE, |topic| ErrorCode(topic.error_code))
@@ -81,7 +82,7 @@ pub(crate) enum ChannelError {
         /// The versions that klamm can use.
         needed: VersionRange,
     },
-    /// The connection failed until the deadline, or with a non-retriable error.
+    /// A connection error occurred that is not retriable, or that persisted until the deadline.
     #[error(transparent)]
     Net(#[from] VersionsError),
     /// The controller is no longer active.
@@ -122,9 +123,9 @@ impl fmt::Debug for Controllers {
 }
 
 impl Controllers {
-    /// Creates the state that a broker's controller channels share. `timeout` is
-    /// `controller.socket.timeout.ms`, the limit for each response. `last_errors` holds the Raft
-    /// observer's errors from leader discovery.
+    /// Creates the state that a broker's controller channels share. `timeout` is how long to wait
+    /// for each response (`controller.socket.timeout.ms`). `last_errors` holds the last error from
+    /// each controller that the broker contacted while looking for the quorum leader.
     pub(crate) fn new(
         active: watch::Receiver<Option<ActiveController>>,
         connector: Arc<dyn Connector>,

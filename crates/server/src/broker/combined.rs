@@ -12,7 +12,7 @@ use crate::quorum::{Loaded, StoreError};
 #[derive(Debug)]
 pub(crate) struct Combined {
     shared: LocalLog,
-    /// `None` until the snapshot and log are loaded.
+    /// The state of metadata replay. `None` until the snapshot and log are loaded.
     follower: Option<Follower>,
     feed: Feed,
 }
@@ -26,7 +26,8 @@ impl Combined {
         }
     }
 
-    /// Runs until stopped or until a storage error occurs.
+    /// Replays and publishes metadata as the local controller commits it, until `stop` fires or a
+    /// storage error occurs.
     pub(crate) async fn run(mut self, mut stop: oneshot::Receiver<()>) -> Result<(), StoreError> {
         loop {
             self.follow()?;
@@ -89,8 +90,8 @@ impl Combined {
         }
     }
 
-    /// The metadata log's start offset. It advances before old files are deleted, so a change shows
-    /// that a read may have raced with a deletion.
+    /// The metadata log's start offset. The controller advances this offset before it deletes old
+    /// files. If the offset changes during a read, the files being read may have been deleted.
     fn start(&self) -> Offset {
         self.shared.store.log().start()
     }

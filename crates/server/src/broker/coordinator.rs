@@ -22,7 +22,8 @@ use super::replicas::Replicas;
 use crate::settings::HostConfig;
 pub(crate) use shard::Shard;
 
-/// A coordinator that can run in a task.
+/// A group or transaction coordinator that can run in a Tokio task, because it and its associated
+/// types are `Send`.
 pub(crate) trait Hosted:
     Coordinator<Request: Send, Response: Send, Effect: Send> + Send + 'static
 {
@@ -35,11 +36,13 @@ pub(crate) trait Driver<C: Hosted>: Send + Sync + 'static {
     /// Creates an empty coordinator, to be loaded from the partition's log.
     fn create(&self, partition: PartitionIndex, epoch: LeaderEpoch) -> C;
 
-    /// Starts an effect without blocking. Its result can be reported to `shard`.
+    /// Starts a side effect that the coordinator has requested, without blocking. The result can be
+    /// sent back to the coordinator through `shard`.
     fn perform(&self, effect: C::Effect, shard: &Shard<C>);
 }
 
-/// A handle to this broker's coordinators of one kind. Clones share state.
+/// A handle to all of this broker's group coordinators, or to all of its transaction coordinators.
+/// Clones share state.
 pub(crate) struct Host<C: Hosted>(Arc<Shared<C>>);
 
 struct Shared<C: Hosted> {
@@ -48,7 +51,8 @@ struct Shared<C: Hosted> {
     published: watch::Receiver<Published>,
     driver: Box<dyn Driver<C>>,
     shards: Mutex<BTreeMap<PartitionIndex, (Leadership, Shard<C>)>>,
-    /// Admits one load at a time, which bounds the memory used for reading.
+    /// Allows only one coordinator at a time to load its log, which bounds the memory used for
+    /// reading.
     loading: Semaphore,
 }
 
@@ -61,7 +65,8 @@ struct Leadership {
 }
 
 impl<C: Hosted> Host<C> {
-    /// Starts following the metadata. Must be called on the broker's runtime.
+    /// Creates the host, and spawns a task that starts a coordinator whenever this broker becomes
+    /// the leader of a partition of the internal topic. Must be called on the broker's runtime.
     pub(crate) fn start(
         config: HostConfig,
         replicas: Replicas,
@@ -110,7 +115,9 @@ impl<C: Hosted> Host<C> {
         self.shard(partition_for(key, self.partition_count()))
     }
 
-    /// Starts the shards of newly led partitions, whose timers must run even without requests.
+    /// Watches the metadata, and starts a partition's coordinator as soon as this broker becomes
+    /// its leader. Starting on the first request would be too late, because a coordinator's timers
+    /// must run even without requests.
     async fn follow_metadata(self) {
         let mut published = self.0.published.clone();
         while published.changed().await.is_ok() {
@@ -125,7 +132,8 @@ impl<C: Hosted> Host<C> {
             .collect()
     }
 
-    /// Returns the shard for a partition's current leader epoch, starting it if necessary.
+    /// Returns a handle to a partition's coordinator, starting one if none is running for the
+    /// current leader epoch. Fails with NOT_COORDINATOR if this broker is not the leader.
     pub(crate) fn shard(&self, partition: PartitionIndex) -> Result<Shard<C>, ErrorCode> {
         // Metadata is read under the lock, so a stale epoch cannot replace a newer one.
         let mut shards = self.0.shards.lock().unwrap_or_else(PoisonError::into_inner);

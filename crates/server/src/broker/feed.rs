@@ -1,4 +1,5 @@
-//! Passes metadata updates from the observer to the publisher.
+//! Passes metadata updates from the task that replays the metadata log to the task that applies
+//! them to the broker.
 
 use std::sync::{Arc, Mutex, PoisonError};
 

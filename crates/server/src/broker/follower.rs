@@ -16,7 +16,7 @@ pub(super) struct Follower {
     loader: Loader,
     /// The offset after the last replayed record.
     end: Offset,
-    /// The changes since the last publication.
+    /// The metadata changes replayed since the last image was published.
     delta: MetadataDelta,
     /// The last published image.
     image: Arc<Image>,
@@ -24,7 +24,8 @@ pub(super) struct Follower {
 }
 
 impl Follower {
-    /// Starts from a loader that has replayed the records before `end`.
+    /// Creates a follower that resumes metadata replay at offset `end`. `loader` must hold the
+    /// state built from all earlier records.
     pub(super) fn new(loader: Loader, end: Offset) -> Self {
         Self {
             loader,
@@ -39,7 +40,8 @@ impl Follower {
         self.end
     }
 
-    /// The replayed state, excluding any open metadata transaction.
+    /// The loader that holds the metadata replayed so far. Its state excludes the records of an
+    /// unfinished metadata transaction.
     pub(super) fn loader(&self) -> &Loader {
         &self.loader
     }

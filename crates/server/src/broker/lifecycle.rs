@@ -23,13 +23,13 @@ const FAST_HEARTBEAT: Duration = Duration::from_millis(10);
 pub(crate) enum Stage {
     /// Not yet registered with the controller.
     Registering,
-    /// Replaying metadata up to its own registration record.
+    /// The broker is replaying the metadata log up to its own registration record.
     CatchingUp,
     /// Preparing to serve clients, or waiting to be unfenced.
     Starting,
     /// Unfenced and serving clients.
     Running,
-    /// In controlled shutdown, waiting for its leaderships to move.
+    /// The broker is in controlled shutdown, waiting for its partition leaderships to move.
     ShuttingDown,
     /// Ready to exit.
     Stopped,
@@ -45,7 +45,7 @@ pub enum LifecycleError {
         klamm_net::seconds(*.after), asked_text(.asked)
     )]
     NotRegistered {
-        /// The broker.
+        /// The node id of the broker that failed to register.
         node: BrokerId,
         /// The registration timeout.
         after: Duration,
@@ -65,7 +65,7 @@ pub enum LifecycleError {
     /// The controller rejected the broker with a non-retriable error.
     #[error("the controller rejected node {node}: {code}; {}", refused_text(*.code))]
     Refused {
-        /// The broker.
+        /// The node id of the rejected broker.
         node: BrokerId,
         /// The controller's error code.
         code: ErrorCode,

@@ -21,12 +21,14 @@ use crate::os::Clock;
 use crate::rpc::Client;
 use crate::settings::AutoCreationSettings;
 
-/// How long a request waits for a new topic, which normally takes milliseconds. Apache Kafka does
-/// not wait, but librdkafka then backs off for a second.
+/// The maximum time that a request waits for a topic to be auto-created, which normally takes
+/// milliseconds. Responding without waiting, as Apache Kafka does, makes librdkafka back off for a
+/// second before it retries.
 const MAX_WAIT: Duration = Duration::from_secs(1);
 /// The most topics being created at once. Further topics are created when their clients retry.
 const MAX_IN_FLIGHT: usize = 1_000;
-/// The most distinct error codes that the log limiter tracks.
+/// The maximum number of distinct error codes tracked to rate-limit the logging of failed topic
+/// creations.
 const MAX_LOGGED_CODES: usize = 32;
 
 /// The state of a broker's topic auto-creation.
@@ -34,7 +36,8 @@ const MAX_LOGGED_CODES: usize = 32;
 pub(crate) struct AutoCreation {
     pub(super) settings: AutoCreationSettings,
     in_flight: watch::Sender<HashSet<SmallString>>,
-    /// Failures by error code; `None` if the request as a whole failed.
+    /// Rate-limits the logging of failed topic creations, per error code. The key `None` stands for
+    /// a failure of the whole CreateTopics request.
     failures: Mutex<LogLimiter<Option<i16>, ()>>,
     clock: Clock,
 }
@@ -102,9 +105,9 @@ impl AutoCreation {
 }
 
 impl ApiContext {
-    /// Creates topics, and waits up to `MAX_WAIT` until this broker's metadata has them or their
-    /// creation fails. The controller authorizes `client`, or this broker if there is none, as for
-    /// a coordinator's internal topic.
+    /// Creates topics, and waits up to `MAX_WAIT` until they appear in this broker's metadata or
+    /// their creation fails. The controller authorizes the creation against the principal of
+    /// `client`. If `client` is `None`, as for internal topics, this broker's principal is used.
     pub(crate) async fn auto_create(self: &Arc<Self>, names: &[&str], client: Option<&Client>) {
         let topics = self.auto_creation.begin(names);
         if !topics.is_empty() {
@@ -163,7 +166,8 @@ impl ApiContext {
     }
 }
 
-/// Whether the controller has the topic, which another broker may have created first.
+/// Whether a CreateTopics result means that the topic now exists. TOPIC_ALREADY_EXISTS counts as
+/// success, because another broker may have created the topic first.
 fn exists(result: &CreatableTopicResult) -> bool {
     matches!(
         ErrorCode(result.error_code),

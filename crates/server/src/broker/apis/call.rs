@@ -29,7 +29,8 @@ pub(super) trait Handler: Request {
 }
 
 impl Call {
-    /// Reads the metadata through the same view as the controller's handlers.
+    /// Calls `read` with a `View` of this broker's current metadata. The controller's request
+    /// handlers read metadata through the same type.
     pub(super) fn with_view<T>(
         &self,
         read: impl FnOnce(&View<'_>) -> T,

@@ -88,7 +88,8 @@ fn wanted<'a>(
         .collect()
 }
 
-/// A response with room for `left` more partitions.
+/// One page of a DescribeTopicPartitions response under construction. `left` is the number of
+/// partitions that can still be added.
 struct Page<'a> {
     access: &'a Access<'a>,
     view: ClusterView<'a>,

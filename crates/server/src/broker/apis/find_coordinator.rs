@@ -10,7 +10,7 @@ use super::call::{Call, Handler, Outcome};
 use crate::broker::coordinator::coordinator_of;
 use crate::settings::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 
-/// The first version with several keys.
+/// The first FindCoordinator version that can look up several coordinator keys in one request.
 const BATCHED: i16 = 4;
 
 const GROUP: i8 = 0;
@@ -88,7 +88,7 @@ async fn find_all(call: &Call, key_type: i8, keys: Vec<SmallString>) -> Vec<Coor
     keys.into_iter().map(find).collect()
 }
 
-/// Creates an internal topic unless it exists, and waits briefly until it does.
+/// Creates an internal topic if it is missing, and waits briefly for it to appear in the metadata.
 pub(super) async fn create_if_missing(call: &Call, topic: &str) {
     if call
         .broker

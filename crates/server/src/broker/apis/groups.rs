@@ -74,7 +74,8 @@ pub(super) struct Caller {
 }
 
 impl Caller {
-    /// Sends a request that requires `operation` on its group to the group's coordinator.
+    /// Checks that the client is authorized for `operation` on the request's group, then sends the
+    /// request to the group's coordinator.
     async fn send(&self, operation: Operation, request: Request) -> Response {
         let call = self.group_call(request);
         let send = async {
@@ -97,7 +98,9 @@ impl Caller {
         Arc::new(call)
     }
 
-    /// Performs the checks that apply whether or not this broker is the group's coordinator.
+    /// Checks that the API is enabled, that the client is authorized for `operation` on the group,
+    /// and that the group id is valid. These checks apply even if this broker is not the group's
+    /// coordinator.
     fn admit(&self, operation: Operation, request: &Request) -> Result<(), ErrorCode> {
         if let Request::ConsumerGroupHeartbeat(_) | Request::ConsumerGroupDescribe(_) = request {
             let image = self.call.broker.published().image;

@@ -1,4 +1,4 @@
-//! Metadata, which also triggers topic auto-creation.
+//! The handler of the Metadata API, which also triggers topic auto-creation.
 
 use std::collections::HashSet;
 
@@ -43,7 +43,8 @@ impl Handler for MetadataRequest {
     }
 }
 
-/// Skips repeated topics, with which a small request could cause a huge response.
+/// Returns the requested topics without duplicates. Otherwise a small request that repeats a topic
+/// could cause a huge response.
 fn distinct(topics: &[MetadataRequestTopic]) -> impl Iterator<Item = &MetadataRequestTopic> {
     let mut seen = HashSet::new();
     topics.iter().filter(move |topic| {
@@ -97,7 +98,8 @@ fn describe(request: &MetadataRequest, call: &Call, auto_creates: bool) -> Metad
 #[derive(Clone, Copy, Debug)]
 struct Describer<'a> {
     access: &'a Access<'a>,
-    /// Whether missing topics will be created, which needs authorization too.
+    /// Whether the request auto-creates missing topics. If so, the client must also be authorized
+    /// to create them.
     auto_creates: bool,
     view: ClusterView<'a>,
     version: i16,

@@ -1,4 +1,5 @@
-//! Authorizes the data APIs, except Fetch, whose topics are known only to its session.
+//! Authorization for Produce and the other APIs that access partition data. Fetch is authorized
+//! elsewhere, because an incremental Fetch does not list all the topics in its fetch session.
 //!
 //! A topic is authorized before it is looked up, so a denial does not reveal whether it exists.
 
@@ -57,7 +58,8 @@ impl PerTopic for ProduceRequest {
     }
 }
 
-/// Checks each partition's first batch. The replicas reject a partition that has several.
+/// Whether a Produce request contains a transactional batch. Only the first batch of each partition
+/// is checked, because partition data with more than one batch is rejected later anyway.
 fn has_transactional_batch(request: &ProduceRequest) -> bool {
     let partitions = request.topic_data.iter().flat_map(|it| &it.partition_data);
     partitions

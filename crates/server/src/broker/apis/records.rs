@@ -12,7 +12,7 @@ use super::record_access::PerTopic;
 use crate::broker::replicas::Produced;
 use crate::rpc::{Authorization, RequestError, Route, decode, respond};
 
-/// The route of Produce, which has no response with `acks=0`.
+/// Builds the route that handles Produce requests. With `acks=0`, it sends no response.
 pub(super) const fn produce(authorization: Authorization) -> Route<Call> {
     Route::new::<ProduceRequest>(authorization, |call: Call, frame| {
         Box::pin(async move {
@@ -41,7 +41,8 @@ pub(super) const fn produce(authorization: Authorization) -> Route<Call> {
     })
 }
 
-/// The route of Fetch, whose response may contain file regions.
+/// Builds the route that handles Fetch requests. A response may refer to byte ranges of log segment
+/// files instead of holding the records in memory.
 pub(super) const fn fetch(authorization: Authorization) -> Route<Call> {
     Route::new::<FetchRequest>(authorization, |call: Call, frame| {
         Box::pin(async move {

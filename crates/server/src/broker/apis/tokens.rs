@@ -19,8 +19,9 @@ use crate::rpc::{
     Authorization, ErrorResponse, Route, created_token_in, decode, described_tokens_in, respond,
 };
 
-/// Builds the route of an API that changes tokens. The controller trusts a forwarded request, so
-/// that of a client that may not manage tokens goes to the local handler, which rejects it.
+/// Builds the route of an API that creates, renews or expires delegation tokens. The controller
+/// relies on the broker to check that the client may manage tokens. If the client may, the request
+/// is forwarded. Otherwise the broker's own handler rejects it.
 pub(super) const fn forwarded<R: Handler + ErrorResponse>() -> Route<Call> {
     Route::new::<R>(Authorization::ByController, |call: Call, frame| {
         Box::pin(async move {

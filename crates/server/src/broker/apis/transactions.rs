@@ -28,7 +28,8 @@ use crate::settings::OFFSETS_TOPIC;
 
 /// The first InitProducerId version with PRODUCER_FENCED.
 const INIT_WITH_FENCED: i16 = 4;
-/// The first version of the other transaction APIs with PRODUCER_FENCED.
+/// The first version of AddPartitionsToTxn, AddOffsetsToTxn and EndTxn that supports the
+/// PRODUCER_FENCED error.
 const WITH_FENCED: i16 = 2;
 /// The first EndTxn version that implies transaction version 2.
 const END_TXN_V2: i16 = 5;

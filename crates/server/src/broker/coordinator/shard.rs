@@ -20,15 +20,17 @@ use crate::broker::replicas::LeaderLog;
 use crate::os::{Clock, or_pending};
 
 const QUEUE_CAPACITY: usize = 256;
-/// How long requests wait for a load before they fail with COORDINATOR_LOAD_IN_PROGRESS. Most loads
-/// take less time than a client's retry backoff.
+/// How long requests wait for a coordinator to load its log before they fail with
+/// COORDINATOR_LOAD_IN_PROGRESS. Waiting is faster than failing at once, because loading usually
+/// takes less time than a client's retry backoff.
 const LOAD_GRACE: Duration = Duration::from_millis(500);
 /// The delay before the log is loaded again after a failed read or write.
 const RELOAD_BACKOFF: Duration = Duration::from_millis(100);
 /// The delay before a corrupt log is loaded again.
 const CORRUPT_BACKOFF: Duration = Duration::from_secs(60);
 
-/// A handle to one load of a coordinator. Requests fail with NOT_COORDINATOR once it is unloaded.
+/// A handle to the task that runs one partition's coordinator. Once the coordinator is unloaded,
+/// requests through this handle fail with NOT_COORDINATOR. A reloaded coordinator has a new handle.
 pub(crate) struct Shard<C: Hosted>(mpsc::Sender<Box<Event<C>>>);
 
 enum Event<C: Hosted> {
@@ -67,8 +69,9 @@ impl<C: Hosted> Shard<C> {
         self.submit(request, None).await.await
     }
 
-    /// Queues a request and returns its future response. `guard` is required if the request starts
-    /// a transaction in the coordinator's partition.
+    /// Queues a request for the coordinator, and returns a future that resolves to the response.
+    /// The verification `guard` (KIP-890) is required if the request makes a transaction's first
+    /// write to the coordinator's partition.
     pub(crate) async fn submit(
         &self,
         request: C::Request,
@@ -79,7 +82,8 @@ impl<C: Hosted> Shard<C> {
         receive(response)
     }
 
-    /// Queues a transaction marker for the coordinator's partition, and returns its future commit.
+    /// Queues a transaction marker to be written to the coordinator's partition. The returned
+    /// future resolves when that write is committed.
     pub(crate) async fn submit_marker(
         &self,
         marker: Marker,
@@ -255,8 +259,9 @@ impl<C: Hosted> Task<C> {
         }
     }
 
-    /// The latest metadata, unless it ends this shard's leadership. A coordinator therefore never
-    /// sees a topic that its successor does not know yet.
+    /// Returns the latest metadata image, or NOT_LEADER_OR_FOLLOWER if the partition's leadership
+    /// has changed in that image. This keeps an outgoing coordinator from acting on a topic so new
+    /// that the next coordinator may not have it in its metadata yet.
     fn image_while_leader(&self) -> Result<Arc<Image>, ErrorCode> {
         let image = Arc::clone(&self.host.0.published.borrow().image);
         match self.host.leadership(&image, self.leadership.partition) == Some(self.leadership) {
@@ -312,7 +317,7 @@ impl<R> Waiting<R> {
 
 struct Writer {
     log: LeaderLog,
-    /// The verification of the current request's transaction.
+    /// The transaction verification guard (KIP-890) of the request being handled, if it has one.
     guard: Option<VerificationGuard>,
 }
 

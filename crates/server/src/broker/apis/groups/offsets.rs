@@ -50,7 +50,9 @@ impl GroupApi for TxnOffsetCommitRequest {
     }
 }
 
-/// Reports the denied topics of a commit that failed before the coordinator could authorize them.
+/// Sets TOPIC_AUTHORIZATION_FAILED in a TxnOffsetCommit response for each topic that the client may
+/// not read. Used when the request fails before it reaches the group coordinator, which normally
+/// authorizes the topics.
 fn with_topic_denials(
     mut response: TxnOffsetCommitResponse,
     access: &Access<'_>,
@@ -99,7 +101,8 @@ impl GroupApi for OffsetFetchRequest {
     }
 }
 
-/// Converts the single-group layout of versions 1 to 7.
+/// Converts an OffsetFetch request of versions 1 to 7, which names a single group, to the per-group
+/// entry that later versions use.
 fn from_legacy_request(request: OffsetFetchRequest) -> OffsetFetchRequestGroup {
     let convert = |topic: OffsetFetchRequestTopic| OffsetFetchRequestTopics {
         name: topic.name,
