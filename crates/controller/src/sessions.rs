@@ -25,21 +25,24 @@ pub struct Sessions {
 #[derive(Clone, Copy, Debug)]
 struct Session {
     epoch: BrokerEpoch,
-    /// The offset of the registration record. The partition changes that the registration causes
-    /// precede it, so it can be much greater than the broker epoch.
+    /// The metadata log offset of the broker's registration record. This offset can be much greater
+    /// than the broker epoch, because any partition changes that the registration causes are
+    /// written before that record.
     registered_at: Offset,
     last_contact: Now,
     expires_at: Now,
     /// The metadata offset in the broker's latest heartbeat; `None` before the first one.
     metadata_offset: Option<Offset>,
-    /// The metadata offset by which controlled shutdown had moved the broker's leaderships. Every
-    /// active broker must reach it before this broker may stop.
+    /// The metadata log offset at which controlled shutdown finished moving partition leadership
+    /// off this broker. This broker may stop only after every active broker has reached that
+    /// offset.
     shutdown_offset: Option<Offset>,
 }
 
 impl Sessions {
-    /// Creates the sessions of a newly active controller whose last log offset is `begun_at`. Every
-    /// unfenced broker gets a full session. A fenced broker has none until it makes contact.
+    /// Creates the broker sessions for a newly active controller, whose last log offset is
+    /// `begun_at`. Each unfenced broker gets a session that starts at `now`. A fenced broker has no
+    /// session until it contacts the controller.
     pub fn new(timeout: Duration, cluster: &Cluster, begun_at: Offset, now: Now) -> Self {
         let mut sessions = Self {
             timeout,
@@ -88,9 +91,9 @@ impl Sessions {
         }
     }
 
-    /// Records the metadata offset by which controlled shutdown had moved the broker's leaderships.
-    /// Every active broker must reach it before this broker may stop. Only the first call for a
-    /// session has an effect.
+    /// Records the metadata log offset at which controlled shutdown finished moving partition
+    /// leadership off broker `id`. That broker may stop only after every active broker has reached
+    /// the offset. Only the first call for a session has an effect.
     pub fn handed_over(&mut self, id: BrokerId, offset: Offset) {
         if let Some(session) = self.brokers.get_mut(&id) {
             session.shutdown_offset.get_or_insert(offset);
@@ -114,7 +117,7 @@ impl Sessions {
         metadata_offset >= its.map_or(self.begun_at, |session| session.registered_at)
     }
 
-    /// When the broker's session expires, unless it already has.
+    /// The expiry time of the broker's session; `None` if the broker has no unexpired session.
     pub(crate) fn valid_until(&self, broker: &Broker, now: Now) -> Option<Now> {
         self.end(broker).filter(|end| now <= *end)
     }
@@ -127,8 +130,8 @@ impl Sessions {
         is_its.then(|| now.0.saturating_sub(session.last_contact.0))
     }
 
-    /// The unfenced broker whose session expired first, if any. Brokers are fenced one at a time,
-    /// so that each election sees the previous ones.
+    /// Returns the unfenced broker whose session expired first, if any. Brokers are fenced one at a
+    /// time, so that the leader elections for each broker take earlier fencings into account.
     pub fn stale<'a>(&self, cluster: &'a Cluster, now: Now) -> Option<&'a Broker> {
         let unfenced = cluster
             .brokers()

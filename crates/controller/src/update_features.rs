@@ -106,9 +106,9 @@ impl UpdateFeatures<'_> {
         Ok(records)
     }
 
-    /// Validates one feature update and builds its record; `kraft.version` gets none.
-    /// `metadata_version` is the `metadata.version` level that the cluster will have after the
-    /// request.
+    /// Validates one feature update and returns its metadata record. Returns `None` for
+    /// `kraft.version`, which the Raft layer stores. `metadata_version` is the `metadata.version`
+    /// level that the cluster will have after the request.
     fn update(
         &self,
         view: &View<'_>,

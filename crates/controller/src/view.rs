@@ -13,11 +13,11 @@ mod tests;
 /// The controller's static configuration. Dynamic configs take precedence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControllerConfig {
-    /// `node.id`.
+    /// This controller's `node.id`.
     pub node_id: BrokerId,
-    /// `min.insync.replicas`.
+    /// The static default for `min.insync.replicas`.
     pub min_insync_replicas: usize,
-    /// `unclean.leader.election.enable`.
+    /// The static default for `unclean.leader.election.enable`.
     pub unclean_leader_election: bool,
     /// `num.partitions`: the default partition count of a new topic.
     pub num_partitions: i32,
@@ -29,8 +29,9 @@ pub struct ControllerConfig {
     pub properties: BTreeMap<String, String>,
 }
 
-/// A config that affects elections. It is resolved from the topic, the controller's node, the
-/// cluster default and the static configuration, in that order.
+/// A config that affects partition leader elections. In order of precedence, its value comes from
+/// the topic config, this controller's dynamic config, the dynamic cluster default or the static
+/// config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ElectionConfig {
     /// The minimum ISR size for `acks=all` writes.
@@ -40,10 +41,10 @@ pub enum ElectionConfig {
 }
 
 impl ElectionConfig {
-    /// All election configs.
+    /// All configs that affect partition leader elections.
     pub const ALL: [Self; 2] = [Self::MinInsyncReplicas, Self::UncleanLeaderElection];
 
-    /// The config's name, which is the same for topics and for nodes.
+    /// The config key, which is the same at topic level and at broker level.
     pub fn key(self) -> &'static str {
         match self {
             Self::MinInsyncReplicas => "min.insync.replicas",
@@ -100,8 +101,8 @@ impl<'a> View<'a> {
         Self { lost, ..self }
     }
 
-    /// Returns a view in which unclean elections no longer wait for `broker`, which is being
-    /// unfenced.
+    /// Returns a view for the leader elections that run while `broker` is being unfenced. That
+    /// broker is back, so unclean elections are no longer deferred until its return.
     pub(crate) fn with_unfencing(self, broker: BrokerId) -> Self {
         let coming = Some(broker);
         Self { coming, ..self }
@@ -114,8 +115,9 @@ impl<'a> View<'a> {
         Self { leaving, ..self }
     }
 
-    /// Whether unclean elections must be deferred, because an early-fenced or departing broker may
-    /// return with the partition's only complete copy.
+    /// Whether an unclean election for `partition` must be deferred, because a broker may soon
+    /// return with the only complete copy of the data. This applies to a broker that is shutting
+    /// down or restarting, or that was fenced before its session expired.
     pub(crate) fn awaits(&self, partition: &Partition) -> bool {
         let cluster = self.image.cluster();
         let mut has_all = partition.isr().iter().chain(partition.elr().iter());
@@ -126,8 +128,9 @@ impl<'a> View<'a> {
             .is_some_and(|lost| lost.may_have(cluster, partition, self.coming))
     }
 
-    /// The election policy for controller-initiated changes: unclean only if the topic allows it
-    /// and no early-fenced or departing broker may hold the data.
+    /// Chooses the kind of leader election for a change that the controller initiates. An unclean
+    /// election is allowed only if the topic enables it, and no broker that may hold all of the
+    /// partition's data is expected back soon (see `awaits`).
     pub(crate) fn automatic(&self, topic: &Topic, partition: &Partition) -> ElectionKind {
         match self.allows_unclean_elections(topic) {
             _ if self.awaits(partition) => ElectionKind::CleanOnly,
@@ -225,8 +228,9 @@ impl<'a> View<'a> {
             || self.image.cluster().controller(id).is_some()
     }
 
-    /// A topic's dynamic value of `config`, set directly or inherited. Node configs are stored
-    /// without validation, so an invalid value falls back to the cluster default.
+    /// Returns the dynamic value of `config` for a topic, whether set on the topic or inherited. If
+    /// the value fails to parse, the cluster default is used instead. This can happen because
+    /// per-node configs are stored without validation.
     fn topic_value<T>(
         &self,
         topic: &Topic,

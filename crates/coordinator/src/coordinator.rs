@@ -13,11 +13,12 @@ pub trait Coordinator: Sized {
     type Request;
     /// The response to a request.
     type Response;
-    /// An action for the driver, such as sending transaction markers.
+    /// A side effect for the broker to perform, such as sending transaction markers.
     type Effect;
 
-    /// Applies the record at `offset`. `transaction` is the producer id if the record belongs to a
-    /// transaction, in which case it must not take effect before its marker.
+    /// Applies the record at `offset` to the coordinator's state. For a transactional record,
+    /// `transaction` is the producer id, and the record must not take effect before its commit
+    /// marker.
     fn replay(
         &mut self,
         offset: Offset,
@@ -50,7 +51,8 @@ pub trait Coordinator: Sized {
     fn metadata_changed(&mut self, _previous: &Image, _: &Context<'_>, _: &mut Outbox<Self>) {}
 }
 
-/// The time and metadata of an event.
+/// The current time and cluster metadata, passed to a coordinator with each request, timer tick or
+/// metadata change.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Context<'a> {
@@ -69,19 +71,21 @@ impl<'a> Context<'a> {
     }
 }
 
-/// Matches a response to its request. The driver chooses ids that are unique within a runtime.
+/// An id that matches a response to its request. The caller of the coordinator runtime chooses the
+/// ids, which must be unique within that runtime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(pub u64);
 
-/// The writes, responses and effects of one event. The responses and effects are released once all
-/// of the writes are committed.
+/// Collects the records, responses and side effects that a coordinator produces while handling one
+/// event, such as a request. The runtime holds back the responses and side effects until all of the
+/// records are committed.
 #[non_exhaustive]
 pub struct Outbox<C: Coordinator> {
     /// The batches to append, each with its producer if it is transactional.
     pub batches: Vec<(Vec<Record>, Option<Producer>)>,
     /// Responses to the current request or to earlier, deferred ones.
     pub responses: Vec<(RequestId, C::Response)>,
-    /// Actions for the driver.
+    /// Side effects for the broker to perform, such as sending transaction markers.
     pub effects: Vec<C::Effect>,
     next_offset: Offset,
 }
@@ -108,10 +112,12 @@ impl<C: Coordinator> Outbox<C> {
         self.push(records, None);
     }
 
-    /// Writes a batch in `producer`'s transaction, as the last write of the event.
+    /// Writes a batch as part of `producer`'s transaction. This must be the last write to the
+    /// outbox.
     ///
-    /// The coordinator must not apply these records itself. The partition may reject the producer,
-    /// which fails only the current request; otherwise the runtime calls [`Coordinator::replay`].
+    /// The coordinator must not apply these records itself, because the partition may reject the
+    /// producer. A rejection fails only the current request. If the append succeeds, the runtime
+    /// applies the records by calling [`Coordinator::replay`].
     pub fn write_transactional(&mut self, producer: Producer, records: Vec<Record>) {
         self.push(records, Some(producer));
     }

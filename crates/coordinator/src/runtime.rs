@@ -20,41 +20,45 @@ pub trait PartitionWriter {
     fn append_marker(&mut self, marker: Marker) -> Result<Offset, ErrorCode>;
 }
 
-/// An action for the driver.
+/// An action that the caller of the coordinator runtime must perform.
 pub enum Output<C: Coordinator> {
     /// Send the response to a request.
     Response(RequestId, C::Response),
     /// The marker passed to [`Runtime::write_marker`] is committed.
     MarkerCommitted(RequestId),
-    /// Fail a request with the writer's error, or with REQUEST_TIMED_OUT. After a timeout the
-    /// request's records may still commit.
+    /// Fail a request with this error: either the error of a failed log append, or
+    /// REQUEST_TIMED_OUT. After a timeout, the request's records may still commit.
     Failed(RequestId, ErrorCode),
-    /// Perform an effect of the coordinator.
+    /// Perform a side effect that the coordinator requested, such as sending transaction markers.
     Effect(C::Effect),
-    /// A write failed, so the coordinator is ahead of its log. Drop the runtime before its next
-    /// event, fail its remaining requests with NOT_COORDINATOR, and replay the log again.
+    /// Reload the coordinator: an append failed, so its state has changes that are not in the log.
+    /// The caller must drop the runtime without passing it another event, fail the pending requests
+    /// with NOT_COORDINATOR, and replay the log.
     Reload(ErrorCode),
 }
 
 /// A response that waits for the high watermark.
 struct HeldResponse<R> {
     id: RequestId,
-    /// `None` acknowledges a marker.
+    /// The response to send. `None` if the request wrote a transaction marker, which is
+    /// acknowledged with `Output::MarkerCommitted` instead.
     response: Option<R>,
     log_end: Offset,
     deadline: Duration,
 }
 
-/// A coordinator during one leader epoch. Call [`Runtime::poll_output`] until it returns `None`
-/// after every other call.
+/// Runs a coordinator for one leader epoch of its partition. After calling any other method, drain
+/// the outputs by calling [`Runtime::poll_output`] until it returns `None`.
 pub struct Runtime<C: Coordinator> {
     coordinator: C,
     log_end: Offset,
     high_watermark: Offset,
     commit_timeout: Duration,
-    /// Ordered by both offset and deadline.
+    /// Responses that are waiting for their records to commit, oldest first. Both their offsets and
+    /// their deadlines are therefore in ascending order.
     responses: VecDeque<HeldResponse<C::Response>>,
-    /// Effects with the high watermark that releases them. They never time out.
+    /// Pending side effects, each with the offset that the high watermark must reach before the
+    /// effect is performed. Unlike responses, effects never time out.
     effects: VecDeque<(Offset, C::Effect)>,
     failures: VecDeque<Output<C>>,
 }
@@ -84,7 +88,7 @@ impl<C: Coordinator> Runtime<C> {
         runtime
     }
 
-    /// The log end offset, while the high watermark has yet to reach it.
+    /// Returns the log end offset if the log has uncommitted records, and `None` otherwise.
     pub fn uncommitted_end(&self) -> Option<Offset> {
         (self.high_watermark < self.log_end).then_some(self.log_end)
     }
@@ -145,7 +149,8 @@ impl<C: Coordinator> Runtime<C> {
         timeout.into_iter().chain(self.coordinator.deadline()).min()
     }
 
-    /// Fails the responses that have timed out, and runs the coordinator's timers that are due.
+    /// Fails the requests that timed out waiting for a commit, and runs any coordinator timers that
+    /// are due.
     pub fn tick(&mut self, context: &Context<'_>, log: &mut dyn PartitionWriter) {
         let is_due = |deadline| deadline <= context.now;
         let expired = self.responses.partition_point(|held| is_due(held.deadline));
@@ -160,12 +165,13 @@ impl<C: Coordinator> Runtime<C> {
         }
     }
 
-    /// Reports the partition's high watermark, which must be read in the runtime's leader epoch.
+    /// Updates the partition's high watermark. The caller must have read `offset` during the leader
+    /// epoch in which this coordinator was loaded.
     pub fn set_high_watermark(&mut self, offset: Offset) {
         self.high_watermark = offset;
     }
 
-    /// Returns the next action for the driver.
+    /// Returns the next action that the caller must perform, if any.
     pub fn poll_output(&mut self) -> Option<Output<C>> {
         if let Some(failure) = self.failures.pop_front() {
             return Some(failure);
@@ -185,7 +191,8 @@ impl<C: Coordinator> Runtime<C> {
         })
     }
 
-    /// Appends the batches of an event, and holds its outputs until they commit.
+    /// Appends the batches in `out` to the log, and holds back the responses and side effects in
+    /// `out` until those batches commit.
     fn flush(
         &mut self,
         mut out: Outbox<C>,
@@ -248,8 +255,9 @@ impl<C: Coordinator> Runtime<C> {
 }
 
 enum WriteFailure {
-    /// Neither the log nor the coordinator changed.
+    /// The write was rejected, and changed neither the log nor the coordinator's state.
     Rejected(ErrorCode),
-    /// The coordinator no longer matches the log.
+    /// The failure left the coordinator's state inconsistent with the log, so the coordinator must
+    /// be reloaded.
     Diverged(ErrorCode),
 }

@@ -79,7 +79,7 @@ pub fn error(code: ErrorCode) -> Option<ErrorText> {
     })
 }
 
-/// Descriptions, indexed by key.
+/// A lookup table of documentation texts, as `(key, description)` pairs.
 struct Table(Vec<(&'static str, &'static str)>);
 
 impl Table {

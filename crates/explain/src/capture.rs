@@ -124,8 +124,9 @@ impl Capture {
         self.take(bytes, &mut sink)
     }
 
-    /// Parses the next chunk of the capture file. Unlike `push`, this is not generic, so the hot
-    /// path is compiled with this crate's optimisation level.
+    /// Parses the next chunk of the capture file; the non-generic body of `push`. Generic code
+    /// would be compiled with the calling crate's optimisation level instead of this crate's, and
+    /// this is the hot path.
     fn take(&mut self, bytes: &[u8], sink: &mut dyn FnMut(Event)) -> Result<(), FileError> {
         let rest = &mut self.rest;
         self.file

@@ -32,9 +32,11 @@ pub struct FieldChange {
     pub path: String,
     /// The field's type.
     pub ty: String,
-    /// The field's properties in the first version; `None` if absent.
+    /// The field's properties in the first of the compared versions; `None` if that version lacks
+    /// the field.
     pub from: Option<Traits>,
-    /// The field's properties in the second version; `None` if absent.
+    /// The field's properties in the second of the compared versions; `None` if that version lacks
+    /// the field.
     pub to: Option<Traits>,
 }
 

@@ -13,21 +13,25 @@ pub enum Contents {
     /// Application data, which is not decoded.
     #[default]
     Opaque,
-    /// Records of the metadata log: a frame version, a type, a version, and a message.
+    /// Records of the KRaft metadata log. Each value starts with a frame version, a record type and
+    /// a schema version, followed by the record's fields.
     Metadata,
-    /// Group offsets, members and assignments. The key is a type and a message; the value is a
-    /// version and a message.
+    /// Records of `__consumer_offsets`: group offsets, members and assignments. Each key starts
+    /// with a record type, and each value with a schema version.
     Groups,
-    /// Transaction state, framed like [`Contents::Groups`].
+    /// Records of `__transaction_state`. Each key starts with a record type, and each value with a
+    /// schema version.
     Transactions,
-    /// Share partition state, framed like [`Contents::Groups`].
+    /// Records of `__share_group_state`. Each key starts with a record type, and each value with a
+    /// schema version.
     ShareStates,
-    /// Remote segment metadata (KIP-405): a type, a version and a message.
+    /// Records of `__remote_log_metadata` (KIP-405). Each value has a record type and a schema
+    /// version before the record's fields.
     RemoteLog,
 }
 
 impl Contents {
-    /// Each internal format and its topic name.
+    /// The record format and name of each Kafka internal topic.
     pub const TOPICS: [(Self, &'static str); 5] = [
         (Self::Metadata, "__cluster_metadata"),
         (Self::Groups, "__consumer_offsets"),
@@ -72,7 +76,7 @@ impl Contents {
 /// A record type of one of Kafka's internal topics.
 #[derive(Clone, Copy, Debug)]
 pub struct RecordType {
-    /// The topic format that this type belongs to.
+    /// Identifies the internal topic that stores records of this type.
     pub contents: Contents,
     /// The number that identifies this record type within its topic: the schema's `apiKey`.
     pub code: i16,
@@ -101,7 +105,7 @@ impl RecordType {
     }
 }
 
-/// Maps schema directories to topic formats.
+/// Maps each directory of record schema files to the internal topic that stores those records.
 const FOLDERS: [(&str, Contents); 5] = [
     ("metadata", Contents::Metadata),
     ("group-coordinator", Contents::Groups),

@@ -183,8 +183,8 @@ pub fn with_size(message: &[u8]) -> Bytes {
     [&size.to_be_bytes()[..], message].concat().into()
 }
 
-/// Whether the input appears to lack its size prefix: it is exactly one valid header and body, and
-/// not a sequence of whole frames.
+/// Whether `bytes` appears to be a message without its 4-byte size prefix. This is the case if it
+/// does not split into complete frames, but does decode as exactly one header and body.
 fn lacks_size(bytes: &Bytes, response_to: Option<ApiVersion>, options: &Options) -> bool {
     let is_whole = |frame: StreamFrame| {
         frame.bytes.split_first_chunk().is_some_and(|(size, rest)| {
@@ -216,7 +216,8 @@ pub struct Stream {
     is_single: bool,
     tokens: Tokens,
     options: Options,
-    /// A notice about a missing size prefix, added to the first tree.
+    /// A notice that the input seems to lack its size prefix. It is reported with the first decoded
+    /// frame.
     notice: Option<&'static str>,
 }
 

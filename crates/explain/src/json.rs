@@ -32,7 +32,7 @@ use crate::text::base64_url;
 use crate::words;
 use crate::{Direction, NoSuchVersion, Node, Options, Region, Role, Tree, Value, smallest_frame};
 
-/// Formats the smallest instance of a request or response as one JSON line.
+/// Formats a minimal example of a request or response as one JSON line.
 pub fn smallest(api: ApiVersion, direction: Direction) -> Result<String, NoSuchVersion> {
     let frame = smallest_frame(api, direction)?;
     let tree = match direction {
@@ -47,8 +47,8 @@ pub fn smallest(api: ApiVersion, direction: Direction) -> Result<String, NoSuchV
 }
 
 /// Formats a decoded message as one JSON line, including header and body values. `place` is the
-/// frame's byte position in its stream. The output is several times larger than the input, so it is
-/// streamed.
+/// frame's byte position in the input. The JSON is several times larger than the message, so it is
+/// written lazily through `Display`.
 pub fn decoded(tree: &Tree, place: Option<usize>) -> impl fmt::Display + '_ {
     Line(Message {
         tree,

@@ -55,11 +55,12 @@ impl Part {
 /// The structural role of a node in the tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
-    /// A frame, header or body, a section of tagged fields, or one tagged field with tag and size.
+    /// A node that only groups other nodes: a frame, a header, a body, a tagged fields section, or
+    /// a single tagged field together with its tag and size.
     Group,
     /// A field with a name and a value.
     Field,
-    /// An element of an array, a batch, or a record.
+    /// One item of a sequence: an array element, a record batch or a record.
     Element,
     /// Framing for the next node: a length, count, null marker, tag or size.
     Prefix,
@@ -100,7 +101,7 @@ pub enum Value {
 /// schemas, or to formats without one, such as `RecordBatch`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// A message as a whole.
+    /// A whole message, identified by name.
     Message(&'static str),
     /// A struct inside of a message.
     Struct {
@@ -109,7 +110,7 @@ pub enum Place {
         /// The struct's name.
         name: &'static str,
     },
-    /// A field.
+    /// A field of a message or of a nested struct.
     Field {
         /// The message's name, such as `ElectLeadersRequest`.
         message: &'static str,
@@ -120,9 +121,10 @@ pub enum Place {
     },
 }
 
-/// A decoded byte range.
+/// A node in the tree of decoded fields, which describes one range of bytes.
 ///
-/// A node's children cover it exactly and in order, so the leaves cover their region without gaps.
+/// The children of a node divide its range in order, without gaps or overlaps. Every byte therefore
+/// belongs to exactly one leaf.
 #[derive(Clone, Debug)]
 pub struct Node {
     /// The schema field name, an index such as `[0]`, or a label such as `size`.
@@ -190,11 +192,11 @@ impl Node {
 /// Decompressed data, whose offsets start at 0.
 #[derive(Clone, Debug)]
 pub struct Region {
-    /// A label, such as `decompressed with zstd`.
+    /// A label that says where the bytes came from, such as `decompressed with zstd`.
     pub what: String,
     /// The decompressed bytes.
     pub bytes: Bytes,
-    /// Nodes that cover the bytes.
+    /// The tree nodes decoded from the decompressed bytes.
     pub nodes: Vec<Node>,
 }
 
@@ -227,7 +229,8 @@ pub struct Problem {
     pub severity: Severity,
     /// The byte offset within the input, or within the enclosing decompressed data.
     pub offset: usize,
-    /// The label of the decompressed region; `None` for the frame itself.
+    /// If the problem is inside decompressed data, the label of that data, such as
+    /// `decompressed with zstd`. `None` if the problem is in the original input.
     pub region: Option<String>,
     /// The dot-separated path to the field.
     pub path: String,

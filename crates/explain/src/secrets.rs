@@ -2,7 +2,7 @@
 
 use klamm_schema::{Field, Struct};
 
-/// Fields that are secrets, as message, struct and field.
+/// The fields that hold secrets, as `(message name, struct name, field name)`.
 const SECRETS: &[(&str, &str, &str)] = &[
     (
         "AlterUserScramCredentialsRequest",

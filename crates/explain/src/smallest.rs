@@ -10,7 +10,7 @@ use crate::catalog::message_schema;
 
 pub use record::{SmallestRecord, smallest_record};
 
-/// An empty magic 2 batch, used for records fields in smallest instances.
+/// An empty magic 2 record batch, which fills the `records` fields of generated example messages.
 ///
 /// It has base offset 0, length 49, a valid CRC-32C, attributes 0 and last offset delta 0. The
 /// leader epoch, timestamps and producer fields are -1.
@@ -39,9 +39,11 @@ pub struct NoSuchRecord {
     pub version: i16,
 }
 
-/// The smallest instance of a request or response, with size and header: numbers 0, strings and bytes
-/// empty, one element in each array, nullable structs present, [`EMPTY_BATCH`] as records, tagged
-/// fields at their default.
+/// Encodes a minimal example of a request or response, including the size prefix and header.
+///
+/// Numbers are 0, strings and byte arrays are empty, and each array has one element. Nullable
+/// structs are present, `records` fields hold [`EMPTY_BATCH`], and tagged fields have their default
+/// values.
 pub fn smallest_frame(api: ApiVersion, direction: Direction) -> Result<Bytes, NoSuchVersion> {
     let schema = message_schema(api.key, direction)
         .filter(|schema| schema.valid_versions.contains(api.version))

@@ -1,8 +1,8 @@
-//! The schema-driven decoder.
+//! The schema-driven decoder, which builds a tree of fields.
 //!
-//! Each decoding function appends nodes that cover exactly the bytes it consumed. A [`Halt`] aborts
-//! only the innermost [`Walk::window`], a range of known length. The rest of that window becomes an
-//! unread node, and decoding resumes after it.
+//! Each decoding function appends tree nodes for exactly the bytes that it consumed. A decoding
+//! error ([`Halt`]) aborts only the innermost length-delimited byte range ([`Walk::window`]). The
+//! rest of that range is marked as undecoded, and decoding resumes after it.
 
 mod batch;
 mod fields;
@@ -31,7 +31,8 @@ pub(crate) use opened::{Embedded, coordinator_type, key_format, value_format};
 /// The nesting limit for embedded data: Envelope contents, record values and decompressed records.
 const MAX_NESTING: usize = 3;
 
-/// A decoding error that aborts the innermost length-delimited byte range.
+/// An error that stops the decoding of the innermost length-delimited structure, such as a record
+/// batch.
 #[derive(Debug)]
 pub(crate) struct Halt {
     offset: usize,
@@ -72,7 +73,8 @@ pub(crate) struct Walk {
     at: usize,
     /// The end offset of the innermost length-delimited byte range being decoded.
     end: usize,
-    /// The label of the current decompressed region, if any.
+    /// The label of the decompressed data being decoded, such as `decompressed with zstd`; `None`
+    /// while decoding the original input.
     region: Option<String>,
     path: Vec<Name>,
     options: Options,
@@ -87,9 +89,11 @@ pub(crate) struct Walk {
     contents: Contents,
     /// Whether the last protocol type decoded was `consumer`.
     is_consumer_group: bool,
-    /// The API embedded in an Envelope: found in a request, or supplied for a response.
+    /// The API and version of the request embedded in an Envelope. The decoder reads them from an
+    /// Envelope request; for an Envelope response, the caller must supply them.
     inner: Option<ApiVersion>,
-    /// The name and version of the outermost version-prefixed message.
+    /// The schema name and version of the top-level message, for input that identifies its own type
+    /// or version in a prefix, such as a metadata record.
     message: Option<(&'static str, i16)>,
     /// Whether errors are suppressed. Set inside a truncated batch, where they would only repeat
     /// that it is truncated.
@@ -144,7 +148,8 @@ impl Walk {
         self.inner = inner;
     }
 
-    /// The name and version of the outermost version-prefixed message.
+    /// Returns the schema name and version of the top-level message, for input that identifies its
+    /// own type or version in a prefix, such as a metadata record.
     pub(crate) fn message_found(&self) -> Option<(&'static str, i16)> {
         self.message
     }
@@ -234,7 +239,8 @@ impl Walk {
         Ok(())
     }
 
-    /// Counts a node that starts at `offset` against the node limit.
+    /// Counts one more node against the size limit of the field tree. If the limit is exceeded,
+    /// rewinds to `offset`, the start of that node, and aborts decoding.
     fn spend_node(&mut self, offset: usize) -> Result<(), Halt> {
         if let Some(left) = self.nodes_left.checked_sub(1) {
             self.nodes_left = left;
@@ -254,7 +260,8 @@ impl Walk {
         })
     }
 
-    /// Appends a tree node that spans the children decoded by `body`, even if `body` fails.
+    /// Runs the closure `body` to decode the children of `node`, then appends `node` to `out`. If
+    /// `body` fails, any children decoded so far are kept.
     pub(crate) fn group(
         &mut self,
         out: &mut Vec<Node>,
@@ -274,8 +281,8 @@ impl Walk {
         result
     }
 
-    /// Restricts `body` to the next `len` bytes and adds an unread node for any remainder. The
-    /// caller must check that `len` bytes are available.
+    /// Runs the decoding closure `body` on only the next `len` bytes, and marks any that it does
+    /// not consume as undecoded. The caller must check that `len` bytes are available.
     pub(crate) fn window(
         &mut self,
         out: &mut Vec<Node>,
@@ -308,8 +315,8 @@ impl Walk {
         result
     }
 
-    /// Whether to mask undecoded bytes because they may contain secrets. Any record of the metadata
-    /// log may, since that log stores credentials and passwords.
+    /// Whether undecoded bytes must be masked as possible secrets. This applies to every record of
+    /// the metadata log too, because that log stores credentials and passwords.
     fn hides_unread(&self) -> bool {
         let may_hold = self.sensitive || self.contents == Contents::Metadata;
         may_hold && !self.options.show_secrets
@@ -335,7 +342,8 @@ impl Walk {
         });
     }
 
-    /// Records the final error, if any, and adds an unread node for the remaining input.
+    /// Finishes decoding: records the error in `result`, if any, and adds a tree node that marks
+    /// the remaining input as undecoded.
     pub(crate) fn finish(&mut self, result: Result<(), Halt>, out: &mut Vec<Node>) {
         if let Err(halt) = result {
             self.stopped(halt);

@@ -35,8 +35,9 @@ pub enum Output<T> {
     LeadersChanged(LeaderChanges),
     /// The failure detector appended the records that fence a broker.
     Fencing(BrokerId, Why),
-    /// Early fencing was suspended. More than half of the unfenced brokers are
-    /// disconnected or silent, which suggests a problem with the controller's own network.
+    /// The controller has stopped fencing brokers before their sessions expire. More than half of
+    /// the unfenced brokers are disconnected or silent, which suggests a problem with the
+    /// controller's own network.
     EarlyFencingSuspended,
     /// The controller did not run for this long. Broker timeouts were extended accordingly.
     Stalled(Duration),
@@ -46,11 +47,13 @@ pub enum Output<T> {
     ImageRebuilt,
     /// Perform this probe, then call [`Runtime::probe_finished`](super::Runtime::probe_finished).
     Probe(Probe),
-    /// A listener of the broker has responded, so failed probes now count as evidence against it.
+    /// One of the broker's listeners responded to a probe, so it is reachable from this controller.
+    /// From now on, a failed probe indicates that the broker has failed.
     ListenerValidated(BrokerId),
     /// No listener of the unfenced broker has responded to repeated probes.
     ListenersUnreachable(BrokerId),
-    /// The evidence for the early [`Output::Fencing`] that follows.
+    /// A broker was detected as failed before its session expired, for the given reason. An
+    /// [`Output::Fencing`] for the broker follows.
     FailureDetected(BrokerId, Evidence),
 }
 
@@ -97,8 +100,9 @@ impl LeaderChanges {
 pub(super) enum Deferred<T> {
     Response(T),
     LeaderChanges(LeaderChanges),
-    /// Leader changes appended in this epoch by a controller that has since stepped down. They
-    /// commit only if the next leader has their records.
+    /// Partition leader changes that were still uncommitted when this controller stepped down, with
+    /// the Raft epoch in which they were appended. They commit only if the next Raft leader has
+    /// their records.
     InDoubt(LeaderEpoch, LeaderChanges),
     Features(Features),
     Snapshot(Box<Snapshot>),

@@ -14,12 +14,13 @@ use super::Output;
 use super::output::Outbox;
 use crate::Now;
 
-/// The first backoff after a failed validation. Apache Kafka's broker opens its listeners only
-/// after it has been unfenced, so the first attempts often fail.
+/// The initial retry backoff after a broker's listener fails a reachability check. An Apache Kafka
+/// broker opens its listeners only after it is unfenced, so the first checks often fail.
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
 /// How often a listener is validated again, because firewall rules change.
 const REVALIDATION_INTERVAL: Duration = Duration::from_secs(60);
-/// The number of consecutive failed validations after which a broker is reported as unreachable.
+/// The number of consecutive failed reachability checks after which a broker's listeners are
+/// reported as unreachable.
 const REPORTED_FAILURES: u32 = 9;
 
 /// An attempt to get a protocol-level response from a broker's listener, without credentials.
@@ -33,8 +34,9 @@ pub struct Probe {
 }
 
 impl Probe {
-    /// The time after which the driver must report [`ProbeOutcome::Unanswered`]. It only bounds
-    /// resources: the failure detector has its own, shorter timeout.
+    /// The I/O timeout of a probe, after which the caller must report [`ProbeOutcome::Unanswered`].
+    /// It serves only to free the probe's resources; the failure detector uses its own, shorter
+    /// timeout.
     pub const TIMEOUT: Duration = Duration::from_secs(5);
 
     /// Whether the listener expects a TLS handshake rather than a Kafka request.
@@ -111,8 +113,9 @@ impl Validation {
 }
 
 impl Probes {
-    /// Starts the validations that are due, postponing those for which `should_probe` is false.
-    /// Fencing or a new registration discards a broker's validation.
+    /// Starts any due probes that check whether an unfenced broker's listener is reachable. A check
+    /// is postponed if `should_probe` returns false for the broker. Earlier results are discarded
+    /// for brokers that were fenced or have registered again.
     pub(super) fn validate<T>(
         &mut self,
         cluster: &Cluster,
@@ -140,7 +143,8 @@ impl Probes {
         }
     }
 
-    /// Records the outcome of a validation. Other probes are ignored.
+    /// Records the outcome of a probe that `validate` started to check a listener's reachability.
+    /// Any other probe is ignored.
     pub(super) fn finished<T>(
         &mut self,
         probe: &Probe,
@@ -171,14 +175,15 @@ impl Probes {
         }
     }
 
-    /// Creates a probe of the broker's validated listener, if it has one.
+    /// Creates a liveness probe for the broker. Returns `None` unless one of its listeners passed
+    /// the latest reachability check.
     pub(super) fn probe(&mut self, broker: &Broker) -> Option<Probe> {
         let validation = self.brokers.get(&broker.id)?;
         let is_usable = validation.is_valid && validation.epoch == broker.epoch;
         is_usable.then(|| validation.probe(broker.id, &mut self.last_id))
     }
 
-    /// When the next validation is due.
+    /// The time at which the next reachability check of a broker's listener is due.
     pub(super) fn deadline(&self) -> Option<Now> {
         self.brokers.values().filter_map(Validation::deadline).min()
     }

@@ -14,8 +14,9 @@ use super::{Output, Runtime, activation};
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 impl<T> Runtime<T> {
-    /// Requests the registration of a caught-up standby, unless the metadata already has it. This
-    /// needs no timer, because the standby's fetches keep completing.
+    /// Sends this standby controller's ControllerRegistration request once it has caught up, unless
+    /// the metadata already contains the registration. Retries need no timer, because the standby
+    /// fetches continuously and each completed fetch leads to another call.
     pub(super) fn register_standby(&mut self, raft: &Raft, now: Now) {
         let local = &self.config.registration;
         if now.elapsed >= self.register_at

@@ -32,8 +32,8 @@ impl Replay {
         Self { loader, end }
     }
 
-    /// Applies the log up to `end`, starting from the latest snapshot if that is ahead. Returns the
-    /// number of log bytes applied.
+    /// Replays the metadata log up to the offset `end`, and returns the number of log bytes
+    /// applied. First loads the latest snapshot if it is newer than the state replayed so far.
     pub(super) fn advance<S: MetadataStorage>(
         &mut self,
         end: Offset,

@@ -43,7 +43,7 @@ pub struct SnapshotPolicy {
     max_interval: Option<Duration>,
     /// Log bytes since the last snapshot.
     bytes: u64,
-    /// When the first log bytes since the last snapshot were applied.
+    /// The time at which the first record after the last snapshot was applied.
     since: Option<Duration>,
     in_progress: bool,
 }

@@ -27,7 +27,7 @@ const MAX_UNDECIDED_BYTES: u64 = 4 << 20;
 /// The protocol detected on a connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Carries {
-    /// There is not enough data to decide.
+    /// There is not enough data to identify the protocol.
     #[default]
     Unknown,
     /// The Kafka protocol in plaintext.
@@ -81,7 +81,7 @@ struct Incoming {
     /// The first bytes of a frame whose kind is not known yet.
     head: [u8; head::REQUEST],
     head_len: usize,
-    /// The arrival time of the first byte of `head`.
+    /// The capture time of the current frame's first byte.
     head_time: Time,
     frame: Option<Frame>,
     scan: Scan,

@@ -32,7 +32,7 @@ pub enum FileError {
     Cut {
         /// The byte position in the file of the incomplete packet or block.
         offset: u64,
-        /// The number of bytes present.
+        /// The number of bytes of the truncated packet or block that the file contains.
         there: usize,
         /// The minimum number of bytes expected.
         needed: usize,
@@ -128,8 +128,8 @@ impl File {
         }
     }
 
-    /// A lower bound for the length of the file's next header, packet or pcapng block. It is exact
-    /// once that many bytes are available.
+    /// Returns the length of the header, packet or pcapng block that starts `bytes`. If the result
+    /// exceeds `bytes.len()`, it is only a lower bound: call again with more data.
     fn needed(&self, bytes: &[u8]) -> Result<usize, FileError> {
         let needed = match &self.format {
             Some(Format::Pcap(pcap)) => pcap.needed(bytes),

@@ -28,8 +28,8 @@ pub struct Filter {
 }
 
 impl Filter {
-    /// Whether an incomplete message could still match. `last` is the latest message number
-    /// assigned.
+    /// Whether a partly read message could match the filter once it is complete. Messages are
+    /// numbered on completion; `last` is the highest number assigned so far.
     pub(super) fn may_pass(&self, message: &Message, last: u64) -> bool {
         let is_numbered = self
             .numbers

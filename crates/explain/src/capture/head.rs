@@ -90,7 +90,8 @@ pub(super) fn find_request(bytes: &[u8]) -> Option<usize> {
     (0..bytes.len()).find(|at| begins_request(&bytes[*at..]))
 }
 
-/// Whether the bytes start with a plausible request header, confirmed by the data after it.
+/// Whether `bytes` appears to start with a Kafka request. The fixed header fields must be
+/// plausible, and the client ID or the next frame must confirm the match.
 fn begins_request(bytes: &[u8]) -> bool {
     let Some((head, rest)) = bytes.split_first_chunk() else {
         return false;

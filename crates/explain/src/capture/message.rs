@@ -40,8 +40,8 @@ pub struct Message {
     pub missing: u64,
     /// The schema violation, if any.
     pub fault: Option<Fault>,
-    /// The message's raw bytes, up to the first one missing from the capture or the memory limit;
-    /// `None` unless the capture option `keeps_bytes` is set.
+    /// The message's raw bytes; `None` unless the capture option `keeps_bytes` is set. The bytes
+    /// are truncated at the first gap in the capture, or when the memory limit is reached.
     pub bytes: Option<Bytes>,
 }
 
@@ -167,7 +167,7 @@ pub enum What {
     },
     /// A message that does not match its schema.
     Malformed {
-        /// The message number.
+        /// The number of the malformed message within the capture.
         number: u64,
         /// The schema violation.
         fault: Fault,

@@ -41,7 +41,8 @@ pub(super) fn parse<'a>(packet: &Packet<'a>) -> Parsed<'a> {
     link(packet).unwrap_or(Parsed::Cut)
 }
 
-/// Returns the link type and the payload if `data` is exactly one TCP packet.
+/// Tries to parse `data` as exactly one TCP packet with an unknown link layer. On success, returns
+/// the pcap `LINKTYPE_` value that matched and the TCP payload.
 pub(crate) fn sniff_tcp(data: &[u8]) -> Option<(u32, &[u8])> {
     // Ethernet pads shorter frames to this length.
     const MIN_ETHERNET_BYTES: usize = 60;

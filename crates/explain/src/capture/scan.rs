@@ -25,7 +25,7 @@ pub(super) enum Target {
     ClientId,
     SoftwareName,
     SoftwareVersion,
-    /// The start of the request embedded in an Envelope.
+    /// The API key and version of the request embedded in an Envelope request.
     Inner,
 }
 
@@ -59,8 +59,9 @@ pub(super) enum Progress {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Scan {
     at: usize,
-    /// The arrays being scanned, innermost last. Each entry holds the index of the first operation
-    /// for an element, and the number of elements after the current one.
+    /// The stack of nested arrays being scanned, innermost last. Each entry holds the index of the
+    /// scanner operation to jump back to for the next element, and the number of elements left
+    /// after the current one.
     loops: Vec<(usize, u64)>,
     /// The number of tagged fields left to skip in the current struct.
     tags: u64,
@@ -244,8 +245,9 @@ impl Scan {
         Some(u64::try_from(len).unwrap_or(0))
     }
 
-    /// Applies `read` to the bytes left over from the previous chunk followed by `input`. If they
-    /// are too short, saves `input` for the next call and returns `None`.
+    /// Parses an integer that may be split across input chunks, without consuming it. `read`
+    /// receives any bytes saved from the previous chunk, followed by `input`. If the integer is
+    /// still incomplete, saves `input` for the next call and returns `None`.
     fn peek<T>(&mut self, input: &mut &[u8], read: impl Fn(&[u8]) -> Option<T>) -> Option<T> {
         if self.carried == 0 {
             if let Some(value) = read(input) {

@@ -49,7 +49,8 @@ impl Shared {
         self.number
     }
 
-    /// Returns a buffer for a new message if its bytes may be needed.
+    /// Returns an empty buffer for a new message's raw bytes. Returns `None` if raw bytes were not
+    /// requested, or if the filter already excludes the message.
     pub(super) fn begin(&self, message: &Message) -> Option<MessageBuffer> {
         let is_kept = self.keeps_bytes && self.filter.may_pass(message, self.number);
         is_kept.then(MessageBuffer::default)
@@ -93,7 +94,8 @@ pub(super) struct MessageBuffer {
     pub(super) is_closed: bool,
 }
 
-/// A cache of the scanner operations for each message version, compiled on first use.
+/// A cache of scan plans, each compiled on first use. A plan lists the steps that extract the
+/// summary fields from one version of a request or response.
 #[derive(Debug, Default)]
 pub(super) struct Plans {
     plans: Vec<Plan>,

@@ -102,7 +102,7 @@ fn bucket(nanos: u64) -> u16 {
     ((shift + 1) * STEPS + ((nanos >> shift) - step) as u32) as u16
 }
 
-/// The midpoint of a bucket.
+/// The latency at the midpoint of a histogram bucket, in nanoseconds.
 fn middle(bucket: u16) -> u64 {
     let bucket = u32::from(bucket);
     if bucket < STEPS {

@@ -14,7 +14,8 @@ use stream::{Buffered, Front, Stream};
 const MAX_HELD_BYTES: usize = 4 << 20;
 /// The limit for out-of-order segments buffered per connection.
 const MAX_HELD_SEGMENTS: usize = 4096;
-/// Without a SYN, this many segments are buffered before the earliest becomes the stream's start.
+/// The number of segments to buffer when the capture lacks a stream's SYN. Reassembly then starts
+/// at the lowest buffered sequence number.
 const SEGMENTS_TO_BEGIN: usize = 8;
 /// The maximum TCP window. Segments further from the current position are ignored.
 const MAX_DISTANCE: i64 = 1 << 30;
@@ -86,7 +87,7 @@ impl Flow {
     }
 
     /// Delivers a TCP segment to `receiver`, or buffers it if it is out of order. `room` is the
-    /// number of bytes that the other connections leave free in the shared buffer budget.
+    /// number of bytes available for buffering: the global limit minus what other connections use.
     pub(super) fn segment(
         &mut self,
         from: Side,
@@ -218,8 +219,8 @@ impl Flow {
         self.held_segments -= 1;
     }
 
-    /// Starts each stream that has no SYN at its earliest buffered segment. Returns whether any
-    /// stream was started.
+    /// Starts reassembly for each direction whose SYN was not captured, beginning at the lowest
+    /// buffered sequence number. Returns whether any direction was started.
     fn begin(&mut self) -> bool {
         let mut has_begun = false;
         for stream in &mut self.streams {
@@ -233,7 +234,7 @@ impl Flow {
         has_begun
     }
 
-    /// Delivers every buffered segment that is ready.
+    /// Passes to `receiver` every buffered TCP segment that is no longer waiting for earlier data.
     fn advance(&mut self, receiver: &mut impl Receive) {
         loop {
             let mut is_done = true;

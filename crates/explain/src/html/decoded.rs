@@ -16,9 +16,11 @@ use crate::text::title;
 use crate::words::count;
 use crate::{Contents, Direction, Options, Severity, Tree};
 
-/// Per-page limits for messages, tree rows and bytes.
+/// The maximum number of decoded messages shown on one HTML page.
 const MAX_MESSAGES: usize = 200;
+/// The maximum number of field table rows on one HTML page.
 const MAX_ROWS: usize = 20_000;
+/// The maximum number of input bytes shown on one HTML page.
 const MAX_BYTES: usize = 64 << 10;
 /// The maximum number of connections, findings or problems listed.
 const MAX_LINES: usize = 200;
@@ -28,8 +30,8 @@ const MAX_LINES: usize = 200;
 pub struct Ask {
     /// The input format. If `None`, it is detected from the content and `name`.
     pub form: Option<Form>,
-    /// The record format of a log. If `None`, snapshots are read as metadata, and segments are
-    /// detected from their first records.
+    /// The format of the record keys and values in a log file. If `None`, a snapshot is decoded as
+    /// KRaft metadata, and a segment's format is detected from its first records.
     pub contents: Option<Contents>,
     /// The input's file name, used to detect the format and an index file's base offset.
     pub name: Option<String>,
@@ -74,7 +76,7 @@ pub fn decoded_page(bytes: Bytes, ask: &Ask) -> Decoded {
     }
 }
 
-/// The HTML rendered so far and the remaining page limits.
+/// Renders decoded data as HTML, within the page's limits on messages, table rows and bytes.
 struct Renderer {
     html: Html,
     options: Options,

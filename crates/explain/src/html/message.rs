@@ -8,7 +8,7 @@ use crate::{Node, Part, Tree};
 /// Display options for hex tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct HexOptions {
-    /// The maximum number of bytes across all tables.
+    /// The maximum total number of bytes shown in a message's hex tables.
     pub(super) bytes: usize,
     /// Whether to add an ASCII column.
     pub(super) text: bool,

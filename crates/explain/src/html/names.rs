@@ -13,8 +13,9 @@ use crate::{Direction, apis, message_schema};
 struct Names {
     /// The name, kind and URL of each search target.
     pages: Vec<(String, String, String)>,
-    /// The messages that contain each field name, encoded as `4 * page index` plus 1 for a request,
-    /// 2 for a response or 0 for a record.
+    /// Maps each field name to the messages that contain it. A message is encoded as
+    /// `4 * page + kind`, where `page` is an index into `pages`, and `kind` is 0 for a record, 1
+    /// for a request or 2 for a response.
     fields: BTreeMap<&'static str, Vec<usize>>,
 }
 

@@ -12,7 +12,7 @@ use crate::{Options, about, decode, schema};
 
 pub(super) const PATH: &str = "records.html";
 
-/// A section of the record list.
+/// A section of the HTML page that lists the record types.
 struct Group {
     title: &'static str,
     text: &'static str,

@@ -7,13 +7,14 @@ use crate::{Node, Role};
 /// The maximum indentation level.
 pub(super) const MAX_DEPTH: usize = 20;
 
-/// Renders field tables within a per-page row limit.
+/// Renders decoded fields as HTML tables, and limits the total number of rows on a page.
 pub(super) struct Rows {
     /// The remaining row budget.
     left: usize,
     /// The number of rows omitted because of the limit.
     dropped: usize,
-    /// A counter that numbers the decompressed byte regions, in the order of their hex tables.
+    /// The number of decompressed payloads seen so far. Each payload has its own hex table, which
+    /// field rows refer to by this number.
     regions: usize,
 }
 

@@ -16,8 +16,9 @@ pub(super) struct Versions {
 }
 
 impl Versions {
-    /// Renders the version picker, the initially shown version and the change history, and embeds
-    /// the compressed HTML of all versions for the page's script.
+    /// Renders the version picker, the initially selected version and the change history. `panels`
+    /// holds the HTML of every version; it is embedded in compressed form, so that JavaScript can
+    /// switch between versions.
     pub(super) fn add(&self, panels: &[Html], changes: &Html, html: &mut Html) {
         self.picker(html);
         html.element("div", &[("id", "version")], |html| {

@@ -59,12 +59,13 @@ impl<'a> Row<'a> {
         self.groups().next().map_or(0, str::len)
     }
 
-    /// Whether the offset has the format of `od` or plain `hexdump`.
+    /// Whether the row's offset column looks like the output of `od` or plain `hexdump`.
     fn is_from_od(&self) -> bool {
         !self.is_delimited && matches!(self.offset.len(), 6 | OD_OFFSET_WIDTH)
     }
 
-    /// Whether the groups are little-endian words, as `od -x` and plain `hexdump` print them.
+    /// Whether the row shows little-endian words instead of bytes in file order, as the output of
+    /// `od -x` and plain `hexdump` does.
     fn has_words(&self) -> bool {
         self.is_from_od() && self.group_width() > 2
     }
@@ -129,7 +130,8 @@ fn is_text_column(column: &str, bytes: &[u8]) -> bool {
     matches(column) || inner.is_some_and(matches)
 }
 
-/// Whether the text has an offset column, as opposed to being plain hex grouped by field.
+/// Whether `text` is a hex dump whose lines start with a byte offset, rather than plain hex data
+/// with spaces between fields.
 pub(super) fn is_dump(text: &str) -> bool {
     let mut rows = text.lines().filter_map(Row::split);
     let Some(first) = rows.next().filter(|row| !row.rest.is_empty()) else {
@@ -231,7 +233,8 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
-    /// Handles a line without an offset. It is skipped unless it seems to contain data.
+    /// Handles a hex dump line that does not start with an offset, such as a heading or the `*`
+    /// repeat marker. Fails if the line appears to contain hex data.
     fn push_other(&mut self, line: &'a str) -> Result<(), &'static str> {
         let is_data = |word: &str| word.len().is_multiple_of(2) && is_hex(word);
         let is_statistics = line.contains(" packets ");

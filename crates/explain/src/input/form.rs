@@ -85,7 +85,7 @@ impl Form {
     }
 }
 
-/// How many bytes [`Form::tell`] looks at.
+/// The number of leading bytes that [`Form::tell`] examines to detect the input format.
 pub const START_BYTES: usize = BatchHeader::LEN;
 
 fn capture(start: &[u8]) -> Option<Form> {
@@ -136,8 +136,8 @@ pub fn base_offset(name: &str) -> Option<i64> {
     name[..end].parse().ok()
 }
 
-/// Whether the bytes start like a record batch. The first four bytes of an offset below 2^32 are
-/// zero, which is not a valid frame size.
+/// Whether the input appears to start with a record batch. A batch whose base offset is below 2^32
+/// starts with four zero bytes. A request or response cannot, because its size prefix is never 0.
 fn is_batch(start: &[u8]) -> bool {
     let Some((before, [magic])) = start.get(..17).and_then(|start| start.split_last_chunk()) else {
         return false;

@@ -76,8 +76,9 @@ fn words(list: &str) -> impl Iterator<Item = &str> {
         .filter(|word| !word.is_empty())
 }
 
-/// Parses the elements of a byte array. Elements without `0x` are decimal, except in a list such as
-/// `00, 2b`: if all have two digits and one is not valid decimal, all are hexadecimal.
+/// Parses the elements of a byte array literal. Elements without `0x` are normally decimal. The
+/// whole list is read as hexadecimal if every element has two digits and at least one is not valid
+/// decimal, as in `00, 2b`.
 pub(super) fn elements(list: &str) -> Result<Vec<u8>, ParseError> {
     let is_pair = |word: &str| word.len() == 2 && !word.starts_with('-');
     if words(list).all(is_pair) && words(list).any(|word| element(word).is_none()) {

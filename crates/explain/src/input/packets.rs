@@ -6,8 +6,9 @@ use super::dump::Block;
 use super::{ParseError, Parsed};
 use crate::capture::sniff_tcp;
 
-/// Converts parsed hex dumps to decoder input: the TCP payload of a single packet, a pcap file for
-/// several packets, or the unchanged bytes of a single dump that is not a packet.
+/// Converts parsed hex dumps to the bytes to decode. A dump of one network packet yields its TCP
+/// payload, and dumps of several packets yield a pcap file. A single dump of other data yields its
+/// bytes unchanged.
 pub(super) fn extract(mut blocks: Vec<Block<'_>>) -> Result<Parsed, ParseError> {
     let tcp = blocks.iter().find_map(|block| sniff_tcp(&block.bytes));
     match (blocks.get(1), tcp) {

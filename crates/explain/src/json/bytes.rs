@@ -81,8 +81,9 @@ impl<T: Serialize> fmt::Display for Line<T> {
 struct Pieces<'a, 'b>(&'a mut fmt::Formatter<'b>);
 
 impl Pieces<'_, '_> {
-    /// Escapes what `serde_json` leaves as it is: DEL, C1 controls and bidirectional controls. In
-    /// compact JSON, they can only occur inside strings.
+    /// Writes JSON text, escaping the characters that `serde_json` does not: DEL, C1 controls and
+    /// bidirectional controls. A `\u` escape is always valid for them, because in compact JSON they
+    /// occur only inside strings.
     fn write_escaped(&mut self, text: &str) -> fmt::Result {
         if text.is_ascii() && !text.contains('\x7f') {
             return self.0.write_str(text);

@@ -13,8 +13,8 @@ use crate::capture::{
 };
 use crate::time::utc;
 
-/// Formats a captured message as one JSON line; `tree` comes from [`Message::explain`]. The output
-/// is several times larger than the message.
+/// Formats a captured message as one JSON line; `tree` comes from [`Message::explain`]. The JSON is
+/// several times larger than the message, so it is written lazily through `Display`.
 pub fn captured<'a>(message: &'a Message, tree: &'a Tree) -> impl fmt::Display + 'a {
     Line(Captured {
         number: message.number,

@@ -46,8 +46,8 @@ pub fn log_batch(batch: &Batch, at: u64) -> String {
     line(&object) + "\n"
 }
 
-/// Formats a record as one JSON line; `at` is its batch's position in the segment. The output is
-/// several times larger than the record.
+/// Formats a record as one JSON line; `at` is the batch's byte position in the segment. The JSON is
+/// several times larger than the record, so it is written lazily through `Display`.
 pub fn log_entry<'a>(batch: &Batch, entry: &'a Entry, at: u64) -> impl fmt::Display + use<'a> {
     let epoch = batch.epoch();
     Line(EntryJson { entry, epoch, at })

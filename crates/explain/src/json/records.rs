@@ -17,8 +17,8 @@ struct RecordJson<'a> {
     tree: NodeJson<'a>,
 }
 
-/// Formats the smallest instance of a record type: one JSON line for the key, if any, and one for
-/// the value.
+/// Formats a minimal example of a record type: one JSON line for the key, if any, and one for the
+/// value.
 pub fn smallest_record_lines(
     kind: &'static RecordType,
     version: i16,

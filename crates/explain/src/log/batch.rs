@@ -16,7 +16,8 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Parses a batch. Set `is_cut` for a truncated batch to read the records that remain.
+    /// Parses a record batch. If the batch is truncated, set `is_cut` so that the records before
+    /// the truncation point can still be read.
     pub fn new(bytes: Bytes, contents: Contents, is_cut: bool) -> Result<Self, String> {
         let bytes = if is_cut { patched(bytes) } else { bytes };
         let mut batches = records::Batches::new(bytes);

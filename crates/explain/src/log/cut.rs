@@ -7,9 +7,10 @@ use crate::words::{self, does};
 /// 1 MiB by default.
 pub const MAX_BATCH_BYTES: usize = 256 << 20;
 
-/// The length of the offset and length fields, which the batch length excludes.
+/// The combined size of a batch's `BaseOffset` and `BatchLength` fields (Kafka's `LOG_OVERHEAD`).
+/// `BatchLength` does not count these bytes.
 pub(super) const BEFORE_LENGTH: usize = 12;
-/// The end of the magic byte, which has the same position in every format.
+/// The byte position just after a batch's magic byte, which is the same for magic 0, 1 and 2.
 const MAGIC_END: usize = 17;
 /// The minimum value of the length field, indexed by magic.
 const MIN_LENGTHS: [usize; 3] = [14, 22, BatchHeader::LEN - BEFORE_LENGTH];
@@ -109,7 +110,8 @@ impl Cutter {
         }
     }
 
-    /// Whether an invalid batch header was found. Further input is only counted.
+    /// Whether splitting has stopped at an invalid batch header. Any later bytes are counted but
+    /// not parsed.
     pub fn has_stopped(&self) -> bool {
         self.stopped.is_some()
     }

@@ -6,8 +6,8 @@ const MAX_BYTES: usize = 1 << 20;
 const MAX_RECORDS: usize = 20;
 
 impl Contents {
-    /// Detects the internal topic whose format decodes all of a segment's first records. Returns
-    /// [`Contents::Opaque`] unless exactly one does.
+    /// Detects which internal topic a segment belongs to, by decoding its first records in each
+    /// topic's format. Returns [`Contents::Opaque`] unless exactly one format decodes them all.
     pub fn guess(segment: &[u8]) -> Self {
         let mut cutter = Cutter::default();
         cutter.feed(&segment[..segment.len().min(MAX_BYTES)]);

@@ -5,7 +5,7 @@ use klamm_schema::value::{encode, smallest};
 use crate::walk::Embedded;
 use crate::{Contents, Options, RecordType, Tree, decode};
 
-/// The smallest instance of a type of record.
+/// A minimal example of one record type of an internal topic.
 #[derive(Clone, Debug)]
 pub struct SmallestRecord {
     /// The decoded key; `None` if the topic's records have no keys.
@@ -14,8 +14,8 @@ pub struct SmallestRecord {
     pub value: Tree,
 }
 
-/// The smallest instance of a record type, with its type and version prefix as stored in a log.
-/// Returns `None` for an unsupported version.
+/// Builds a minimal example of a record type, including the type and version prefixes that it has
+/// in a log. Returns `None` for an unsupported version.
 pub fn smallest_record(kind: &RecordType, version: i16) -> Option<SmallestRecord> {
     if !kind.value.valid_versions.contains(version) {
         return None;

@@ -7,7 +7,7 @@ use crate::{Node, Part, Region, Tree, words};
 const ROW: usize = 16;
 /// The maximum number of bytes in a hex dump; the rest are only counted.
 const MAX_BYTES: usize = 64 << 10;
-/// The maximum number of byte ranges in the legend.
+/// The maximum number of byte ranges listed in a hex dump's colour legend.
 const MAX_RUNS: usize = 12;
 
 /// Formats a hex dump coloured by message part, followed by any decompressed regions. Secrets
@@ -113,7 +113,8 @@ fn legend(runs: &[(Range<usize>, Part)], look: Look) -> String {
     }
 }
 
-/// Colours bytes, which must be visited in ascending order.
+/// Colours the bytes of a hex dump by message section, and masks secrets. Bytes must be formatted
+/// in order of position.
 struct Painter<'a> {
     runs: &'a [(Range<usize>, Part)],
     hidden: &'a [Range<usize>],
@@ -156,7 +157,8 @@ impl Painter<'_> {
         out
     }
 
-    /// Formats a row's ASCII column. Call it after `hex`, because it advances past the row.
+    /// Formats the ASCII column of a hex dump row. This method advances the painter past the row,
+    /// so call `hex` for the row first.
     fn text(&mut self, start: usize, row: &[u8]) -> String {
         let mut out = String::new();
         for (column, byte) in row.iter().enumerate() {

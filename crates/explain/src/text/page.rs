@@ -10,7 +10,8 @@ use crate::{
 /// The maximum paragraph width.
 const WIDEST: usize = 100;
 
-/// Formats the reference page of an API version: its properties and smallest instances.
+/// Formats the reference page of an API version: its properties, and a minimal example message for
+/// each of `directions`.
 pub fn page(
     api: ApiVersion,
     directions: &[Direction],

@@ -3,7 +3,8 @@ use super::table::{Align, Cell, Style, Table};
 use super::{Look, layout, schema_text};
 use crate::{NoSuchRecord, RecordType, Tree, about, smallest_record};
 
-/// Formats the reference page of a record version: its properties and smallest instance.
+/// Formats the reference page for one version of a record type: its properties and a minimal
+/// example.
 pub fn record_page(
     kind: &'static RecordType,
     version: i16,

@@ -9,12 +9,13 @@ use crate::Part;
 const GAP: &str = "  ";
 /// The minimum width of a shortened column.
 const MIN_TEXT_WIDTH: usize = 12;
-/// The maximum column width in a table whose last column wraps. A wider cell overflows instead of
-/// widening every row.
+/// The maximum width to which columns are padded in a table whose last column is word-wrapped. A
+/// longer cell overflows its column, so that it does not widen every other row.
 const MAX_PADDED_WIDTH: usize = 64;
-/// With less space than this, a wrapped cell moves below the rest of its row.
+/// The minimum width of a word-wrapped table cell. If less space is left on the line, the cell
+/// starts on the next line.
 const MIN_WRAP_WIDTH: usize = 24;
-/// The indentation of a cell that was moved below its row.
+/// The indentation of a word-wrapped table cell that starts on a new line for lack of space.
 const WRAP_INDENT: usize = 18;
 
 /// A text style for colour terminals.
@@ -167,7 +168,8 @@ impl Table {
     }
 }
 
-/// Appends a cell to a line that ends at `column`, or below it if there is too little space.
+/// Word-wraps `cell` and appends it to `line`, whose current width is `column`. The cell starts on
+/// a new line if too little of the terminal's width is left.
 fn append_wrapped(mut line: String, column: usize, cell: &Cell, look: Look) -> String {
     let Some(width) = look.width else {
         return line + &cell.style.paint(&cell.text, look);

@@ -18,7 +18,7 @@ pub(crate) fn shown(node: &Node) -> String {
     }
 }
 
-/// Formats a decoded value without its interpretation, such as an error name or a date.
+/// Formats only a node's decoded value, omitting annotations such as the name of an error code.
 pub(crate) fn shown_value(node: &Node) -> String {
     plain(node).into_owned()
 }

@@ -11,7 +11,8 @@ use crate::node::{Node, Part, Place, Region, Role, Severity, Value};
 use crate::time::utc;
 use crate::words::{are, bytes, does};
 
-/// The length of the offset and length fields, which the batch length excludes.
+/// The combined size of a batch's `BaseOffset` and `BatchLength` fields (Kafka's `LOG_OVERHEAD`).
+/// `BatchLength` does not count these bytes.
 const BEFORE_LENGTH: usize = 12;
 /// The position of the magic byte in every format.
 const MAGIC: usize = 16;

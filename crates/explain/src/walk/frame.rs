@@ -195,7 +195,7 @@ impl Walk {
         self.peek(at).map(i32::from_be_bytes)
     }
 
-    /// Returns `N` bytes at `at` past the read position, without consuming them.
+    /// Returns the `N` bytes that start `at` bytes after the read position, without consuming them.
     pub(super) fn peek<const N: usize>(&self, at: usize) -> Option<[u8; N]> {
         self.bytes[self.at..self.end]
             .get(at..)?

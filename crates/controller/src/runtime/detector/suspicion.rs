@@ -1,14 +1,16 @@
-//! Collects the evidence against one suspect broker.
+//! Tracks the results of liveness probes sent to a broker that is suspected to have failed.
 
 use std::time::Duration;
 
 use crate::Now;
 use crate::runtime::{Probe, ProbeOutcome};
 
-/// The interval between a refused probe and the one that confirms it. It is also the minimum time
-/// before any decision, so that brokers that disconnect together are seen together.
+/// The delay between a refused liveness probe and the second probe that confirms the refusal. The
+/// failure detector also waits at least this long before fencing a disconnected broker, so that it
+/// can notice when many brokers disconnect at once.
 pub(super) const CONFIRMATION_DELAY: Duration = Duration::from_millis(30);
-/// How long a silent broker has to respond to a probe.
+/// The response timeout for a liveness probe to a broker that has stopped fetching and
+/// heartbeating.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
@@ -19,13 +21,15 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 pub enum Evidence {
     /// The broker has no connection, and two consecutive probes were refused.
     ProbesRefused,
-    /// The broker was silent for the silence timeout, and then did not respond to a probe.
+    /// The broker sent no fetch or heartbeat for the configured timeout, and then did not respond
+    /// to a liveness probe.
     Unresponsive,
     /// The broker had no connection for the configured grace period, and cannot be probed.
     GraceExpired,
 }
 
-/// The probes of a broker since its last fetch or heartbeat.
+/// The schedule and results of the liveness probes sent to a broker since its last fetch or
+/// heartbeat.
 #[derive(Debug, Default)]
 pub(super) struct Suspicion {
     in_flight: Option<u64>,
@@ -34,7 +38,7 @@ pub(super) struct Suspicion {
     /// The outcome of the latest probe, and when it was reported.
     latest: Option<(ProbeOutcome, Now)>,
     consecutive_refusals: u32,
-    /// When the first of the consecutive probes without a response was sent.
+    /// The send time of the first probe in the current streak of unanswered liveness probes.
     unanswered_since: Option<Now>,
     last_response: Now,
 }
@@ -56,7 +60,8 @@ impl Suspicion {
         self.next_probe = self.next_probe.max(now.after(MIN_BACKOFF));
     }
 
-    /// Records a probe's outcome, unless the probe belongs to evidence that was discarded.
+    /// Records the outcome of a liveness probe. A probe that started before the last call to
+    /// `discard_evidence` is ignored.
     pub(super) fn probe_finished(&mut self, probe: &Probe, outcome: ProbeOutcome, now: Now) {
         if self.in_flight.take_if(|id| *id == probe.id).is_some() {
             self.record(outcome, now);
@@ -85,7 +90,8 @@ impl Suspicion {
         self.next_probe = now.after(self.backoff);
     }
 
-    /// Discards the evidence, so that a later decision needs new probes.
+    /// Discards all probe results, including that of any probe in flight, so that a later decision
+    /// to fence the broker needs new probes.
     pub(super) fn discard_evidence(&mut self) {
         self.in_flight = None;
         self.latest = None;
@@ -93,26 +99,32 @@ impl Suspicion {
         self.unanswered_since = None;
     }
 
-    /// Clears the suspicion. The time of the next probe is kept, which limits the rate of probes to
-    /// a broker whose connections flap.
+    /// Resets the probe results and the backoff when the broker makes contact or disconnects. The
+    /// earliest time for the next probe is kept, to rate-limit probes to a broker that repeatedly
+    /// reconnects.
     pub(super) fn clear(&mut self) {
         self.discard_evidence();
         self.backoff = Duration::ZERO;
     }
 
-    /// When the latest probe finished, if it had this outcome.
+    /// Returns the time at which the latest liveness probe finished, or `None` unless its result
+    /// was `outcome`.
     pub(super) fn finished_with(&self, outcome: ProbeOutcome) -> Option<Now> {
         let (latest, at) = self.latest?;
         (latest == outcome).then_some(at)
     }
 
-    /// When a refusal was confirmed by a second one.
+    /// Returns the time at which the latest liveness probe was refused, or `None` unless the last
+    /// two probes were both refused.
     pub(super) fn refused_at(&self) -> Option<Now> {
         self.finished_with(ProbeOutcome::Refused)
             .filter(|_| self.consecutive_refusals >= 2)
     }
 
-    /// When the broker counts as unresponsive. A response to a probe interrupts its silence.
+    /// Returns the time at which to declare the broker unresponsive, or `None` if no probe is
+    /// unanswered. The broker must first send nothing for `silence`, measured from the later of
+    /// `last_contact` and its last probe response. It then has `RESPONSE_TIMEOUT` to respond to a
+    /// probe.
     pub(super) fn unresponsive_at(&self, last_contact: Now, silence: Duration) -> Option<Now> {
         let silent_at = last_contact.max(self.last_response).after(silence);
         Some(
@@ -122,7 +134,8 @@ impl Suspicion {
         )
     }
 
-    /// Excludes a controller stall from the time that the broker has had to respond.
+    /// Extends the broker's response deadlines by `stall`, the time for which the controller itself
+    /// was not running.
     pub(super) fn extend(&mut self, stall: Duration) {
         self.unanswered_since = self.unanswered_since.map(|at| at.after(stall));
         self.last_response = self.last_response.after(stall);

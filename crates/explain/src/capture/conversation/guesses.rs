@@ -23,7 +23,8 @@ const MAX_GUESSES: usize = 8;
 pub(super) struct Guess {
     frame: Frame,
     scan: Scan,
-    /// The number of stream bytes skipped before this possible response.
+    /// The number of bytes between the point where the frame boundary was lost and the start of
+    /// this candidate response.
     skipped: u64,
 }
 
@@ -72,8 +73,8 @@ impl Conversation {
         data.len()
     }
 
-    /// Starts tracking a possible response if the data has the correlation ID of an in-flight
-    /// request.
+    /// Tracks `data` as a candidate for the start of a response, if it begins with a plausible size
+    /// and the correlation ID of an in-flight request.
     fn begin_guess(&mut self, from: Side, data: &[u8], time: Time, shared: &mut Shared) {
         let Some(head) = data.first_chunk().map(ResponseHead::parse) else {
             return;
@@ -115,8 +116,8 @@ impl Conversation {
         }
     }
 
-    /// Advances every possible response past bytes that are missing from the capture, and drops
-    /// those that end within the missing bytes.
+    /// Handles a capture gap of `len` bytes during the search for a response boundary. Candidate
+    /// responses that end within the gap are dropped; the others skip over it.
     pub(super) fn missing_in_guesses(&mut self, from: Side, len: u64, shared: &mut Shared) {
         let incoming = self.incoming(from);
         for mut guess in std::mem::take(&mut incoming.guesses) {
@@ -130,8 +131,8 @@ impl Conversation {
         }
     }
 
-    /// At the end of the connection, accepts the earliest possible response that is still
-    /// unconfirmed.
+    /// Ends the search for a response boundary when the connection ends. If unconfirmed candidate
+    /// responses remain, accepts the one that starts earliest.
     pub(super) fn finish_guesses(&mut self, from: Side, time: Time, sink: &mut dyn FnMut(Event)) {
         let guesses = std::mem::take(&mut self.incoming(from).guesses);
         if let Some(guess) = guesses.into_iter().min_by_key(|guess| guess.skipped) {
@@ -139,7 +140,7 @@ impl Conversation {
         }
     }
 
-    /// Ends resynchronisation by accepting a possible response as the current frame.
+    /// Ends the search for a response boundary by making the candidate `guess` the current frame.
     fn adopt(&mut self, from: Side, guess: Guess, time: Time, sink: &mut dyn FnMut(Event)) {
         self.found(from, guess.skipped, time, sink);
         let id = guess.frame.message.correlation_id;
@@ -173,7 +174,8 @@ impl Guess {
         taken
     }
 
-    /// Whether the scanned bytes form a complete and plausible response.
+    /// Whether this candidate is a complete and plausible response. Bytes after its last field are
+    /// tolerated only if the frame ends at a TCP segment boundary (`ends_with_segment`).
     fn is_response(&self, ends_with_segment: bool) -> bool {
         if self.frame.left > 0 {
             return false;

@@ -24,8 +24,8 @@ impl InFlight {
 }
 
 impl Conversation {
-    /// Starts a request or SASL token from the first `len` bytes of its frame, and tracks it as in
-    /// flight.
+    /// Starts parsing a client frame (a request or a raw SASL token), given its first `len` bytes,
+    /// and adds it to the in-flight requests.
     pub(super) fn request(
         &mut self,
         from: Side,
@@ -78,8 +78,9 @@ impl Conversation {
         self.begin(from, message, plan, &bytes[..len], shared, sink);
     }
 
-    /// Starts a response or SASL token from the first `len` bytes of its frame, and matches it to
-    /// its request. Older in-flight requests are reported as unanswered.
+    /// Starts parsing a server frame (a response or a raw SASL token), given its first `len` bytes,
+    /// and matches it to its request. Responses arrive in order, so any older in-flight requests
+    /// are reported as unanswered.
     pub(super) fn response(
         &mut self,
         from: Side,
@@ -128,8 +129,9 @@ impl Conversation {
         self.waiting.iter().position(has_id)
     }
 
-    /// Copies the fields extracted from a fully read request into `message` and into the request's
-    /// in-flight entry. `time`, the arrival of the last byte, starts the latency measurement.
+    /// Completes a request: copies the fields in `found`, such as the client ID, into `message` and
+    /// into the in-flight request queue. `time` is when the request's last byte arrived; response
+    /// latency is measured from then.
     pub(super) fn requested(&mut self, message: &mut Message, mut found: Extracted, time: Time) {
         message.client_id = found.client_id.take().filter(|id| !id.is_empty());
         message.inner = found.inner;

@@ -38,9 +38,9 @@ struct Interface {
 /// The timestamp resolution of an interface.
 #[derive(Clone, Copy, Debug)]
 enum Resolution {
-    /// 10^-n seconds.
+    /// `Decimal(n)`: timestamps are in units of 10^-n seconds.
     Decimal(u32),
-    /// 2^-n seconds.
+    /// `Binary(n)`: timestamps are in units of 2^-n seconds.
     Binary(u32),
 }
 
@@ -120,8 +120,8 @@ impl Pcapng {
         Ok(Block::Nothing)
     }
 
-    /// Parses a packet block: interface, timestamp, captured and original length, then data at
-    /// `at`.
+    /// Parses the body of a pcapng packet block. The packet data starts at byte `at`, after the
+    /// interface ID, timestamp, captured length and original length.
     fn packet<'a>(
         &mut self,
         body: &'a [u8],

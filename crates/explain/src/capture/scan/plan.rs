@@ -11,12 +11,12 @@ pub(super) enum Form {
     Int32,
 }
 
-/// A scanner operation.
+/// An instruction for the message scanner, which extracts a few fields and skips the rest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Op {
     /// Skip this many bytes.
     Skip(u32),
-    /// Extract an int16.
+    /// Read an int16 and store it as the given target field, such as an error code.
     Number(Target),
     /// Skip a length-prefixed value.
     Sized(Form),
@@ -24,12 +24,13 @@ pub(super) enum Op {
     Text(Form, Target),
     /// Skip an array whose elements have this fixed size.
     FixedArray(Form, u32),
-    /// For each array element, run the operations up to the [`Op::End`] at this index.
+    /// Read an array's length, then repeat the following operations for each element. The `usize`
+    /// is the index of the [`Op::End`] that closes the loop.
     Array(Form, usize),
     /// The end of an array element.
     End,
-    /// Read a struct's null marker. If the struct is null, continue after the operation at this
-    /// index.
+    /// Read a nullable struct's null marker, and skip the struct's operations if it is null. The
+    /// `usize` is the index of the last operation to skip.
     Nullable(usize),
     /// Skip a section of tagged fields.
     Tags,
@@ -47,7 +48,8 @@ pub(in crate::capture) struct Plan {
 }
 
 impl Plan {
-    /// Compiles a plan for consecutive schemas, such as a header and a body.
+    /// Compiles the scanner operations for a message. `parts` lists the schema and version of each
+    /// part in wire order, such as the header and then the body.
     pub(in crate::capture) fn new(parts: &[(&Schema, i16)]) -> Self {
         let mut plan = Self::default();
         for (schema, version) in parts {
@@ -67,8 +69,8 @@ impl Plan {
         plan
     }
 
-    /// Shortens an ApiVersions response plan to end at the error code, whose position is the same
-    /// in every version.
+    /// Adapts the scanner operations for an ApiVersions response to an unknown version. Scanning
+    /// stops after the error code, whose position is the same in every version.
     pub(in crate::capture) fn of_unknown_version(mut self) -> Self {
         let code = self.ops.iter().position(|op| *op == Op::UnlessUnsupported);
         self.ops.truncate(code.map_or(0, |code| code + 1));
@@ -188,7 +190,8 @@ fn skip(len: u32, ops: &mut Vec<Op>) {
     }
 }
 
-/// Shifts an operation's jump target by `offset`.
+/// Relocates a scanner operation: if `op` holds the index of another operation, adds `offset` to
+/// that index.
 fn moved(op: Op, offset: usize) -> Op {
     match op {
         Op::Array(form, end) => Op::Array(form, end + offset),

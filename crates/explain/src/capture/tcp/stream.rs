@@ -13,15 +13,16 @@ pub(super) struct Stream {
     pub(super) anchor: Option<(u32, i64)>,
     /// The position of the next byte to deliver; `None` until the stream's start is known.
     pub(super) next: Option<i64>,
-    /// The position at which the stream started.
+    /// The byte position in the TCP stream at which reassembly started.
     pub(super) start: i64,
     /// Whether the capture includes the start of the stream.
     pub(super) is_whole: bool,
-    /// Buffered segments by position.
+    /// The TCP segments not yet delivered, keyed by byte position in the stream.
     pub(super) held: BTreeMap<i64, Buffered>,
-    /// The highest position known to have been sent, from ACKs or sequence numbers.
+    /// The highest byte position that the sender is known to have reached, judging by its sequence
+    /// numbers and the peer's ACKs.
     pub(super) sent_up_to: Option<i64>,
-    /// The position of the FIN.
+    /// The byte position of the TCP FIN in the stream, if one was seen.
     pub(super) fin: Option<i64>,
 }
 
@@ -68,7 +69,9 @@ impl Stream {
         })
     }
 
-    /// Records that data up to `sequence` was sent. Returns the position if it is in range.
+    /// Records that the sender has reached the TCP sequence number `sequence`, and returns the
+    /// corresponding byte position in the stream. Returns `None` if that position is unknown or
+    /// outside the maximum TCP window.
     pub(super) fn record_sent(&mut self, sequence: u32) -> Option<i64> {
         let position = self.position(sequence)?;
         let is_near = |next: i64| (position - next).abs() <= MAX_DISTANCE;

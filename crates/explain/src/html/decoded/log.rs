@@ -14,7 +14,7 @@ use crate::{Contents, Severity, decode};
 
 /// How many batches a page shows.
 const MAX_BATCHES: usize = 1_000;
-/// The chunk size for splitting a segment into batches.
+/// The number of bytes of a log segment that are passed to the batch splitter at a time.
 const STEP_BYTES: usize = 1 << 20;
 
 impl Renderer {
