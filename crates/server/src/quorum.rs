@@ -43,8 +43,8 @@ pub use store::StoreError;
 pub(crate) use store::{Loaded, Opened, Store};
 pub(crate) use transport::{Outcome, Transport};
 
-/// The most distinct Raft error reports that the log rate limiter tracks. Peers influence their
-/// text, so the number must be bounded.
+/// The maximum number of distinct Raft error messages that the log rate limiter tracks. The limit
+/// is needed because peers influence the text of these messages.
 const MAX_INCIDENTS: usize = 100;
 
 /// The response to a Raft request.

@@ -2,8 +2,9 @@
 //!
 //! [`ControllerSettings`] configures a controller, [`BrokerSettings`] a broker and
 //! [`ServerSettings`] a node with any roles. [`NodeSettings`] is the common part, which is enough
-//! for formatting. Each parser reports all of a file's errors at once, and then the first error
-//! in its TLS and SASL settings, which [`Secured`] holds.
+//! to format storage. [`Secured`] adds the TLS and SASL settings. Each parser reports all of a
+//! file's errors at once, except for TLS and SASL: these are checked last, and only their first
+//! error is reported.
 
 mod authorization;
 mod auto_creation;
@@ -71,9 +72,10 @@ pub struct ControllerSettings {
     pub controller: ControllerConfig,
     /// `broker.session.timeout.ms`: a broker is fenced after this long without a heartbeat.
     pub broker_session_timeout: Duration,
-    /// `klamm.broker.connection.loss.grace.ms`: how long a broker may have no connection before it
-    /// can be fenced; `None` disables early fencing. If the key is not set, this is 300 ms, which
-    /// then only enables early fencing by probes.
+    /// `klamm.broker.connection.loss.grace.ms`: how long a broker may be disconnected before the
+    /// controller can fence it without waiting for its session to expire. `None` fences brokers
+    /// only on session expiry. If the key is unset, this field is 300 ms, but a disconnect alone
+    /// does not fence a broker: the controller's probes of the broker's listener must fail.
     pub connection_loss_grace: Option<Duration>,
     /// Interval between preferred leader elections; `None` unless `auto.leader.rebalance.enable`.
     pub leader_rebalance_interval: Option<Duration>,

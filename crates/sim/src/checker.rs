@@ -23,7 +23,8 @@ pub(crate) struct Checker {
     committed: Vec<Entry>,
     /// The number of committed batches already verified for each node.
     seen: BTreeMap<BrokerId, usize>,
-    /// The voters that committed the latest batch. Their own record may still be uncommitted.
+    /// The voter set that was in effect when the latest batch was committed. The VotersRecord that
+    /// defines this set may itself still be uncommitted.
     voters: VoterSet,
     /// The node that lost its disk, if any.
     emptied: Option<BrokerId>,
@@ -124,7 +125,7 @@ impl Checker {
         let entries: Vec<Entry> = disk.entries(seen, offset).collect();
         if entries.last().is_none_or(|last| last.end != offset) {
             return Err(format!(
-                "{node} commits {offset}, again or without having it"
+                "node {node} reported commit offset {offset} twice, or has no batch that ends there"
             ));
         }
         let known = self.committed.get(seen..).unwrap_or_default();
@@ -169,8 +170,9 @@ impl Checker {
         }
     }
 
-    /// Checks that a majority of voters still has the committed records after a truncation. A
-    /// minority may truncate records committed in the meantime, and fetches them again.
+    /// Checks that a majority of voters still has all committed records after `node` truncated its
+    /// log. A minority may lack some: a voter can truncate records that the others have committed
+    /// in the meantime, and then fetches them again.
     pub(crate) fn kept<'a>(
         &self,
         node: BrokerId,
@@ -187,7 +189,7 @@ impl Checker {
         match count > voters.len() / 2 || self.committed.is_empty() {
             true => Ok(()),
             false => Err(format!(
-                "{node} removes records, and {count} of {} voters have the committed log",
+                "after node {node} truncated, only {count} of {} voters have the committed log",
                 voters.len()
             )),
         }

@@ -63,8 +63,8 @@ pub(crate) struct Cluster {
     producers: Producers,
     truth: Truth,
     answers: Answers,
-    /// Pending metadata high watermark updates: each node's broker has yet to replay the log up to
-    /// the given offset.
+    /// Metadata high watermark updates that brokers have not applied yet. Each entry is a broker
+    /// and the offset up to which it must replay the metadata log.
     commits: VecDeque<(BrokerId, Offset)>,
     /// The id of the most recent controller request.
     tickets: u64,

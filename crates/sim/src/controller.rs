@@ -1,4 +1,5 @@
-//! Configures the production runtime for a plan, and routes simulated requests to their handlers.
+//! Configures the production controller runtime for a simulation run, and routes simulated requests
+//! to their handlers.
 
 use std::time::Duration;
 
@@ -176,8 +177,8 @@ fn runtime_fault(flaw: Flaw) -> Option<Fault> {
     })
 }
 
-/// Injects a bug: drops the partition changes from records that fence (`fenced` is 1) or unfence
-/// (-1) a broker.
+/// Injects a bug: if `records` fence or unfence a broker, drops the accompanying partition changes.
+/// `fenced` selects which case is affected: 1 for fencing, -1 for unfencing.
 fn keep_only_fencing(records: &mut Vec<Record>, fenced: i8) {
     let is_fencing = |record: &Record| match record {
         Record::BrokerRegistrationChange(change) => change.fenced == fenced,

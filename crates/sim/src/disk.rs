@@ -248,7 +248,7 @@ impl Disk {
         Some((id, len))
     }
 
-    /// Removes the log before a snapshot, and the snapshots before it.
+    /// Deletes the log prefix that snapshot `id` covers, and all older snapshots.
     pub(crate) fn trim(&mut self, id: OffsetAndEpoch) {
         self.start = id.offset;
         self.snapshots = self.snapshots.split_off(&id);

@@ -98,7 +98,8 @@ struct World<'a> {
     consumers: Vec<Consumer>,
     transactor: Transactor,
     ledger: Ledger,
-    /// A client has at most one request in flight, and retries if it is removed without a response.
+    /// The sender of each in-flight request. A client has at most one entry, and retries if the
+    /// entry is removed without a response.
     in_flight: BTreeMap<RequestId, Client>,
     next_request: u64,
     report: GroupReport,

@@ -15,7 +15,8 @@ pub struct Plan {
     pub voters: usize,
     /// How many observers there are, with ids from 101.
     pub observers: usize,
-    /// Whether the voters are in the log (`kraft.version` 1) or in the configuration.
+    /// Whether the quorum is dynamic, with its voter set in the metadata log (`kraft.version` 1),
+    /// rather than statically configured.
     pub dynamic: bool,
     /// The duration of the fault injection phase.
     pub faulty: Duration,
@@ -25,7 +26,8 @@ pub struct Plan {
     pub doubled: u32,
     /// Messages delayed by up to a second, per thousand.
     pub slow: u32,
-    /// The maximum latency of messages that `slow` does not delay.
+    /// The maximum network latency of a normal message. The `slow` field sets how many messages are
+    /// delayed for longer.
     pub latency: Duration,
     /// The longest time until appended records are durable.
     pub flush: Duration,
@@ -90,8 +92,8 @@ impl Plan {
         }
     }
 
-    /// The average time between voter changes. Half of the runs with several voters and forced
-    /// resignations have them.
+    /// The average time between changes to the voter set; `None` if this run has none. Changes
+    /// occur only in runs with an odd seed, several voters and forced leader resignations.
     pub(crate) fn change_voters_every(&self) -> Option<Duration> {
         let has_changes = self.voters > 1 && self.seed % 2 == 1;
         self.resign_every

@@ -3,7 +3,8 @@
 //! The production transaction coordinator runs in its production runtime, and each data partition
 //! is a production [`klamm_replica::Replica`]. Replication is modelled: a new coordinator inherits
 //! the committed records and a random part of the rest, while its predecessor keeps running.
-//! Producers crash or are replaced, and start close to the last producer epoch.
+//! Producers crash or are replaced. Their epochs start near the maximum, to exercise epoch
+//! overflow.
 //!
 //! Messages are delayed and lost. They are duplicated only in transaction version 2, because
 //! earlier versions cannot tell a late duplicate from the next transaction (KIP-890).
@@ -39,7 +40,8 @@ const STEP: Duration = Duration::from_millis(5);
 const FAULTS_END: Duration = Duration::from_secs(8);
 const RUN_END: Duration = Duration::from_secs(14);
 
-/// A bug to inject into the drivers, to test the checker.
+/// A bug to inject into the simulated coordinator or partition leaders, to test that the checker
+/// catches it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Fault {
@@ -96,7 +98,8 @@ enum Message {
     ToCoordinator(Caller, Request),
     Produce(Write),
     Response(Caller, Result<Reply, ErrorCode>),
-    /// Markers, with the coordinator instance that awaits the result unless this is a duplicate.
+    /// A WriteTxnMarkers request, with the id of the coordinator instance that awaits the response.
+    /// The id is `None` in a duplicate that the network created.
     Markers(Option<u64>, MarkerRequest),
 }
 
@@ -173,7 +176,8 @@ impl World {
         self.run_coordinators();
     }
 
-    /// Whether a fault occurs now, which it does once in `odds` times until the faults stop.
+    /// Decides whether to inject a fault now, with a probability of 1 in `odds`. Always false after
+    /// the fault injection phase.
     fn strikes(&mut self, odds: u32) -> bool {
         self.now < FAULTS_END && self.random.u32(..odds) == 0
     }

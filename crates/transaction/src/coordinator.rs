@@ -46,7 +46,8 @@ pub struct TransactionCoordinator {
     config: Config,
     epoch: LeaderEpoch,
     transactions: BTreeMap<String, Transaction>,
-    /// Has an entry for each prepared transaction.
+    /// The unacknowledged markers of each transaction in PrepareCommit or PrepareAbort, by
+    /// transactional id.
     markers: BTreeMap<String, PendingMarkers>,
     next_timeout_check: Duration,
     next_expiration_check: Duration,
@@ -161,7 +162,8 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Applies and writes a transition, and sends the markers if it prepared the transaction.
+    /// Stores a transaction's new state in memory and writes it to the log. If the state is
+    /// PrepareCommit or PrepareAbort, also sends the transaction markers.
     fn store(
         &mut self,
         id: &str,

@@ -21,7 +21,7 @@ pub struct MarkerRequest {
     pub leader: BrokerId,
     /// The marker to append to each partition.
     pub marker: Marker,
-    /// The partitions, sorted.
+    /// The partitions to write the marker to, sorted by topic and index.
     pub partitions: Vec<TopicPartition>,
 }
 

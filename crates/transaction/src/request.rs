@@ -17,7 +17,7 @@ pub enum Request {
     Transaction {
         /// The transactional id.
         id: String,
-        /// The operation.
+        /// The operation to perform on the transactional id.
         operation: Operation,
         /// An unused producer id, supplied after [`Reply::NeedsProducerId`].
         new_producer_id: Option<i64>,
@@ -43,7 +43,7 @@ pub enum Operation {
     },
     /// Adds partitions to the producer's transaction, starting one if necessary.
     AddPartitions {
-        /// The producer.
+        /// The producer id and epoch in the request.
         producer: Producer,
         /// The partitions to add.
         partitions: BTreeSet<TopicPartition>,
@@ -52,14 +52,14 @@ pub enum Operation {
     },
     /// Checks that partitions belong to the producer's ongoing transaction.
     VerifyPartitions {
-        /// The producer.
+        /// The producer id and epoch in the request.
         producer: Producer,
         /// The partitions to check.
         partitions: BTreeSet<TopicPartition>,
     },
     /// Commits or aborts the producer's transaction.
     End {
-        /// The producer.
+        /// The producer id and epoch in the request.
         producer: Producer,
         /// Whether to commit rather than abort.
         is_commit: bool,
@@ -78,9 +78,11 @@ pub enum Reply {
     Done,
     /// The id and epoch that the producer must use from now on.
     Producer(Producer),
-    /// Nothing changed. Allocate a producer id and repeat the request with it.
+    /// The request needs a new producer id and had no effect. The caller must allocate one and
+    /// resubmit the request with `new_producer_id` set.
     NeedsProducerId,
-    /// The partitions to verify that are not in the transaction.
+    /// The result of `Operation::VerifyPartitions`: the requested partitions that are not part of
+    /// the transaction.
     Unverified(BTreeSet<TopicPartition>),
     /// The result of [`Operation::Describe`].
     Description(describe_transactions::TransactionState),

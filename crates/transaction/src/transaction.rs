@@ -21,7 +21,8 @@ pub(crate) enum State {
     CompleteAbort = 5,
 }
 
-/// Apache Kafka's state names, by code. The last two exist only in its memory, never in a log.
+/// Apache Kafka's transaction state names, indexed by state code. Kafka uses the last two states
+/// only in memory and never writes them to the log.
 const STATE_NAMES: [&str; 8] = [
     "Empty",
     "Ongoing",
@@ -68,10 +69,12 @@ impl State {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Transaction {
     pub(crate) producer: Producer,
-    /// The id and epoch before the last bump, if their owner may still obtain the current ones with
-    /// InitProducerId. The log format has no field for this.
+    /// The producer id and epoch before the last epoch bump. If set, a producer that sends them in
+    /// InitProducerId is treated as retrying instead of being fenced. Not persisted, because the
+    /// log format has no such field.
     pub(crate) last_producer: Option<Producer>,
-    /// The producer id whose epochs the latest transaction exhausted, to recognize EndTxn retries.
+    /// The old producer id, if the latest transaction replaced it because its epoch overflowed. It
+    /// is kept to recognize EndTxn retries that still carry the old id.
     pub(crate) previous_producer_id: Option<i64>,
     /// The producer id that takes over when the prepared transaction completes.
     pub(crate) next_producer_id: Option<i64>,

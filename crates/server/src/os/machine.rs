@@ -1,4 +1,4 @@
-//! The host name and random ids.
+//! Looks up the machine's host name, and generates random ids.
 
 use std::io;
 use std::net::IpAddr;
@@ -28,9 +28,9 @@ pub(crate) fn host_name() -> String {
     NAME.clone()
 }
 
-/// Finds the name that Java's `getCanonicalHostName` returns: that of the host's first address,
-/// preferring IPv4, if it resolves back to the address. `localhost` is useless to peers and is
-/// ignored.
+/// Finds the canonical host name as Java's `getCanonicalHostName` does, by a reverse lookup of the
+/// host's first address (IPv4 preferred). Returns `None` if the name does not resolve back to that
+/// address, or if it is `localhost`, which peers cannot use.
 fn canonical_name(
     host: &str,
     resolve: impl Fn(&str) -> Vec<IpAddr>,
@@ -72,7 +72,7 @@ fn uuid(mut bytes: [u8; 16]) -> Option<Uuid> {
     bytes[6] = bytes[6] & 0x0f | 0x40;
     bytes[8] = bytes[8] & 0x3f | 0x80;
     let id = Uuid::from_bytes(bytes);
-    assert!(!directory::is_reserved(id), "reserved ids have no version");
+    assert!(!directory::is_reserved(id), "a v4 UUID is never reserved");
     (!id.to_string().starts_with('-')).then_some(id)
 }
 

@@ -43,14 +43,15 @@ impl DiskEvent {
 pub(crate) enum Durability {
     /// An append is reported after fsync, because a voter's log counts towards the high watermark.
     Flushed,
-    /// An append is reported after the write, without fsync. As in Apache Kafka, nothing depends on
-    /// an observer's log: after a power failure the observer fetches the lost records again.
+    /// An append is reported as durable after the write, without fsync. This is safe for an
+    /// observer, whose log does not count towards the high watermark. After a power failure the
+    /// observer fetches the lost records again, as in Apache Kafka.
     Written,
 }
 
 enum Job {
     Append(Append, i64),
-    /// Remove the log and the snapshots before a snapshot.
+    /// Delete the log prefix that this snapshot covers, and all older snapshots.
     Trim(SnapshotId),
     /// Reply on the channel once all earlier appends have reached the configured durability.
     Barrier(SyncSender<()>),

@@ -1,5 +1,6 @@
-//! Start-up checks for two mistakes that Raft cannot tolerate: a voter that runs twice, and a
-//! second quorum for the same cluster. They catch only what the running controllers reveal.
+//! Start-up checks for two operator mistakes that Raft cannot tolerate: two processes with the same
+//! voter id, and a second quorum for the same cluster. The checks query the running controllers, so
+//! they miss a conflict with a controller that is down.
 
 use klamm_protocol::messages::vote::{
     RequestPartitionData, RequestTopicData, ResponsePartitionData, VoteRequest,
@@ -22,7 +23,8 @@ pub(crate) enum IdentityError {
     SecondQuorum(Endpoint),
 }
 
-/// Checks a controller's identity. Must be called before it binds its listeners.
+/// Checks that this controller does not duplicate a running voter or start a second quorum for the
+/// cluster. Must be called before the controller binds its listeners.
 pub(crate) async fn check_identity(
     settings: &Settings,
     start: &Start,

@@ -14,7 +14,7 @@ pub enum ReplayError {
     Batch {
         /// The batch's base offset, or -1 if its header is unreadable.
         offset: Offset,
-        /// The cause.
+        /// Why the batch could not be read.
         source: RecordsError,
     },
     /// The batch has a legacy message format.
@@ -25,7 +25,7 @@ pub enum ReplayError {
     Record {
         /// The record's offset.
         offset: Offset,
-        /// The cause.
+        /// Why the record could not be decoded.
         source: RecordError,
     },
     /// A record is inconsistent with the preceding ones.
@@ -33,7 +33,7 @@ pub enum ReplayError {
     Apply {
         /// The record's offset.
         offset: Offset,
-        /// The cause.
+        /// Why the record could not be applied to the metadata image.
         source: ApplyError,
     },
 }

@@ -35,7 +35,7 @@ pub(crate) enum SnapshotError {
     /// An operation on the snapshot file failed.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// Flushing the metadata log, or reading it and its snapshots to apply retention, failed.
+    /// Failed to flush the metadata log, or to read the log and its snapshots for retention.
     #[error(transparent)]
     Store(#[from] StoreError),
     /// A record cannot be encoded.
@@ -60,7 +60,9 @@ pub(crate) struct SnapshotJob {
     pub(super) control: Vec<ControlRecord>,
     /// The creation time, which is at or after the last record's timestamp.
     pub(super) timestamp_ms: i64,
-    /// Signals that the snapshot's records are in the local log. Other voters may be faster.
+    /// Signals that the records that the snapshot covers have been written to the local log. The
+    /// job must wait for this, because other voters can commit records before this node writes
+    /// them.
     pub(super) log_written: Receiver<()>,
     pub(super) store: Arc<Store>,
     pub(super) events: UnboundedSender<DiskEvent>,

@@ -22,7 +22,7 @@ use super::tail::Tail;
 use super::{Records, replay};
 use crate::settings::MetadataLogSettings;
 
-/// Bytes read from memory at a time during a replay.
+/// How many bytes a replay reads at once from the in-memory cache of the metadata log.
 const VISIT_BYTES: usize = 1 << 20;
 
 /// The metadata log's files, its writer thread and its in-memory tail.
@@ -88,7 +88,8 @@ impl LogStorage {
         Ok(())
     }
 
-    /// Writes a committed snapshot in the background. A [`DiskEvent`] reports the result.
+    /// Writes a snapshot of committed metadata in the background. A [`DiskEvent`] reports the
+    /// result.
     pub(crate) fn start_snapshot(
         &self,
         snapshot: Snapshot,
@@ -147,7 +148,7 @@ impl Storage for LogStorage {
             .download
             .as_mut()
             .expect("a snapshot download starts with the chunk at position 0");
-        assert_eq!(writer.len(), part.position, "parts arrive in order");
+        assert_eq!(writer.len(), part.position, "snapshot chunks must arrive in order");
         Ok(writer.append(&part.bytes)?)
     }
 

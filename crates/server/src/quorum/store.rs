@@ -47,17 +47,17 @@ pub enum StoreError {
     /// A record cannot be replayed.
     #[error("{}: {source}", path.display())]
     Replay {
-        /// The file, or the directory of the log.
+        /// The file or log directory that contains the record.
         path: PathBuf,
-        /// The cause.
+        /// Why the record could not be replayed.
         source: ReplayError,
     },
     /// A control record cannot be read.
     #[error("{}: {source}", path.display())]
     Control {
-        /// The file, or the directory of the log.
+        /// The file or log directory that contains the control record.
         path: PathBuf,
-        /// The cause.
+        /// Why the control record could not be read.
         source: ControlError,
     },
     /// The start of the log was deleted, and no snapshot covers it.
@@ -235,8 +235,9 @@ impl Store {
         }
     }
 
-    /// Reads the Raft control records in snapshot `from` and in the log after it. Records from the
-    /// snapshot are given the last offset that it covers.
+    /// Reads the Raft control records, with their offsets, from snapshot `from` and from the log
+    /// after it. A record from the snapshot is paired with the last offset that the snapshot
+    /// covers.
     pub(super) fn control(
         &self,
         from: SnapshotId,
@@ -287,8 +288,8 @@ impl Store {
         Ok(Loaded { loader, log_bytes })
     }
 
-    /// Reads the records that formatting stored to initialize a new cluster, from the bootstrap
-    /// snapshot or else from the legacy `bootstrap.checkpoint`.
+    /// Reads a new cluster's initial metadata records, which were written when the storage was
+    /// formatted. They come from the bootstrap snapshot or else the legacy `bootstrap.checkpoint`.
     pub(crate) fn bootstrap(&self) -> Result<Vec<klamm_metadata::Record>, StoreError> {
         let mut found = Vec::new();
         let mut take = |batch: &RecordBatch| {

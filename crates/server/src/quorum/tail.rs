@@ -10,8 +10,8 @@ use super::replay::batches;
 
 /// Bytes of written records that stay in memory for followers that are caught up.
 const KEPT_BYTES: usize = 4 << 20;
-/// The most bytes that a read copies to join appends. Larger appends are returned one at a time, so
-/// that all followers share their memory.
+/// The maximum number of bytes that a read copies to concatenate several cached appends. Larger
+/// appends are returned one at a time without copying, so all followers share the same buffer.
 const MAX_JOINED_BYTES: usize = 256 << 10;
 
 /// An in-memory cache of metadata log appends: all that are not on disk yet, and the most recent
@@ -25,7 +25,7 @@ pub(crate) struct Tail {
 }
 
 impl Tail {
-    /// Adds an append before it is written.
+    /// Caches an append that has not been written to disk yet.
     pub(crate) fn push(&mut self, append: Append) {
         self.bytes += append.batches.len();
         self.chunks.push_back(append);
@@ -48,8 +48,9 @@ impl Tail {
         }
     }
 
-    /// Empties the cache when the log is truncated. Every append must have been written. Keeping
-    /// the appends before a partly truncated one would leave a gap.
+    /// Empties the cache when the log is truncated. All cached appends must already be on disk.
+    /// Older appends are dropped too, because dropping only a partly truncated append would leave a
+    /// gap in the cached offsets.
     pub(crate) fn clear(&mut self) {
         self.chunks.clear();
         self.bytes = 0;

@@ -19,7 +19,7 @@ use super::last_errors::{LastErrors, response_error};
 pub(crate) struct Outcome {
     pub(crate) id: RequestId,
     pub(crate) response: Result<Response, SendError>,
-    /// The address and the cause, if the request got no response.
+    /// An error message with the peer's address and the cause, if the request got no response.
     pub(crate) failure: Option<String>,
 }
 

@@ -13,7 +13,7 @@ pub(crate) struct AccountQuery {
     is_token: bool,
 }
 
-/// The secret that a SCRAM client must prove to know.
+/// The user credential or delegation token against which a SCRAM login is verified.
 pub(crate) enum Account {
     User(Credential),
     Token {

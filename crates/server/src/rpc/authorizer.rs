@@ -11,7 +11,8 @@ use klamm_metadata::{Action, AuthorizerConfig, CLUSTER_NAME, Image, Operation, R
 use super::Client;
 use crate::os::Clock;
 
-/// Within one window, each distinct denial is logged once, up to `MAX_LINES` in all.
+/// The time window for rate-limiting the log of authorization denials. In each window, a distinct
+/// denial is logged only once, and at most `MAX_LINES` denials are logged.
 const LOG_WINDOW: Duration = Duration::from_secs(10);
 const MAX_LINES: usize = 100;
 
@@ -59,7 +60,8 @@ pub(crate) enum Access<'a, I = Arc<Image>> {
 }
 
 impl<'a, I: Deref<Target = Image>> Access<'a, I> {
-    /// `image` is called only if there is an authorizer.
+    /// Creates the permission checker for `client`. The `image` closure supplies the metadata with
+    /// the ACLs, and is called only if there is an authorizer.
     pub(crate) fn new(
         authorizer: Option<&'a Authorizer>,
         client: &'a Client,
@@ -176,13 +178,14 @@ fn supported_operations(kind: ResourceType) -> &'static [Operation] {
 #[derive(Debug, Default)]
 struct DenialLimiter {
     window_end: Duration,
-    /// The hashes of the denials logged in this window.
+    /// The hashes of the authorization denials already logged in the current rate limit window.
     logged: HashSet<u64>,
     suppressed: u64,
 }
 
 impl DenialLimiter {
-    /// Returns `None` to suppress the denial, or else the number suppressed since the last line.
+    /// Decides whether to log an authorization denial. Returns `None` if it must not be logged, or
+    /// else the number of denials that were suppressed since the last logged one.
     fn admit(&mut self, denial: impl Hash, now: Duration) -> Option<u64> {
         if now >= self.window_end {
             self.window_end = now + LOG_WINDOW;

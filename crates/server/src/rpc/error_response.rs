@@ -1,4 +1,4 @@
-//! The response with which each API fails a whole request.
+//! Builds each API's error response for a request that fails as a whole.
 
 use std::collections::BTreeSet;
 

@@ -10,7 +10,8 @@ use klamm_protocol::{ApiKey, DecodeError, ErrorCode, Offset, Request, VersionRan
 
 use super::{Authorization, ErrorResponse, RequestError, RequestResult, Route, decode, respond};
 
-/// Before this version of ApiVersions, clients reject a feature whose minimum level is 0.
+/// The first ApiVersions version whose response may list a feature with minimum level 0. Clients
+/// that use an older version reject such a feature.
 const ALLOWS_LEVEL_ZERO: i16 = 4;
 
 /// The versions that a node reports in ApiVersions.
@@ -26,7 +27,7 @@ pub(crate) struct NodeVersions {
 }
 
 impl NodeVersions {
-    /// Builds the response, given the finalized features.
+    /// Builds the ApiVersions response. `features` holds the cluster's finalized feature levels.
     pub(crate) fn response(self, version: i16, features: &Features) -> ApiVersionsResponse {
         let supported = self
             .supported
@@ -93,8 +94,8 @@ fn correlation_id(frame: &Bytes) -> Result<i32, DecodeError> {
     frame::peek_correlation_id(&frame.slice(4.min(frame.len())..))
 }
 
-/// The route of a SASL API. The connection handles the SASL requests that it expects, so one that
-/// is dispatched fails.
+/// Builds a route that rejects a SASL API with `ILLEGAL_SASL_STATE`. The connection handles valid
+/// SASL requests itself, so only unexpected ones reach the route table.
 pub(crate) const fn reject_sasl<R: ErrorResponse, C>() -> Route<C> {
     Route::new::<R>(Authorization::Open, |_, frame| {
         Box::pin(async move {

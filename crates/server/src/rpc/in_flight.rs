@@ -34,8 +34,9 @@ impl<F: Future> InFlight<F> {
         self.waiting.is_empty()
     }
 
-    /// Whether the next request may start now. Either nothing is in flight, or it and all in-flight
-    /// requests may overlap and `MAX_IN_FLIGHT` is not reached.
+    /// Whether the next request may start now. It always may if nothing is in flight. Otherwise it
+    /// and all in-flight requests must be `Pipelining::Overlapping`, and fewer than `MAX_IN_FLIGHT`
+    /// requests may be in flight.
     pub(super) fn admits(&self, next: Pipelining) -> bool {
         let overlaps = self.last == Pipelining::Overlapping && next == Pipelining::Overlapping;
         self.is_empty() || overlaps && self.waiting.len() < MAX_IN_FLIGHT

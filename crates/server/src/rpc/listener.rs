@@ -37,8 +37,8 @@ pub(crate) struct Origin {
 pub(crate) enum Pipelining {
     /// The request starts after all earlier responses are sent, and later requests wait for it.
     Exclusive,
-    /// The request takes effect on its first poll and then only waits, so the next overlapping
-    /// request may start meanwhile.
+    /// The request may run concurrently with other `Overlapping` requests. Order is preserved,
+    /// because its handler does its work on the first poll and then only waits for the result.
     Overlapping,
 }
 

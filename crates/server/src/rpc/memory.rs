@@ -15,13 +15,14 @@ use tokio::time::sleep;
 /// bound their memory.
 pub(super) const SMALL_REQUEST_BYTES: usize = 32 << 10;
 
-/// How long a connection may hold request memory that others need before it is closed. By then a
-/// client with Kafka's default `request.timeout.ms` has given up.
+/// How long a connection may hold request memory. After this time, the connection is closed if the
+/// memory pool is exhausted. A client with Kafka's default `request.timeout.ms` has timed out by
+/// then.
 pub(super) const HOLD_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The APIs that keep a cluster running and whose requests grow with the number of partitions. They
-/// have their own pool, because a Produce request holds its memory until the followers have
-/// fetched.
+/// The APIs whose requests use a separate memory pool. The cluster depends on them, and their
+/// requests grow with the number of partitions. With a shared pool, Produce requests could hold all
+/// memory and block the follower fetches that they are waiting for.
 const REPLICATION_APIS: [ApiKey; 4] = [
     ApiKey::FETCH,
     ApiKey::OFFSET_FOR_LEADER_EPOCH,
@@ -71,7 +72,8 @@ impl RequestMemory {
         }
     }
 
-    /// The bytes that are reserved, or set aside for the first waiting request.
+    /// The request memory in use, in bytes. This includes the part already granted to a request
+    /// that is still waiting for the rest of its memory.
     pub(crate) fn reserved_bytes(&self) -> usize {
         let reserved = |pool: &Pool| pool.capacity - pool.free.available_permits();
         reserved(&self.general) + reserved(&self.replication)
@@ -101,8 +103,9 @@ impl Account {
         Reservation { pool, _permit }
     }
 
-    /// Completes when [`HOLD_TIMEOUT`] has passed and the connection has a reservation in an
-    /// exhausted pool. Never completes if it has no reservation when first polled.
+    /// Waits until the connection has held request memory for too long: [`HOLD_TIMEOUT`] has
+    /// passed, and the connection has a reservation in an exhausted memory pool. Never completes if
+    /// the connection has no reservation at the first poll.
     pub(super) async fn expired(&self) {
         let pools = [&self.general, &self.replication];
         let is_used = |pool: &Arc<Pool>| Arc::strong_count(pool) > 1;
@@ -126,7 +129,8 @@ pub(super) struct Reservation {
 }
 
 impl Reservation {
-    /// Completes when [`HOLD_TIMEOUT`] has passed and this reservation's memory pool is exhausted.
+    /// Waits until this reservation has been held for too long: [`HOLD_TIMEOUT`] has passed, and
+    /// its memory pool is exhausted.
     pub(super) async fn expired(&self) {
         expire_when(|| self.pool.is_exhausted()).await;
     }

@@ -22,8 +22,9 @@ impl Peer {
         self.is_closed.store(true, Ordering::Release);
     }
 
-    /// The connection's id, or `None` once it has closed, so that a request that is still queued
-    /// does not make its broker count as connected.
+    /// The connection's id, or `None` once the connection has closed. This keeps the controller
+    /// from treating a broker as connected when it handles a queued request from a closed
+    /// connection.
     pub(crate) fn id_if_open(&self) -> Option<ConnectionId> {
         (!self.is_closed.load(Ordering::Acquire)).then_some(self.id)
     }

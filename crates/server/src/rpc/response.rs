@@ -101,7 +101,8 @@ impl Response {
         Self { parts, last }
     }
 
-    /// The header and body of a response that is entirely in memory, for an Envelope.
+    /// Returns the response's header and body, to embed in an Envelope response. The response must
+    /// be entirely in memory.
     pub(crate) fn into_payload(self) -> Bytes {
         assert!(self.parts.is_empty(), "no forwardable API sends from files");
         self.last.into_bytes().slice(size_of::<i32>()..)

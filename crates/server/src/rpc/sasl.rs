@@ -39,15 +39,17 @@ enum State<'a> {
 
 struct Exchange<'a> {
     mechanism: &'a Mechanism,
-    /// After version 0 of SaslHandshake, SASL messages are frames without a request header.
+    /// Whether SASL messages are raw frames without a Kafka request header. This is the case if the
+    /// client sent SaslHandshake v0.
     is_headerless: bool,
-    /// The SCRAM challenge that was sent, and the login that a correct proof completes.
+    /// The SCRAM challenge that awaits the client's proof, and the identity that the client gets if
+    /// the proof is correct.
     pending: Option<(Challenge, Login)>,
 }
 
 struct Login {
     principal: String,
-    /// Set if the client uses a delegation token.
+    /// The expiry timestamp of the client's delegation token; `None` if it did not use a token.
     token_expiry_ms: Option<i64>,
 }
 
@@ -59,7 +61,7 @@ struct Session {
 /// A failed authentication, which closes the connection.
 pub(super) struct Failure {
     pub(super) reason: String,
-    /// The response to send first, if the protocol has one.
+    /// The error response to send before the connection is closed, if the protocol defines one.
     pub(super) response: Option<Response>,
 }
 
@@ -90,7 +92,8 @@ impl<'a> Authenticator<'a> {
             })
     }
 
-    /// Handles an intercepted frame, and sets the client of `origin` when a login succeeds.
+    /// Handles a frame for which `intercepts` returned true. When a login succeeds, stores the
+    /// authenticated identity in `origin.client`.
     pub(super) async fn handle(
         &mut self,
         service: &impl Service,
@@ -218,7 +221,8 @@ impl<'a> Authenticator<'a> {
         })
     }
 
-    /// Returns the session's lifetime, if it is limited.
+    /// Starts a SASL session after a successful login. Returns the session's lifetime, or `None` if
+    /// it never expires.
     fn start_session(
         &mut self,
         mechanism: &Mechanism,

@@ -1,10 +1,12 @@
-//! Removes a delegation token's requester from responses in versions that cannot encode it.
+//! Clears the token requester fields of delegation token responses for API versions that lack those
+//! fields.
 
 use klamm_protocol::SmallString;
 use klamm_protocol::messages::create_delegation_token::CreateDelegationTokenResponse;
 use klamm_protocol::messages::describe_delegation_token::DescribeDelegationTokenResponse;
 
-/// The first version of both APIs that has the requester (KIP-373).
+/// The first version of CreateDelegationToken and DescribeDelegationToken whose responses include
+/// the token requester (KIP-373).
 const WITH_REQUESTER: i16 = 3;
 
 pub(crate) fn created_token_in(

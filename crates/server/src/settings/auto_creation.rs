@@ -13,7 +13,7 @@ const CONTROLLER_DEFAULT: i32 = -1;
 pub(crate) struct AutoCreationSettings {
     /// `auto.create.topics.enable`: whether Metadata requests create topics.
     pub(crate) is_enabled: bool,
-    /// The definition of an ordinary topic, without a name.
+    /// The CreateTopics template for non-internal topics. The name is filled in for each topic.
     ordinary: CreatableTopic,
     internal: [CreatableTopic; 2],
 }
@@ -61,7 +61,8 @@ impl AutoCreationSettings {
         }
     }
 
-    /// The definition of a topic; `None` for the internal topic of a coordinator that klamm lacks.
+    /// Returns the CreateTopics entry that auto-creates topic `name`. Returns `None` for an
+    /// internal topic whose coordinator klamm does not implement.
     pub(crate) fn definition(&self, name: &str) -> Option<CreatableTopic> {
         if klamm_metadata::is_internal_topic(name) {
             return self.internal.iter().find(|it| *it.name == *name).cloned();

@@ -112,8 +112,9 @@ impl BrokerSettings {
         self.reparse(|reading| AutoCreationSettings::new(reading.values()))
     }
 
-    /// Parses a setting from the validated copy of the file. This struct has only public fields, so
-    /// it cannot gain one without breaking its users.
+    /// Runs `parse` on the stored, already validated `server.properties` entries, to read a setting
+    /// that has no field in this struct. Adding a field would be a breaking change, because all
+    /// fields are public.
     pub(super) fn reparse<T>(&self, parse: impl FnOnce(&mut Reading<'_>) -> T) -> T {
         let mut properties = Properties::empty();
         for (key, value) in &self.configs.properties {

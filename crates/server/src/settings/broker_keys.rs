@@ -1,4 +1,4 @@
-//! The key table for brokers.
+//! Definitions of a broker's `server.properties` keys: names, types and defaults.
 
 use klamm_config::{Key, KeyTable, Kind};
 

@@ -1,4 +1,5 @@
-//! The parsers whose results cannot hold TLS or SASL settings, and which therefore reject them.
+//! Settings parsers for nodes with only PLAINTEXT listeners. They reject TLS and SASL listeners,
+//! because their return types cannot hold security settings.
 
 use klamm_config::{ConfigError, Properties, Warning};
 

@@ -24,7 +24,7 @@ pub(crate) struct HostConfig {
     pub(crate) load_buffer_size: usize,
 }
 
-/// The settings of the coordinator hosts and the transaction coordinator.
+/// A broker's settings for running the group and transaction coordinators, and for transactions.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CoordinatorSettings {
     pub(crate) group_host: HostConfig,
@@ -32,7 +32,8 @@ pub(crate) struct CoordinatorSettings {
     pub(crate) transactions: klamm_transaction::Config,
     /// `add.partitions.to.txn.retry.backoff.ms`.
     pub(crate) add_partitions_backoff: Duration,
-    /// `add.partitions.to.txn.retry.backoff.max.ms`: the total time allowed for those retries.
+    /// `add.partitions.to.txn.retry.backoff.max.ms`: the total time for which the broker retries
+    /// adding a partition to a transaction.
     pub(crate) add_partitions_timeout: Duration,
 }
 

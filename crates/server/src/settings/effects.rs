@@ -1,4 +1,5 @@
-//! Which of Kafka's keys take effect in klamm. Every other key is reported when it is set.
+//! Lists the Apache Kafka config keys that take effect in klamm, and warns when any other key is
+//! set.
 
 use klamm_config::{KeyTable, Property, Reading, Warning};
 use klamm_metadata::config_keys::{ConfigError, Scope, TOPIC_KEYS, broker_key, config_key};
@@ -12,8 +13,8 @@ use super::logs::{CLEANER_RATE, check_cleaner_rate};
 use super::other_keys::SILENT;
 use super::{NodeSettings, Role};
 
-/// The broker keys that set topic defaults and take effect in klamm. A topic config takes effect
-/// only if its broker-level synonyms are listed here, and vice versa.
+/// The broker configs that set topic defaults and take effect in klamm. This list also determines
+/// which topic configs take effect: exactly those whose broker-level synonyms are listed.
 pub(super) const TOPIC_DEFAULTS: &[&str] = &[
     "compression.gzip.level",
     "compression.type",
@@ -115,7 +116,8 @@ pub(super) fn check_file(node: &NodeSettings, table: &KeyTable, reading: &mut Re
     }
 }
 
-/// The broker key that sets the default for `name`, if `name` is only a topic key.
+/// Returns the broker-level synonym of topic config `name`. Returns `None` if there is none, or if
+/// `name` is itself a valid broker config.
 fn broker_key_of_topic_key(name: &str) -> Option<&'static str> {
     let synonym = config_key(ConfigResourceKind::TOPIC, name)?
         .synonyms
@@ -150,7 +152,8 @@ fn check_topic_default(entry: &Property, reading: &mut Reading<'_>) {
     }
 }
 
-/// Whether a warning says only that its key belongs to the other process role.
+/// Whether a config warning is merely about a controller key set on a broker, or a broker key set
+/// on a controller.
 pub(crate) fn is_for_other_role(warning: &Warning) -> bool {
     [NOT_ON_BROKER, NOT_ON_CONTROLLER].contains(&warning.what.as_str())
 }

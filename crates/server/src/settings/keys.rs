@@ -1,4 +1,4 @@
-//! The key table common to all nodes.
+//! Definitions of the `server.properties` keys common to all nodes: names, types and defaults.
 
 use klamm_config::{Key, KeyTable, Kind};
 

@@ -1,4 +1,4 @@
-//! Broker settings for transactions in partitions and for the log cleaner.
+//! Broker settings for transaction verification and for the log cleaner.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -50,7 +50,8 @@ impl LogSettings {
     }
 }
 
-/// Validates a broker's cleaner rate, for which the key table has no type.
+/// Checks that `log.cleaner.io.max.bytes.per.second` is a positive number. This needs its own check
+/// because config key definitions have no floating-point type.
 pub(super) fn check_cleaner_rate(reading: &mut Reading<'_>) {
     if reading
         .values()

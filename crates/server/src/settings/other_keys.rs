@@ -23,8 +23,9 @@ pub(super) const UNUSED: &[&str] = &[
     "unstable.api.versions.enable",
 ];
 
-/// The broker, thread and buffer keys of Apache Kafka 4.4.0. Formatting accepts them without a
-/// warning; `effects::check_file` warns about them when a controller-only node starts.
+/// Apache Kafka 4.4.0 keys that klamm's controllers ignore: broker-only configs, and thread and
+/// buffer tuning. They cause no warning when storage is formatted. `effects::check_file` warns
+/// about them when a controller-only node starts.
 pub(super) const SILENT: &[&str] = &[
     "add.partitions.to.txn.retry.backoff.max.ms",
     "add.partitions.to.txn.retry.backoff.ms",

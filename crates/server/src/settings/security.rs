@@ -69,14 +69,16 @@ impl ServerSettings {
     }
 }
 
-/// A node's loaded security settings. The default secures nothing.
+/// A node's loaded security settings. The default value enables neither TLS nor SASL.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NodeSecurity {
     /// The listeners that are not PLAINTEXT, by name.
     listeners: BTreeMap<String, Arc<ListenerSecurity>>,
-    /// For Raft, heartbeats and forwarding.
+    /// The TLS and SASL settings for connections to controllers, which carry Raft requests,
+    /// heartbeats and forwarded requests.
     pub(crate) to_controllers: ClientSecurity,
-    /// For replication and other inter-broker requests.
+    /// The TLS and SASL settings for connections to brokers, which carry replication and other
+    /// inter-broker requests.
     pub(crate) to_brokers: ClientSecurity,
     pub(crate) tokens: DelegationTokenConfig,
 }
@@ -89,7 +91,8 @@ impl NodeSecurity {
         }
     }
 
-    /// The settings of a listener, or `None` if it is secured and they were not loaded.
+    /// Returns a listener's TLS and SASL settings. Returns `None` if the listener is not PLAINTEXT
+    /// and its settings were not loaded.
     pub(crate) fn listener(&self, listener: &Listener) -> Option<Arc<ListenerSecurity>> {
         match listener.is_plaintext() {
             true => Some(Arc::default()),
@@ -105,8 +108,8 @@ impl NodeSecurity {
             .any(|mechanism| matches!(mechanism.verifier, Verifier::Scram(_)))
     }
 
-    /// Loads the settings, and replaces the key table's warnings about security keys with those
-    /// that still apply.
+    /// Loads the node's TLS and SASL settings. Also updates `warnings`: the general config parser's
+    /// warnings about security keys are replaced with those that still apply after loading.
     fn load(
         properties: &Properties,
         node: &NodeSettings,
@@ -158,7 +161,8 @@ impl NodeSecurity {
     }
 }
 
-/// Checks that the node could log in to its own listener, since its peers are configured alike.
+/// Checks that the SASL mechanism that this node uses as a client is enabled on its own listener.
+/// Peers are assumed to have the same listener settings, so they would otherwise reject its logins.
 fn check_mechanism_is_enabled(
     client: &ClientSecurity,
     listener: &ListenerSecurity,

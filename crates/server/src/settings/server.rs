@@ -1,4 +1,4 @@
-//! Selects the settings to parse from `process.roles`.
+//! Parses controller settings, broker settings or both, depending on `process.roles`.
 
 use std::collections::BTreeSet;
 

@@ -43,7 +43,8 @@ struct Partition {
 }
 
 impl Partition {
-    /// Whether durability guarantees apply to this epoch.
+    /// Whether writes in this leader epoch must survive. They need not after a permitted data loss,
+    /// such as a later unclean election.
     fn counts(&self, epoch: LeaderEpoch) -> bool {
         !self.is_lost && epoch >= self.from_epoch
     }
@@ -127,8 +128,8 @@ impl Data {
         Ok(())
     }
 
-    /// Checks that a replica that truncated its log to `left` batches kept all batches that were
-    /// below its high watermark.
+    /// Checks that a replica's log truncation removed no batch below its high watermark. `left` is
+    /// the number of batches that remain.
     pub(crate) fn cut(
         &mut self,
         place: Place,
@@ -157,8 +158,8 @@ impl Data {
         partition.seen.remove(&broker);
     }
 
-    /// The partition's high watermark as previously returned to clients, or 0 if data of leader
-    /// epoch `epoch` may have been lost.
+    /// The partition's high watermark that was last returned to a client. Returns 0 if the records
+    /// of leader epoch `epoch` are allowed to be lost, as after an unclean election.
     pub(crate) fn told(&self, place: Place, epoch: LeaderEpoch) -> Offset {
         let partition = self.partitions.get(&place);
         let told = partition.filter(|partition| partition.counts(epoch));

@@ -74,8 +74,9 @@ impl Model {
         self.is_active(id) && self.is_in_online_dir(state, id)
     }
 
-    /// Whether the controller must consider this replica for a leaderless partition: it is live,
-    /// and was not moved after a log directory failure.
+    /// Whether the controller must treat replica `id` as a candidate to lead a leaderless
+    /// partition. The replica must be live, and must not have been moved out of a failed log
+    /// directory.
     pub(crate) fn is_to_lead(&self, place: Place, state: &State, id: i32) -> bool {
         self.is_live(state, id) && !self.moved.contains(&(place, id))
     }
@@ -115,7 +116,7 @@ impl Model {
                 };
                 let old = self.brokers.insert(r.broker_id, broker);
                 if old.is_some_and(|old| old.epoch > r.broker_epoch) {
-                    return Err(format!("the epoch of broker {} goes back", r.broker_id));
+                    return Err(format!("the epoch of broker {} decreased", r.broker_id));
                 }
                 self.registrations.insert((r.broker_id, r.broker_epoch));
                 self.moved.retain(|(_, id)| *id != r.broker_id);
@@ -241,8 +242,9 @@ impl Model {
         Ok(self.became(place, Some(before), state, at))
     }
 
-    /// Tracks replicas that a partition change moves from an offline to an online log directory. A
-    /// change of leader epoch, ISR or replicas clears the partition's entries.
+    /// Adds to `moved` the replicas that a partition change moves from an offline to an online log
+    /// directory. If the leader epoch, ISR or replica list changed, removes the partition's
+    /// replicas from `moved` instead.
     fn note_moved(&mut self, place: Place, before: &State, after: &State) {
         let led = |state: &State| {
             (

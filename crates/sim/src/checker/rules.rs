@@ -8,18 +8,20 @@ use klamm_protocol::{LeaderEpoch, Offset};
 
 use super::model::{Changed, Model, Registered, State};
 
-/// Context outside the metadata log that affects leader changes.
+/// The facts that the checker needs to validate a partition change but that are not in the metadata
+/// log, such as the elections and ISR changes that were requested.
 #[derive(Debug, Default)]
 pub(crate) struct Asked {
-    /// The quorum epoch and metadata log end offset at which each client request for an unclean
-    /// election was handled. They identify the resulting batch.
+    /// Identifies the metadata batches that result from clients' requests for unclean elections.
+    /// Each entry is the quorum epoch and log end offset at the time a request was handled.
     pub(crate) unclean: BTreeSet<(LeaderEpoch, Offset)>,
     /// The epoch and start offset of the metadata batch being checked.
     pub(crate) batch: (LeaderEpoch, Offset),
     /// Proposed ISRs: partition, partition epoch and members.
     pub(crate) isr: BTreeSet<(Place, i32, Vec<i32>)>,
-    /// Brokers fenced for a lost connection before their session expired, each with its broker
-    /// epoch and the time until which automatic unclean elections must wait for it.
+    /// The brokers that were fenced for a lost connection, and so may still be running. Maps the
+    /// broker id to its broker epoch and a deadline. Until the deadline, automatic unclean
+    /// elections must wait for the broker to reconnect.
     pub(crate) uncertain: BTreeMap<i32, (i64, Duration)>,
     /// The current simulated time.
     pub(crate) now: Duration,
@@ -53,7 +55,7 @@ impl Model {
             let is_first = after.leader_epoch == 0 && after.partition_epoch == 0;
             return match is_first && after.isr.contains(&after.leader) {
                 true => Ok(Election::None),
-                false => fail("a new partition begins with a wrong state"),
+                false => fail("a new partition has an invalid initial state"),
             };
         };
         if before == after {
@@ -119,7 +121,7 @@ impl Model {
             return fail("unclean election while an early-fenced broker may still reconnect");
         }
         if election == Election::None && leader != -1 && is_new && after.leader_epoch == 0 {
-            return fail("a leader epoch that does not grow");
+            return fail("the leader epoch was not incremented");
         }
         let grows = after.isr.iter().any(|id| !before.isr.contains(id));
         if grows && !is_unclean && !after.isr.iter().all(has_all) && !wanted(&after.isr) {
@@ -143,7 +145,8 @@ impl Model {
         config == Some("true")
     }
 
-    /// Whether a leaderless partition must get a leader automatically.
+    /// Whether a leaderless partition has a replica that the controller must elect without an admin
+    /// request.
     pub(crate) fn can_be_led(&self, place: Place, state: &State) -> bool {
         let is_live = |id: &i32| self.is_live(state, *id);
         let clean = match state.isr.is_empty() {

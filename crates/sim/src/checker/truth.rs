@@ -104,7 +104,8 @@ impl Truth {
         }
     }
 
-    /// Compares a node's image with the committed one, if their offsets match.
+    /// Checks that a node's metadata image, which ends at offset `at`, equals the committed image.
+    /// The check is skipped unless `at` is the latest committed offset.
     pub(crate) fn holds(&self, node: BrokerId, image: &Image, at: Offset) -> Result<(), String> {
         match at != self.end || image == self.loader.image() {
             true => Ok(()),
@@ -137,7 +138,7 @@ fn same(model: &Model, image: &Image) -> Result<(), String> {
     let topics = image.topics();
     let partitions: usize = topics.iter().map(|topic| topic.partition_count()).sum();
     if topics.len() != model.topics.len() || partitions != model.partitions.len() {
-        return Err("the image has other topics than the records".into());
+        return Err("the metadata image's topics differ from the committed records".into());
     }
     for (place, state) in &model.partitions {
         let has = topics.partition(*place).map(|partition| State {
@@ -168,7 +169,7 @@ fn same(model: &Model, image: &Image) -> Result<(), String> {
     let expected = expected.map(|(id, broker)| (*id, broker.epoch, model.is_active(*id)));
     match active.eq(expected) {
         true => Ok(()),
-        false => Err("the image has other brokers than the records".into()),
+        false => Err("the metadata image's brokers differ from the committed records".into()),
     }
 }
 
@@ -202,7 +203,7 @@ fn indexes(image: &Image) -> Result<(), String> {
         scan(&|p| p.leader() == BrokerId::NONE),
     )?;
     check(
-        "off the preferred leader",
+        "of partitions with a non-preferred leader",
         places(topics.off_preferred()),
         scan(&|p| p.replicas().first() != Some(&p.leader())),
     )?;
@@ -213,17 +214,17 @@ fn indexes(image: &Image) -> Result<(), String> {
     )?;
     for broker in image.cluster().brokers().map(|broker| broker.id) {
         check(
-            "led by a broker",
+            "of partitions by leader",
             places(topics.led_by(broker)),
             scan(&|p| p.leader() == broker),
         )?;
         check(
-            "in sync on a broker",
+            "of partitions by ISR member",
             places(topics.with_in_isr(broker)),
             scan(&|p| p.isr().contains(&broker)),
         )?;
         check(
-            "eligible on a broker",
+            "of partitions by ELR member",
             places(topics.with_in_elr(broker)),
             scan(&|p| p.elr().contains(&broker)),
         )?;
@@ -237,7 +238,7 @@ fn named(topics: &Topics) -> Result<(), String> {
     };
     match topics.iter().all(found) {
         true => Ok(()),
-        false => Err("a topic is not found by its name".into()),
+        false => Err("a topic is missing from the metadata image's name index".into()),
     }
 }
 

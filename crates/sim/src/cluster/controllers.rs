@@ -27,7 +27,8 @@ pub(super) struct Controller {
     closed: BTreeSet<ConnectionId>,
     /// When the last heartbeat of each broker id and epoch was handled.
     heartbeats: BTreeMap<(i32, i64), Duration>,
-    /// The offset up to which this controller's image was last checked as a standby.
+    /// The metadata offset that this controller had applied when the simulator last checked its
+    /// standby image.
     pub(super) applied: Offset,
 }
 
@@ -273,8 +274,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Checks that a broker's session did not expire while a heartbeat that arrived in time was
-    /// queued.
+    /// Checks that controller `id` was right to fence `broker`. Fails if the controller expired the
+    /// broker's session while a timely heartbeat was still in its request queue.
     fn check_fencing(&mut self, id: BrokerId, broker: BrokerId, why: Why) -> Result<(), String> {
         self.report.fenced += 1;
         let session = self.broker_plan().session;

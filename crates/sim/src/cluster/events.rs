@@ -25,7 +25,7 @@ pub(super) enum Event {
     },
     Deliver(Delivery),
     Mail(Mail),
-    /// A standby's registration arrives at this controller.
+    /// A standby controller's ControllerRegistration request arrives at the given controller.
     Register(BrokerId, Box<ControllerRegistrationRequest>),
     Probe(ProbeResult),
     Alarm(Alarm),
@@ -49,7 +49,8 @@ pub(super) enum Event {
     DirectoryFails,
 }
 
-/// The end of a controller's request backlog, or a broker's periodic tick.
+/// A node's timer event. On a controller, it ends a simulated delay in handling requests. On a
+/// broker, it runs the periodic tasks.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Alarm {
     Controller { node: BrokerId, generation: u64 },

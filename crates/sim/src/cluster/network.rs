@@ -16,7 +16,8 @@ use crate::wire::{Frame, decode_request, decode_response, encode_request, encode
 pub(super) struct Network {
     /// Each node's side of the network partition; empty if fully connected.
     parts: BTreeMap<BrokerId, u8>,
-    /// The faults of Raft requests from one voter to another.
+    /// The one-way network faults injected into Raft requests between voters, by sender and
+    /// recipient.
     links: BTreeMap<(BrokerId, BrokerId), LinkFault>,
 }
 
@@ -55,7 +56,8 @@ impl Network {
         }
     }
 
-    /// Replaces the one-way faults between voters with new ones, or with none.
+    /// Clears all one-way network faults between voters, then injects a random, possibly empty set
+    /// of new ones.
     pub(super) fn break_links(&mut self, voters: &[BrokerId], rng: &mut Rng) {
         const FAULTS: [LinkFault; 3] = [
             LinkFault::DropRequests,

@@ -16,11 +16,12 @@ pub(super) struct Node {
     pub(super) settings: Settings,
     pub(super) offers: Offers,
     pub(super) disk: Disk,
-    /// The disk that this node has lost. Its acknowledgements remain valid.
+    /// The node's previous disk, if a simulated failure replaced it. The checker keeps it because
+    /// the records that the node acknowledged from that disk still count towards a majority.
     pub(super) lost_disk: Option<Disk>,
     pub(super) raft: Option<Box<DurableRaft>>,
     pub(super) runtime: Option<Box<Runtime<Box<PendingResponse>>>>,
-    /// The number of writes and outputs that remain before a planned crash.
+    /// How many more disk writes and Raft outputs the node processes before an injected crash.
     pub(super) crash_after: Option<usize>,
     /// How many times the node has started.
     pub(super) generation: u64,
@@ -75,7 +76,8 @@ impl Node {
         self.raft = Some(Box::new(DurableRaft::new(raft)));
     }
 
-    /// The current or the lost disk, whichever has the directory id of `key`.
+    /// Returns the disk that has the directory id in `key`: either the node's current disk, or the
+    /// one that it lost in a simulated disk failure.
     pub(super) fn disk_of(&self, key: ReplicaKey) -> Option<&Disk> {
         match key.stands_for(self.settings.replica()) {
             true => Some(&self.disk),

@@ -1,4 +1,5 @@
-//! Simulates the controllers' probes of broker listeners, and checks the evidence drawn from them.
+//! Simulates probes, in which a controller connects to a broker's listener to test whether the
+//! broker is alive. Also checks that no broker is wrongly fenced because of a probe.
 
 use klamm_controller::runtime::{Evidence, Probe, ProbeOutcome};
 use klamm_protocol::BrokerId;
@@ -6,7 +7,8 @@ use klamm_protocol::BrokerId;
 use super::Cluster;
 use super::events::Event;
 
-/// The outcome of a probe on its way to the controller. Only the first to arrive has an effect.
+/// The result of a broker liveness probe, scheduled for delivery to the controller. A probe can
+/// have both a response and a timeout scheduled; only the first to arrive takes effect.
 #[derive(Clone, Debug)]
 pub(super) struct ProbeResult {
     controller: BrokerId,
@@ -54,8 +56,9 @@ impl Cluster {
         (self.plan.seed ^ broker.0 as u64).is_multiple_of(5)
     }
 
-    /// Checks that a firewall's refusals are never taken as evidence, and that an incarnation that
-    /// is still running is never taken for crashed.
+    /// Checks the controller's reason for declaring a broker failed. Probes that a firewall
+    /// rejected must not count as a broker failure, and a running broker process must not be
+    /// declared crashed.
     pub(super) fn check_evidence(
         &mut self,
         controller: BrokerId,

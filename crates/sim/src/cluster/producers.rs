@@ -11,8 +11,8 @@ use super::Cluster;
 use super::events::Event;
 use super::mail::Mail;
 
-/// The maximum number of batches that a producer sends, counting from its oldest unacknowledged
-/// one. Leaders deduplicate a producer's last five.
+/// The size of a producer's send window in batches, starting at its oldest unacknowledged batch. It
+/// must not exceed five, because a leader deduplicates only a producer's last five batches.
 const IN_FLIGHT: u64 = 4;
 
 /// The producers, one for each partition.
@@ -34,7 +34,8 @@ struct Producer {
     sent: VecDeque<(u64, RecordBatch)>,
     /// The latest leader epoch in which one of this producer's batches was acknowledged.
     epoch: LeaderEpoch,
-    /// The partition's count of possible data losses when this producer was created.
+    /// How many times the partition may have lost records before this producer was created. If the
+    /// count has grown since, the leader may have lost this producer's sequence numbers.
     losses: u32,
 }
 

@@ -57,8 +57,8 @@ impl Cluster {
         }
     }
 
-    /// Runs the simulation until `left` reports no unmet condition. The run fails if that takes
-    /// beyond `end`.
+    /// Runs the simulation until `left`, which describes any unmet condition, returns `None`. The
+    /// run fails if a condition is still unmet at time `end`.
     fn wait(&mut self, end: Duration, left: impl Fn(&mut Self) -> Option<String>) {
         while self.failed.is_none()
             && let Some(what) = left(self)
@@ -93,7 +93,7 @@ impl Cluster {
         let end = self.truth.end;
         let ends = self.nodes.values().map(|node| node.disk.end());
         if ends.max() != Some(end) {
-            return Some("records that are not committed".into());
+            return Some("the metadata log still has uncommitted records".into());
         }
         let behind = self.nodes.iter().find(|(_, node)| {
             let raft = node.raft.as_ref();
@@ -126,7 +126,7 @@ impl Cluster {
         };
         let leader = state.isr.iter().find(|id| **id == state.leader)?;
         let Some(leader) = replica(leader) else {
-            return Some("is not running on its leader");
+            return Some("has no running replica on its leader broker");
         };
         let end = leader.replica.log().end();
         let needed = leader
@@ -163,11 +163,12 @@ impl Cluster {
         (is_left && can_end).then_some("is still being reassigned")
     }
 
-    /// Describes what recovery still waits for: the creation of `LAST_TOPIC`, or a partition whose
-    /// preferred replica could lead but does not.
+    /// Describes why the cluster has not fully recovered: the test topic `LAST_TOPIC` does not
+    /// exist yet, or a partition is not led by its live, in-sync preferred replica. Returns `None`
+    /// otherwise.
     fn away(&mut self) -> Option<String> {
         if self.truth.image().topics().by_name(LAST_TOPIC).is_none() {
-            return Some("the last topic is not there".into());
+            return Some("the topic requested after the faults stopped does not exist".into());
         }
         let model = &self.truth.model;
         let mut partitions = model.partitions.iter();
@@ -177,10 +178,11 @@ impl Cluster {
                 *id != state.leader && state.isr.contains(id) && model.is_live(state, *id)
             })
         });
-        away.map(|(place, state)| format!("{place} is not with its preferred leader: {state:?}"))
+        away.map(|(place, state)| format!("{place} has a non-preferred leader: {state:?}"))
     }
 
-    /// Checks the final state against all acknowledgements.
+    /// Checks at the end of a run that all metadata images match the committed log, and that no
+    /// acknowledged topic change or record was lost.
     fn hold(&self) -> Result<(), String> {
         self.truth.over()?;
         self.answers
@@ -203,7 +205,7 @@ impl Cluster {
             for member in &state.isr {
                 let has = log(*member);
                 let has =
-                    has.ok_or_else(|| format!("{place} is in sync on {member}, without data"))?;
+                    has.ok_or_else(|| format!("ISR member {member} has no log for {place}"))?;
                 let held = self.truth.data.check(*place, epoch, has);
                 held.map_err(|what| format!("{member}: {what}"))?;
             }

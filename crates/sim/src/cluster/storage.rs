@@ -16,7 +16,7 @@ use super::events::Event;
 use crate::controller::bootstrap_records;
 use crate::records::replay;
 
-/// Why a node stops processing its outputs.
+/// Why a simulated node stops processing the outputs of its Raft and controller state machines.
 #[derive(Debug, Error)]
 pub(super) enum Halt {
     #[error("simulated crash")]
@@ -52,8 +52,9 @@ impl NodeStorage<'_> {
         checker.kept(self.id, |key| nodes[&key.id].disk_of(key))
     }
 
-    /// Fails if a controller rereads records that it already applied as a standby. Only a node
-    /// that has been the sole voter may, because it keeps no checkpoint.
+    /// Fails if a controller replays metadata records that it already applied as a standby. The
+    /// check is skipped if the node may have been the sole voter, because a sole voter keeps no
+    /// checkpoint of its metadata to resume from.
     fn check_incremental(&self, from: Offset) -> Result<(), String> {
         let (id, applied) = (self.id, self.cluster.controllers[&self.id].applied);
         let plan = &self.cluster.plan;

@@ -1,4 +1,5 @@
-//! An operator who upgrades `kraft.version`, removes and adds voters, and replaces a disk.
+//! Simulates operator actions on the quorum: upgrading `kraft.version`, removing and adding voters,
+//! and replacing a disk.
 
 use klamm_protocol::messages::add_raft_voter::{AddRaftVoterRequest, Listener};
 use klamm_protocol::messages::remove_raft_voter::RemoveRaftVoterRequest;
@@ -57,7 +58,9 @@ impl Cluster {
         self.deliver(Delivery::Request { to, asked });
     }
 
-    /// Whether there are at least three controllers, and each durably knows that all are voters.
+    /// Whether the quorum can survive the loss of one disk. There must be at least three
+    /// controllers, and the latest voter set on each must be flushed, be committed and include them
+    /// all.
     fn tolerates_disk_loss(&self) -> bool {
         let knows_all = |disk: &Disk| {
             disk.logged_voters().is_some_and(|(offset, voters)| {

@@ -23,7 +23,8 @@ use klamm_protocol::{Bytes, ErrorCode, SmallString};
 use super::offsets::{Commit, Ledger};
 use super::{GROUP, Message, PARTITIONS, SESSION_TIMEOUT, TOPIC, TOPIC_ID};
 
-/// Longer than the session timeout, so that a consumer is never removed while its session is valid.
+/// The consumers' rebalance timeout. It exceeds the session timeout, so that a rebalance never
+/// removes a consumer whose session is still valid.
 const REBALANCE_TIMEOUT_MS: i32 = 8_000;
 
 #[derive(Debug, Default)]
@@ -142,7 +143,9 @@ impl Consumer {
         Ok(())
     }
 
-    /// Renews the session after a success, and rejoins after an expected error.
+    /// Handles a response's error code, and returns whether the request succeeded. Success renews
+    /// the consumer's session, an expected error makes it rejoin the group, and any other error
+    /// fails the run.
     fn succeeded(&mut self, error_code: i16) -> Result<bool, String> {
         match ErrorCode(error_code) {
             ErrorCode::NONE => {

@@ -14,7 +14,7 @@ use super::{COMMIT_TIMEOUT, SESSION_TIMEOUT};
 
 #[derive(Default)]
 pub(super) struct Log {
-    /// One entry per offset.
+    /// The log's entries, indexed by offset.
     entries: Vec<Entry>,
     pub(super) high_watermark: Offset,
     /// The end offsets of the batches above the high watermark.

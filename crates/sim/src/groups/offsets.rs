@@ -1,4 +1,5 @@
-//! Tracks acknowledged offsets, and checks them between transactional commits.
+//! Tracks acknowledged offset commits. A simulated producer commits offsets in transactions, and
+//! at random times checks the fetched offsets against the acknowledged ones.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +18,8 @@ const PRODUCER: Producer = Producer { id: 1, epoch: 0 };
 /// A partition and the offset committed for it.
 pub(super) type Commit = (i32, i64);
 
-/// Issues increasing offsets, so that a later record always has a greater offset.
+/// Generates the offsets that simulated clients commit, and records which were acknowledged or
+/// aborted. The offsets always increase, so a later commit has a greater offset.
 #[derive(Default)]
 pub(super) struct Ledger {
     last_issued: i64,
@@ -37,7 +39,9 @@ impl Ledger {
         *acknowledged = Some(offset).max(*acknowledged);
     }
 
-    /// Responses are released in log order, so a fetch sees every commit acknowledged before it.
+    /// Checks that an offset returned by OffsetFetch was not aborted and is not older than the last
+    /// acknowledged commit. The coordinator responds in log order, so a fetch must see every commit
+    /// that was acknowledged before it.
     fn check(&mut self, (partition, offset): Commit) -> Result<(), String> {
         let acknowledged = self.acknowledged[partition as usize];
         self.checked += usize::from(acknowledged.is_some());

@@ -19,8 +19,9 @@ pub struct BrokerPlan {
     pub session: Duration,
     /// `broker.heartbeat.interval.ms`.
     pub heartbeat: Duration,
-    /// `klamm.broker.connection.loss.grace.ms`; `None` fences brokers only on session expiry.
-    /// Odd seeds leave the key unset, and fence early on the evidence of probes alone.
+    /// `klamm.broker.connection.loss.grace.ms`; `None` fences brokers only on session expiry. Runs
+    /// with an odd seed leave the key unset, so a broker is fenced before its session expires only
+    /// if the controller's probes of its listener fail.
     pub grace: Option<Duration>,
     /// `replica.lag.time.max.ms`.
     pub lag: Duration,
@@ -67,7 +68,8 @@ pub enum Flaw {
     HidesDivergence,
     /// A leader sometimes falsely reports that a follower's log diverges at offset 0.
     SaysAllDiverges,
-    /// A leader returns its high watermark before it is established, or in the wrong epoch.
+    /// A leader returns its high watermark to clients while it may still be stale after an
+    /// election, or despite a leader epoch mismatch.
     TellsOffsetsEarly,
     /// A restarted broker loses its producer state.
     ForgetsProducers,

@@ -8,7 +8,7 @@ use super::partitions::DataPartition;
 
 #[derive(Debug)]
 pub(super) struct Transaction {
-    /// The partitions that get one record each, in ascending order.
+    /// The partitions that the transaction writes to, in ascending order. Each gets one record.
     pub(super) partitions: Vec<usize>,
     /// Whether the producer requested a commit before it was fenced.
     pub(super) may_commit: bool,
@@ -16,7 +16,8 @@ pub(super) struct Transaction {
     pub(super) is_acknowledged: bool,
 }
 
-/// Every transaction. A record's timestamp is the index of its transaction.
+/// All transactions that producers started in a run. Each produced record identifies its
+/// transaction by storing an index into this list in its timestamp field.
 #[derive(Debug, Default)]
 pub(super) struct History(pub(super) Vec<Transaction>);
 
@@ -41,7 +42,8 @@ impl History {
     }
 }
 
-/// Returns the transaction of each committed record. Fails if a transaction is still open.
+/// Reads a partition as a `read_committed` consumer does, and returns each visible record's
+/// transaction as an index into `History`. Fails if a transaction is still open.
 fn read_committed(partition: &DataPartition) -> Result<Vec<usize>, String> {
     let mut open: BTreeMap<i64, Vec<usize>> = BTreeMap::new();
     let mut committed = Vec::new();

@@ -14,7 +14,8 @@ use super::{
 enum Phase {
     Init,
     AddPartitions,
-    /// Writing to the transaction's partition at this position.
+    /// The producer is writing a record. The value is an index into the transaction's partition
+    /// list.
     Write(usize),
     End {
         is_commit: bool,
@@ -29,7 +30,7 @@ pub(super) struct Client {
     phase: Phase,
     producer: Producer,
     sequences: [i32; PARTITIONS],
-    /// The current transaction's index in the history.
+    /// The index of the client's current transaction in `History`, the list of all transactions.
     transaction: usize,
 }
 

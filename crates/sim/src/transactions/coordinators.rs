@@ -16,7 +16,7 @@ use super::{Caller, Fault, Message, TRANSACTIONAL_IDS, World};
 
 const COMMIT_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// One load of the coordinator.
+/// A running transaction coordinator. Each failover or reload from the log creates a new instance.
 pub(super) struct Instance {
     id: u64,
     epoch: i32,
@@ -112,7 +112,8 @@ impl World {
         self.submit(position, Some(caller), request);
     }
 
-    /// Delivers the result of an effect, unless its coordinator has been unloaded.
+    /// Submits `request`, which reports the result of writing markers, to the coordinator with id
+    /// `instance`. Does nothing if that coordinator has been unloaded.
     pub(super) fn report(&mut self, instance: Option<u64>, request: Request) {
         if let Some(position) = self
             .coordinators
@@ -195,7 +196,8 @@ impl World {
     }
 }
 
-/// The state of an idle transactional id that has few epochs left.
+/// Builds the `__transaction_state` record of an idle transactional id whose producer epoch is
+/// about to overflow.
 fn nearly_exhausted(id: &str, producer_id: i64) -> Record {
     let key = TransactionLogKey {
         transactional_id: id.into(),

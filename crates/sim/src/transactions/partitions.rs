@@ -172,7 +172,8 @@ impl World {
     }
 }
 
-/// Metadata with the data topic on two brokers.
+/// Builds a metadata image with the test topic's partitions on two brokers, and with
+/// `transaction.version` set to `feature_level`.
 pub(super) fn image(feature_level: i16) -> Image {
     let feature = FeatureLevelRecord {
         name: Feature::TRANSACTION_VERSION.name.into(),

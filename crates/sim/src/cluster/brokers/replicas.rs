@@ -200,7 +200,7 @@ impl Cluster {
         let batch = log.batch_before(end);
         let Some(batch) = batch.filter(|batch| batch.header().crc == sent.header().crc) else {
             return Err(format!(
-                "{place}: {id} acknowledges what it does not have at {end}"
+                "{place}: broker {id} acknowledged a batch ending at {end} that is not in its log"
             ));
         };
         let (base, entry) = (batch.header().base_offset, Entry::of(batch));
