@@ -26,10 +26,11 @@ use klamm_protocol::messages::unregister_controller::UnregisterControllerRequest
 
 /// A request that this client sends.
 pub(crate) trait ClientRequest: Request {
-    /// How long the client must not send on the connection that delivered this response.
+    /// The throttle time in `response`: how long the client must wait before it sends another
+    /// request on the same connection.
     ///
-    /// In versions before KIP-219 the server delays the response itself, so the client adds no
-    /// delay.
+    /// Returns zero for versions before KIP-219, in which the server throttles by delaying the
+    /// response.
     fn pause(version: i16, response: &Self::Response) -> Duration;
 }
 

@@ -28,7 +28,7 @@ use crate::{
 pub struct ClientBuilder {
     /// Bootstrap servers, timeouts and retries.
     pub config: ClientConfig,
-    /// TLS and SASL.
+    /// The TLS and SASL settings.
     pub security: ClientSecurity,
     /// Warnings about the properties, such as ignored keys, for the application to log.
     pub warnings: Vec<Warning>,

@@ -10,7 +10,7 @@ use crate::retry::{Backoff, Deadline, server_timeout_ms};
 /// A request's side effect, which decides whether it is retried after a lost response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
-    /// Read-only, and safe to retry.
+    /// The request is read-only, and safe to retry.
     Read,
     /// Idempotent, and safe to retry.
     Repeatable,
@@ -31,7 +31,7 @@ pub(crate) struct Call {
 /// What to do with a response: return it to the caller, or retry the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// Return the response.
+    /// Return the response to the caller without retrying.
     Take,
     /// Retry if the deadline allows.
     Retry(ErrorCode),
@@ -209,7 +209,8 @@ impl Call {
     }
 }
 
-/// Marks an error during connection setup as unsent: the call's own request has not been written.
+/// Sets `sent` to false in a network error from connection setup, because the call's own request
+/// has not been sent at that point.
 fn before_sending(error: ClientError) -> ClientError {
     match error {
         ClientError::Net(error) => ClientError::Net(NetError {

@@ -26,7 +26,8 @@ const HEAD_START: Duration = Duration::from_secs(1);
 pub(crate) enum Route {
     /// Any server, preferring the least busy.
     Any,
-    /// Any server, without fetching metadata first, because the response itself lists the nodes.
+    /// Any server. Unlike `Any`, this route does not fetch the cluster's node list first. It is for
+    /// requests, such as Metadata, whose own response lists the nodes.
     Discovery,
     /// The active controller. KRaft brokers forward such requests, so any broker is used until one
     /// returns NOT_CONTROLLER. After that, the controller in the metadata is used.
@@ -48,7 +49,8 @@ struct Inner {
 #[derive(Default)]
 struct Known {
     cluster: Option<Arc<Cluster>>,
-    /// Whether to refresh `cluster` before routing with it.
+    /// Whether the cached node list in `cluster` must be refreshed before it is used to route a
+    /// request.
     stale: bool,
     /// Whether a broker declined to forward a controller request, as brokers did before KRaft.
     brokers_refuse: bool,
@@ -128,8 +130,9 @@ impl Client {
         matches!(self.config().bootstrap, Bootstrap::Brokers(_)) && !self.known().brokers_refuse
     }
 
-    /// Returns a connection to a server that can take the request. Avoids the servers in `failed`,
-    /// on which earlier attempts failed, and adds to `failed` any that fails now.
+    /// Returns a connection to the server that `route` selects. `failed` lists the servers on which
+    /// earlier attempts failed, which are avoided if there is a choice. If connecting fails, the
+    /// server is added to `failed`.
     pub(crate) async fn peer(
         &self,
         route: Route,

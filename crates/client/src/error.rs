@@ -35,8 +35,9 @@ pub enum ClientError {
         /// Whether a mutating request may have been applied.
         outcome_unknown: bool,
     },
-    /// A mutating request was sent, and its response was lost or undecodable. It was not retried,
-    /// because it is not idempotent or a retry would fail too.
+    /// A request that changes the cluster was sent, but its response was lost or could not be
+    /// decoded. The client did not retry, either because the request is not idempotent or because
+    /// the error is not retriable.
     #[error(
         "{cause}; whether {api} was applied is unknown: check the cluster's state before retrying"
     )]
@@ -162,8 +163,9 @@ impl ClientError {
         }
     }
 
-    /// Whether to try a set of servers again. Rejected credentials are final even if another server
-    /// was only unreachable, because repeated attempts can lock an account.
+    /// Whether to retry after every server has failed, given each server's error. Returns false if
+    /// any server rejected the credentials, even if the other errors are retriable, because
+    /// repeated login attempts can lock an account.
     pub(crate) fn are_retriable<'a>(mut failures: impl Iterator<Item = &'a Self> + Clone) -> bool {
         !failures.clone().any(Self::is_security_rejection) && failures.any(Self::is_retriable)
     }

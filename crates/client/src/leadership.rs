@@ -54,12 +54,13 @@ pub enum LeadershipError {
     /// The plan does not match the cluster.
     #[error(transparent)]
     Plan(#[from] PlanError),
-    /// A response lacks information that cannot safely be assumed.
+    /// A response lacks required information, such as the cluster id or a topic's min ISR, for
+    /// which there is no safe default.
     #[error("failed to read {subject}: {cause}")]
     Unreadable {
-        /// The missing information.
+        /// The information that could not be read, such as "the cluster id".
         subject: String,
-        /// Why it is missing.
+        /// The reason why the information could not be read.
         cause: String,
     },
     /// The cluster's health degraded during the run, so the remaining partitions were not changed.

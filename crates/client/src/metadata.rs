@@ -22,15 +22,17 @@ pub(crate) const NAMES_CONTROLLER: VersionRange = VersionRange::new(1, i16::MAX)
 pub(crate) struct Cluster {
     /// The reporting server.
     pub(crate) server: ServerAddress,
-    /// The destination of controller requests: the active controller, or the broker advertised in
-    /// its place.
+    /// The node to send controller requests to: the active controller, or the broker that a KRaft
+    /// cluster reports as the controller in Metadata responses.
     pub(crate) controller: Option<BrokerId>,
-    /// The brokers, or the controllers where the bootstrap list names controllers.
+    /// The address of each broker, or of each controller if the client uses
+    /// `bootstrap.controllers`.
     pub(crate) nodes: BTreeMap<BrokerId, ServerAddress>,
 }
 
 impl Cluster {
-    /// Fetches the nodes from a server.
+    /// Fetches the list of the cluster's brokers from `peer`, or the list of its controllers if the
+    /// client uses `bootstrap.controllers`.
     pub(crate) async fn fetch(
         peer: &Peer,
         bootstrap: &Bootstrap,
@@ -96,7 +98,7 @@ impl Cluster {
     }
 }
 
-/// A request for the brokers without any topic.
+/// Builds a Metadata request with an empty topic list, to fetch only the list of brokers.
 pub(crate) fn no_topics(version: i16) -> MetadataRequest {
     MetadataRequest {
         topics: Some(Vec::new()),

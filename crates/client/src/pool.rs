@@ -20,8 +20,9 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    /// The latest version within `needed` that both sides support. `reason` explains `needed` in
-    /// the error.
+    /// Returns the highest version of request `R` within `needed` that both the client and the
+    /// server support. `reason` names the feature that requires those versions, for the error
+    /// message.
     pub(crate) fn choose<R: Request>(
         &self,
         needed: VersionRange,
@@ -167,8 +168,9 @@ impl Pool {
         }
     }
 
-    /// Records that a server responded to a request other than ApiVersions, which rules out missing
-    /// SASL settings as the cause of later disconnects.
+    /// Records that a server responded to a request other than ApiVersions. A server that requires
+    /// SASL would not do so without authentication, so later disconnects are not attributed to
+    /// missing SASL settings.
     pub(crate) fn record_response(&self) {
         self.may_need_sasl.store(false, Ordering::Relaxed);
     }

@@ -223,7 +223,8 @@ impl Shared {
     }
 }
 
-/// Disables lingering while a record waits for buffer space.
+/// A guard that `send` holds while it waits for buffer space. While any such guard exists, batches
+/// skip `linger.ms`, so that space is freed sooner.
 struct WaitingForRoom<'a>(&'a Shared);
 
 impl<'a> WaitingForRoom<'a> {

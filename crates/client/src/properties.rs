@@ -33,7 +33,8 @@ pub fn load(path: impl AsRef<Path>) -> Result<Properties, LoadError> {
     load_with_overrides(path, &[])
 }
 
-/// Like [`load`], but first sets the given keys. Their values may contain references too.
+/// Like [`load`], but applies the key-value pairs in `overrides` on top of the file. Config
+/// provider references in the overrides are resolved too.
 pub fn load_with_overrides(
     path: impl AsRef<Path>,
     overrides: &[(String, String)],

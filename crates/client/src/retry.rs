@@ -48,7 +48,8 @@ pub(crate) struct Deadline {
 }
 
 impl Deadline {
-    /// A tenth of the remaining time is reserved for the response to arrive.
+    /// The remaining time is divided by this number to get the margin that is subtracted from a
+    /// request's `timeout_ms`. The margin lets the response arrive before the client's deadline.
     const MARGIN_DIVISOR: u32 = 10;
     const MAX_MARGIN: Duration = Duration::from_secs(1);
     /// Effectively infinite, but small enough to add to any instant.
@@ -99,8 +100,9 @@ impl Deadline {
     }
 }
 
-/// The server-side `timeout_ms` for a request with the deadline `at`. It is slightly shorter, so
-/// that the server's timeout response still arrives.
+/// Returns the `timeout_ms` to send in a request whose client-side deadline is `at`. The value is
+/// slightly less than the remaining time, so that a timeout response from the server arrives before
+/// the client gives up.
 pub(crate) fn server_timeout_ms(at: Instant) -> i32 {
     let left = at.saturating_duration_since(Instant::now());
     let margin = (left / Deadline::MARGIN_DIVISOR).min(Deadline::MAX_MARGIN);

@@ -24,9 +24,11 @@ impl SingleFlight {
         }
     }
 
-    /// Returns true, and marks the request as in flight, if it must start now. `wanted` skips the
-    /// wait for the periodic run. If the request is due later, lowers the caller's wake-up time
-    /// `next` to that time.
+    /// Returns whether the caller must send the request now, and if so marks it as in flight.
+    ///
+    /// If `wanted` is true, the request is due as soon as the backoff ends. Otherwise it is due at
+    /// its next periodic run. If it is not due yet, the caller's wake-up time `next` is capped at
+    /// the due time.
     pub(crate) fn starts(&mut self, wanted: bool, now: Instant, next: &mut Instant) -> bool {
         let at = if wanted { self.not_before } else { self.due };
         if self.is_running {
@@ -39,8 +41,9 @@ impl SingleFlight {
         self.is_running
     }
 
-    /// Records that the request has finished. The backoff is reset if `settled` (no retry is
-    /// needed), and grows otherwise. `due` is the time until the next periodic run.
+    /// Records that the request has finished, and schedules the next periodic request after the
+    /// delay `due`. Pass true for `settled` if no retry is needed, which resets the backoff.
+    /// Otherwise the backoff grows.
     pub(crate) fn ended(&mut self, settled: bool, backoff: &Backoff, due: Duration) {
         let now = Instant::now();
         self.is_running = false;

@@ -20,7 +20,8 @@ const fn millis(name: &'static str, default: &'static str, doc: &'static str) ->
     }
 }
 
-/// The values of `security.protocol`. [`ClientSettings`] can express only `PLAINTEXT`.
+/// The values that Kafka defines for `security.protocol`. [`ClientSettings`] can represent only
+/// `PLAINTEXT`.
 const SECURITY_PROTOCOLS: &[&str] = &["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
 
 static CLIENT_KEYS: KeyTable = KeyTable {
@@ -135,7 +136,8 @@ pub struct ClientSettings {
     pub client_id: Option<String>,
     /// How long one request may take.
     pub request_timeout: Duration,
-    /// The default timeout of a call; see [`ClientSettings::api_timeout_is_given`].
+    /// `default.api.timeout.ms`: the default timeout of a call, including its retries.
+    /// [`ClientSettings::api_timeout_is_given`] says whether the file sets it.
     pub default_api_timeout: Duration,
     /// Whether the file sets `default.api.timeout.ms`, which overrides a tool's own default.
     pub api_timeout_is_given: bool,

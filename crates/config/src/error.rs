@@ -18,8 +18,8 @@ pub enum ConfigError {
 pub struct Problem {
     /// The name of the properties file, for messages.
     pub file: String,
-    /// The entry's line number, starting at 1. It is 0 for an override, and `None` if the key is
-    /// missing.
+    /// The entry's line number, starting at 1. It is 0 if the entry was set with `Properties::set`
+    /// instead of in the file, and `None` if the key is missing.
     pub line: Option<u32>,
     /// The property key that is invalid or missing.
     pub key: String,
@@ -51,7 +51,8 @@ impl fmt::Display for Problem {
 pub struct Warning {
     /// The name of the properties file, for messages.
     pub file: String,
-    /// The entry's line number, starting at 1, or 0 for an override.
+    /// The entry's line number, starting at 1, or 0 if the entry was set with `Properties::set`
+    /// instead of in the file.
     pub line: u32,
     /// The property key that the warning is about.
     pub key: String,

@@ -42,7 +42,8 @@ pub struct Property {
     pub key: String,
     /// The value, unescaped; trailing blanks included.
     pub value: String,
-    /// The line that the entry begins on, starting at 1, or 0 for an override.
+    /// The line that the entry begins on, starting at 1, or 0 if the entry was set with
+    /// `Properties::set` instead of in the file.
     pub line: u32,
 }
 

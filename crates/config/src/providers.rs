@@ -31,20 +31,23 @@ pub trait Lookup {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Resolution {
     Resolved {
-        /// The value as written, which messages show instead of the result.
+        /// The original value, with its `${...}` references. Messages show it instead of the
+        /// resolved value, which may be secret.
         template: String,
     },
     Failed(String),
 }
 
 impl Properties {
-    /// Resolves references to the providers listed in `config.providers`, and removes the provider
-    /// declarations.
+    /// Returns a copy with the references to the providers in `config.providers` resolved, and
+    /// without the provider declarations.
     ///
     /// As in Kafka, substituted text is not resolved again, and a reference to an unlisted provider
-    /// is literal text. A value that fails to resolve is left as written. A
-    /// [`KeyTable`](crate::KeyTable) then reports an error if it has the key, and a warning
-    /// otherwise, so that a tool does not need secrets that it never uses.
+    /// is literal text.
+    ///
+    /// A value that fails to resolve is left as written. Validation with a
+    /// [`KeyTable`](crate::KeyTable) reports the failure as an error if the table defines the key,
+    /// and otherwise as a warning. A tool therefore needs no access to secrets that it never uses.
     #[must_use]
     pub fn resolve(&self, lookup: &dyn Lookup) -> Self {
         let Some(names) = self.get(PROVIDERS) else {
@@ -87,11 +90,14 @@ impl Properties {
         }
     }
 
-    /// Hides provider-supplied text in a message about `key`.
+    /// Returns `message` with the possibly secret parts of the value of `key` replaced by
+    /// `[hidden]`.
     ///
-    /// This works word by word, because a parser may quote part of a value or change its case.
+    /// The whole value counts as secret if a config provider supplied any of it. So does a secret
+    /// property that ended up inside the value, for example because of a missing line break.
     ///
-    /// A secret property that was accidentally joined to the value is hidden too.
+    /// Matching is word by word and ignores case, because a parser's error may quote only part of a
+    /// value or change its case.
     pub fn redact(&self, key: &str, message: &str) -> String {
         let value = self.get(key).map_or("", |entry| &entry.value);
         let secret = match (self.template(key), split_joined_secret(value)) {
@@ -121,8 +127,8 @@ struct Resolver<'a> {
 }
 
 impl Resolver<'_> {
-    /// Whether `key` declares or configures a config provider. A misspelled provider parameter does
-    /// not count, so that it gets a warning.
+    /// Whether `key` declares or configures a config provider. Returns false for a misspelled
+    /// provider parameter, so that it is later reported as an unknown key.
     fn is_declaration(&self, key: &str) -> bool {
         let Some(rest) = key.strip_prefix("config.providers.") else {
             return key == PROVIDERS;

@@ -56,8 +56,8 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// The values so far. A key with an invalid value reads as unset, and makes [`Reading::finish`]
-    /// fail.
+    /// The parsed values, available before validation finishes. A key with an invalid value appears
+    /// unset here, and makes [`Reading::finish`] fail.
     pub fn values(&self) -> &Values {
         &self.values
     }

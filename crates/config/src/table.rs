@@ -131,8 +131,9 @@ pub fn is_secret(key: &str) -> bool {
     PARTS.iter().any(|part| key.contains(part)) || NAMES.iter().any(|name| key.ends_with(name))
 }
 
-/// Detects a secret property that a stray backslash or a missing line break has joined to `value`.
-/// Returns the text before that property's `=`, which is safe to show, and the secret after it.
+/// Detects a secret property, such as `ssl.key.password=x`, that ended up inside `value` because of
+/// a stray backslash or a missing line break. Splits `value` at that property's `=` into the text
+/// that is safe to show and the secret.
 pub(crate) fn split_joined_secret(value: &str) -> Option<(&str, &str)> {
     let mut start = 0;
     for (at, _) in value.match_indices('=') {
@@ -144,7 +145,7 @@ pub(crate) fn split_joined_secret(value: &str) -> Option<(&str, &str)> {
     None
 }
 
-/// The keys that a program reads.
+/// The configuration keys that a program supports, like Kafka's `ConfigDef`.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyTable {
     /// The supported keys.

@@ -47,7 +47,8 @@ pub fn decode_text(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
 
 /// Like [`decode_text`], but falls back to UTF-8 or ISO-8859-1 instead of returning an error.
 ///
-/// Prefer [`decode_text`]: a misread configuration file loses its settings.
+/// Prefer [`decode_text`]. If a configuration file is decoded with the wrong encoding, its keys are
+/// not recognized and its settings have no effect.
 pub fn decode(bytes: &[u8]) -> Cow<'_, str> {
     decode_text(bytes).unwrap_or_else(|_| utf8_or_latin1(bytes))
 }

@@ -19,12 +19,13 @@ use crate::{Decision, View};
 #[cfg(test)]
 mod tests;
 
-/// The quota entity types.
+/// The quota entity type for users.
 pub(crate) const USER: &str = "user";
 pub(crate) const CLIENT_ID: &str = "client-id";
 pub(crate) const IP: &str = "ip";
 
-/// The quota keys for users and client ids, each with its maximum value if it must be an integer.
+/// The quota keys for users and client ids. An integer quota is paired with its maximum value, and
+/// a fractional quota with `None`.
 const USER_QUOTAS: &[(&str, Option<f64>)] = &[
     ("consumer_byte_rate", Some(i64::MAX as f64)),
     ("controller_mutation_rate", None),
@@ -34,8 +35,8 @@ const USER_QUOTAS: &[(&str, Option<f64>)] = &[
 /// The IP quota keys.
 const IP_QUOTAS: &[(&str, Option<f64>)] = &[("connection_creation_rate", Some(i32::MAX as f64))];
 
-/// The maximum value of a quota of Kafka's type INT. Error messages call any other integer quota a
-/// LONG.
+/// The maximum value of a quota of Kafka's type INT. The "too large" error message compares a
+/// quota's maximum with this value to name the quota's type as INT or LONG.
 const INT_LIMIT: f64 = i32::MAX as f64;
 
 /// The tolerance when checking that a value is an integer.

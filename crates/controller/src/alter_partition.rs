@@ -123,8 +123,9 @@ impl AlterPartition<'_> {
         }
     }
 
-    /// Checks that the sender is the leader and has the current leader and partition epochs. An
-    /// epoch newer than the controller's suggests that this controller is no longer active.
+    /// Checks that the sender is the partition's leader and has the current leader epoch and
+    /// partition epoch. Returns NOT_CONTROLLER if the sender has a newer epoch, because that
+    /// suggests that another controller has taken over.
     fn check_epochs(
         &self,
         partition: &Partition,

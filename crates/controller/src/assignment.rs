@@ -38,8 +38,8 @@ pub(crate) fn repeated<'a>(names: impl IntoIterator<Item = &'a str>) -> BTreeSet
         .collect()
 }
 
-/// Places the replicas of new partitions. A broker in controlled shutdown is excluded until it is
-/// fenced.
+/// Chooses the brokers for the replicas of new partitions. Fenced brokers may receive replicas.
+/// Brokers that are in controlled shutdown and not fenced yet may not.
 pub(crate) fn placed(
     view: &View<'_>,
     partitions: usize,

@@ -50,8 +50,8 @@ pub struct Change {
 }
 
 impl<'a> WantedChange<'a> {
-    /// Starts from the partition's current state, so that by default only an election can change
-    /// it.
+    /// Creates a builder whose target state is the partition's current state. If no setter is
+    /// called, `build` only runs a leader election.
     pub fn new(place: Place, partition: &'a Partition, rules: ChangeRules) -> Self {
         Self {
             isr: partition.isr().clone(),
@@ -102,10 +102,11 @@ impl<'a> WantedChange<'a> {
         Self { directory, ..self }
     }
 
-    /// Builds the change, or returns `None` if nothing changes.
+    /// Runs the leader election and builds the partition change record. Returns `None` if nothing
+    /// changes.
     ///
-    /// `is_live` is passed to [`Candidates::elect`]. `default_dir` selects a new replica's
-    /// directory.
+    /// `is_live` says whether a broker's replica can be elected; see [`Candidates::elect`].
+    /// `default_dir` selects the log directory for a new replica on a broker.
     pub fn build(
         mut self,
         is_live: impl Fn(BrokerId) -> bool,
@@ -150,8 +151,9 @@ impl<'a> WantedChange<'a> {
         }
     }
 
-    /// Computes the ELR for the target ISR. The high watermark cannot advance below min ISR, so
-    /// replicas that leave the ISR then still have every committed record.
+    /// Computes the eligible leader replicas (ELR) for the target ISR. While the ISR is smaller
+    /// than min ISR, the high watermark cannot advance. Replicas that leave the ISR in that state
+    /// therefore have every committed record, and join the ELR.
     fn eligible(&self) -> Replicas {
         let old = self.partition.elr();
         if !self.rules.elr_enabled {

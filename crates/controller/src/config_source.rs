@@ -59,8 +59,9 @@ impl<'a> View<'a> {
             .map(|value| &**value)
     }
 
-    /// The source and value that a topic or group inherits when it does not set `key` itself.
-    /// `of_node` looks up a broker-level synonym of `key` in one source.
+    /// Returns the source and value that a topic or group inherits when it does not set `key`
+    /// itself. The callback `of_node` reads a broker config from one source, and is called for each
+    /// broker-level synonym of `key`.
     pub(crate) fn inherited(
         &self,
         key: &ConfigKey,

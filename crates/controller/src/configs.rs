@@ -26,8 +26,9 @@ use requests::kind_name;
 /// The maximum value length that a record can encode, in bytes.
 const MAX_VALUE_LEN: usize = i16::MAX as usize;
 
-/// The config that lists log directories closed to new replicas. Additions must go through the
-/// broker; a request sent directly to the controller may only remove directories.
+/// The config that lists the log directories that accept no new replicas. Only a request forwarded
+/// by the broker may add a directory. A request sent directly to the controller may only remove
+/// directories.
 const CORDONED: &str = "cordoned.log.dirs";
 
 /// A change of one config.
@@ -94,9 +95,9 @@ impl<'a> Op<'a> {
 /// Where a change comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// A client connected directly to the controller.
+    /// A client sent the config change directly to the controller.
     Direct,
-    /// A broker that validated and forwarded the request.
+    /// A broker validated the config change and forwarded it to the controller.
     Forwarded,
     /// The config is set as part of creating its resource, such as a topic.
     Creation,
@@ -164,8 +165,9 @@ impl<'a> ConfigChanges<'a> {
         self.take(resource, records)
     }
 
-    /// Returns the records of all changes. Changing `min.insync.replicas` also clears the affected
-    /// ELRs, whose guarantee depends on the old value.
+    /// Returns the records of all config changes. A change of `min.insync.replicas` also clears the
+    /// affected ELRs, because their members are only guaranteed to have every committed record
+    /// under the old value.
     pub(crate) fn into_records(self) -> Vec<Record> {
         let mut records = self.records;
         if !self.view.image().features().elr_enabled() {

@@ -316,7 +316,8 @@ fn collision(name: &str, other: &str) -> Refusal {
     Refusal::new(ErrorCode::INVALID_TOPIC_EXCEPTION, text)
 }
 
-/// Replaces '.' with '_', as Kafka does in metric names. Topic names with the same result collide.
+/// Replaces '.' with '_' in a topic name, as Kafka does in metric names. Two topic names collide if
+/// they are equal after this replacement.
 fn unified(name: &str) -> String {
     name.replace('.', "_")
 }

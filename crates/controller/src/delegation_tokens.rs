@@ -221,7 +221,8 @@ fn has_expired(token: &DelegationToken, now_ms: i64) -> bool {
     token.max_timestamp_ms < now_ms || token.expiration_timestamp_ms < now_ms
 }
 
-/// The timestamp in an error response. Kafka sends -1 if the request is not allowed, else 0.
+/// Returns the timestamp to put in a delegation token error response. As in Kafka, it is -1 for
+/// DELEGATION_TOKEN_REQUEST_NOT_ALLOWED and 0 for any other error.
 fn timestamp_of(code: ErrorCode) -> i64 {
     match code {
         ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED => NO_TIMESTAMP,

@@ -190,8 +190,9 @@ fn client_metrics(view: &View<'_>, name: &str) -> Result<Vec<Described>, Refusal
     ))
 }
 
-/// Describes a resource's configs, sorted by name: the non-internal keys in `table`, and any other
-/// key that is set. `of_node` maps a key to the broker config that it inherits from.
+/// Describes a resource's configs, sorted by name. The result has every non-internal key in
+/// `table`, plus any other key that is set on the resource. The callback `of_node` returns the name
+/// of the broker config that supplies a key's default.
 fn described(
     view: &View<'_>,
     table: &'static [ConfigKey],
@@ -232,8 +233,8 @@ fn described(
     all.into_iter().map(describe).collect()
 }
 
-/// The effective value of `key` in Kafka's canonical format: `own`, the value set on the resource
-/// itself, or else the inherited value.
+/// Returns the effective value of `key` in Kafka's canonical format. `own` is the value set on the
+/// resource itself. If `own` is `None`, the inherited value is used.
 fn canonical(view: &View<'_>, key: &'static ConfigKey, own: Option<&str>) -> Option<String> {
     let inherited = || view.inherited(key, node_value).1;
     let text = own.map_or_else(inherited, |own| Some(own.into()))?;
@@ -299,8 +300,9 @@ fn own_node(view: &View<'_>) -> Vec<Described> {
     described.collect()
 }
 
-/// The effective value of a broker config on this node. A dynamic value for any synonym hides the
-/// static value.
+/// Returns the effective value of the broker config `name` on this node: its dynamic value, else
+/// its static value, else its default. The static value is ignored if any of the `synonyms` is set
+/// dynamically.
 fn held<'a>(view: &View<'a>, name: &str, synonyms: &[&str]) -> Option<&'a str> {
     let [node, all_nodes, file, default] = NODE_SOURCES;
     let of = |source, name| node_value(view, source, name);
@@ -321,8 +323,10 @@ const NODE_SOURCES: [ConfigSource; 4] = [
     ConfigSource::Default,
 ];
 
-/// Lists every value of the synonymous broker configs `names`, highest precedence first. As in
-/// Apache Kafka, entries before the first one named `main` are dropped.
+/// Builds the synonym list of the broker config `main` for DescribeConfigs. `names` holds `main`
+/// and its synonyms. The list has the value of each name in each config source, highest precedence
+/// first. As in Apache Kafka, it starts at the first entry for `main`, and omits any earlier
+/// entries.
 fn node_synonyms(view: &View<'_>, main: &str, names: &[&str]) -> Vec<DescribeConfigsSynonym> {
     let set = NODE_SOURCES.iter().flat_map(|source| {
         names.iter().filter_map(|name| {

@@ -46,7 +46,8 @@ impl How {
     }
 }
 
-/// The input of an election: the partition's state after the change that triggered it.
+/// The input of a leader election: the partition's state with the triggering change, such as an ISR
+/// shrink, already applied.
 #[derive(Clone, Copy, Debug)]
 pub struct Candidates<'a> {
     /// The replicas in the order of the assignment: the preferred leader first.

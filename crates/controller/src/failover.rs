@@ -52,8 +52,9 @@ pub fn elect_leaderless(view: &View<'_>, why: Why) -> Decision<()> {
     decision
 }
 
-/// Unregisters a broker and removes it from ISRs. It may register again as a new broker. It remains
-/// in ELRs until it registers without proof of a clean shutdown.
+/// Unregisters a broker and removes it from all ISRs. Its id may then register again as a new
+/// broker. Unregistering does not remove the broker from ELRs. That happens only if it later
+/// registers without proof of a clean shutdown.
 pub fn unregister(view: &View<'_>, id: BrokerId) -> Result<Decision<()>, ErrorCode> {
     let broker = view.image().cluster().broker(id);
     let broker = broker.ok_or(ErrorCode::BROKER_ID_NOT_REGISTERED)?;

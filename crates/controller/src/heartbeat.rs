@@ -16,8 +16,9 @@ mod tests;
 pub struct HeartbeatReply {
     /// The response.
     pub response: BrokerHeartbeatResponse,
-    /// Whether the broker is in controlled shutdown. If so, the caller must pass the offset of the
-    /// decision's last record to [`Sessions::handed_over`].
+    /// Whether the broker is in controlled shutdown. If so, the caller must append the heartbeat's
+    /// records and pass the last one's offset to [`Sessions::handed_over`]. The broker may stop
+    /// once all active brokers have reached that offset.
     pub handing_over: bool,
 }
 
@@ -131,8 +132,11 @@ fn in_controlled_shutdown(broker: &Broker) -> BrokerRegistrationChangeRecord {
     }
 }
 
-/// Removes the replicas in newly failed directories from their ISRs. If all directories failed, the
-/// broker shuts itself down and the registration keeps them, because an empty list means unknown.
+/// Handles the newly failed log directories that a heartbeat reports: removes their replicas from
+/// the ISRs, and removes the directories from the broker's registration.
+///
+/// If every directory has failed, the registration is left unchanged, because an empty directory
+/// list would mean "directories unknown". Such a broker shuts itself down.
 fn leave_failed_dirs(
     view: &View<'_>,
     broker: &Broker,

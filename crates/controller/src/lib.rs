@@ -11,8 +11,8 @@
 //!   each leader change. The caller appends the records, applies them immediately so that the next
 //!   decision sees them, and responds once they are committed.
 //! - [`Sessions`] tracks heartbeats, which are not in the log. [`Lost`] tracks brokers fenced
-//!   before their session expired. Until it does, their partitions get only clean elections, unless
-//!   a client requests an unclean one.
+//!   before their session expired. Until such a broker's session expires, its partitions get only
+//!   clean elections, unless a client requests an unclean one.
 //!
 //! Elections and partition changes are tested exhaustively against a reference model.
 //! `interop/controller` compares them, and the config, feature, ACL, quota and credential handlers,

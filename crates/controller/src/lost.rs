@@ -1,4 +1,5 @@
-//! Defers unclean elections for brokers that were fenced on connection loss, before session expiry.
+//! Tracks brokers that were fenced on connection loss, before their sessions expired. Unclean
+//! elections for their partitions are deferred, because these brokers may still be alive.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,14 +17,15 @@ mod tests;
 /// its session would have expired or it is unfenced.
 #[derive(Clone, Debug, Default)]
 pub struct Lost {
-    /// The session expiry time of each early-fenced broker.
+    /// The brokers that were fenced before their sessions expired, each with its session's expiry
+    /// time.
     brokers: BTreeMap<BrokerId, Now>,
 }
 
 impl Lost {
-    /// Creates the state of a newly active controller with early fencing enabled. The controller
-    /// cannot know why brokers were fenced, so it treats every fenced broker as early-fenced until
-    /// `session_end`.
+    /// Creates the tracker for a newly active controller that may fence brokers before their
+    /// sessions expire. The controller cannot know why its predecessor fenced a broker, so it
+    /// assumes that every fenced broker has a valid session until `session_end`.
     pub fn new(cluster: &Cluster, session_end: Now) -> Self {
         let mut lost = Self::default();
         for broker in cluster.brokers().filter(|broker| broker.fenced) {
@@ -37,16 +39,18 @@ impl Lost {
         self.brokers.insert(id, session_end);
     }
 
-    /// Extends the wait for each early-fenced broker by the duration of a controller stall.
+    /// Postpones the session expiry of every tracked broker by `stall`, a period in which the
+    /// controller did not run.
     pub(crate) fn extend(&mut self, stall: Duration) {
         for session_end in self.brokers.values_mut() {
             *session_end = session_end.after(stall);
         }
     }
 
-    /// Removes brokers that were unfenced or unregistered, or whose sessions expired. Returns
-    /// whether there were any, in which case the caller should run the deferred elections with
-    /// [`elect_leaderless`](crate::elect_leaderless).
+    /// Stops tracking the brokers that were unfenced or unregistered, or whose sessions have
+    /// expired. Returns true if any broker was removed. The caller should then call
+    /// [`elect_leaderless`](crate::elect_leaderless) to run the unclean elections that were
+    /// deferred for those brokers.
     pub fn end_sessions(&mut self, cluster: &Cluster, now: Now) -> bool {
         let before = self.brokers.len();
         self.brokers
@@ -59,8 +63,9 @@ impl Lost {
         self.brokers.values().min().copied()
     }
 
-    /// Whether an early-fenced broker may hold the partition's only complete copy, because it is in
-    /// the ISR, ELR or last known ELR. `coming` is a broker that is being unfenced, and is ignored.
+    /// Whether the partition's ISR, ELR or last known ELR contains a broker that was fenced before
+    /// its session expired. Such a broker may hold the only complete copy of the partition. The
+    /// check skips the broker in `coming`, which is about to be unfenced.
     pub(crate) fn may_have(
         &self,
         cluster: &Cluster,

@@ -101,8 +101,9 @@ fn alter<R>(
     Ok(())
 }
 
-/// Starts a reassignment. The assignment becomes the target followed by the replicas to remove. The
-/// replicas to add are computed against the original assignment.
+/// Builds the partition change that starts a reassignment. The new replica list is `target`
+/// followed by the replicas being removed. The adding replicas are those in `target` that the
+/// partition did not have before any ongoing reassignment.
 fn begun<'a>(
     view: &View<'_>,
     topic: &Topic,

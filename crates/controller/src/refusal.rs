@@ -1,4 +1,4 @@
-//! Per-item request errors.
+//! The error for one item of a request, such as a topic, partition or config resource.
 
 use klamm_metadata::placement::PlacementError;
 use klamm_protocol::ErrorCode;

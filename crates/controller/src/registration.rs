@@ -39,8 +39,9 @@ pub struct Registration<'a> {
 pub enum EarlierRun {
     /// The previous incarnation is fenced and has no connection.
     Gone,
-    /// The previous incarnation is not known to be connected, but may be running. A connection with
-    /// its broker id proves nothing, because a broker fetches metadata before it registers.
+    /// The broker's previous incarnation is not known to be connected, but may still be running. An
+    /// open connection with the same broker id could belong to the new incarnation, because a
+    /// broker fetches metadata before it registers.
     Unknown,
     /// The previous incarnation is still connected.
     Connected,
@@ -51,10 +52,12 @@ pub enum EarlierRun {
 pub struct Registered {
     /// The response.
     pub response: BrokerRegistrationResponse,
-    /// When the previous incarnation's session would have expired; `None` if it already has, or if
-    /// the broker was fenced or had no previous incarnation. The caller passes the time to
-    /// [`Lost::add`](crate::Lost::add) to defer unclean elections, because the new incarnation may
-    /// still have the data.
+    /// The time until which unclean elections for the broker's partitions must be deferred, because
+    /// the restarted broker may still have their data. The caller passes it to
+    /// [`Lost::add`](crate::Lost::add).
+    ///
+    /// This is the session expiry time of the broker's previous incarnation. It is `None` if there
+    /// was no previous incarnation, or if that incarnation was fenced or its session has expired.
     pub awaited_until: Option<Now>,
 }
 
@@ -107,12 +110,14 @@ impl From<&RegistrationError> for ErrorCode {
 }
 
 impl Registration<'_> {
-    /// Registers the broker. A new incarnation is fenced and removed from ISRs until it catches up.
-    /// A retry from the same incarnation keeps its epoch and state. The caller must then call
-    /// [`Sessions::registered`].
+    /// Registers the broker. The caller must then call [`Sessions::registered`].
     ///
-    /// If the previous incarnation is known to have exited, the new one need not wait for its
-    /// session to expire. Only clean elections run in that case, as with early fencing.
+    /// A new incarnation is fenced and removed from ISRs until it catches up. A retry from the same
+    /// incarnation keeps its broker epoch and state.
+    ///
+    /// If the previous incarnation is known to have exited, the new one may register before the old
+    /// session expires. Only clean elections run in that case, as for any broker that is fenced
+    /// before its session expires.
     pub fn decide(
         &self,
         view: &View<'_>,
@@ -147,8 +152,9 @@ impl Registration<'_> {
         Ok(decision)
     }
 
-    /// Whether the broker proved a clean shutdown by reporting its previous epoch. Older request
-    /// versions cannot, so they count as unclean.
+    /// Whether the broker proved a clean shutdown by sending the broker epoch of its previous
+    /// registration. Requests before version 3 lack that field, so their shutdown counts as
+    /// unclean.
     fn stopped_cleanly(&self, known: Option<&Broker>) -> bool {
         let known_epoch = known.map(|known| known.epoch.0);
         self.version >= FIRST_WITH_PREVIOUS_EPOCH
@@ -181,8 +187,9 @@ impl Registration<'_> {
         self.check_features(view)
     }
 
-    /// Whether the previous incarnation may still be running. Brokers lock their log directories,
-    /// so a shared directory id proves that it has exited.
+    /// Whether the broker's previous incarnation may still be running. If its connection state is
+    /// unknown, the log directories decide. A running broker locks its directories, so if the new
+    /// incarnation reports one of the same directory ids, the previous one has exited.
     fn may_be_alive(&self, earlier: &Broker) -> bool {
         let mut named = self.request.log_dirs.iter();
         match self.earlier {

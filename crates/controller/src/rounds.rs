@@ -11,7 +11,8 @@ mod tests;
 pub const MAX_ELECTIONS_PER_ROUND: usize = 1000;
 
 /// Runs up to `max_elections` preferred leader elections (`auto.leader.rebalance.enable`). The
-/// decision's response is true if the limit stopped the run, so that another should follow at once.
+/// returned `response` is true if the limit was reached, in which case the caller should call this
+/// function again immediately.
 pub fn rebalance(view: &View<'_>, max_elections: usize) -> Decision<bool> {
     let places = view.image().topics().off_preferred();
     elect(
@@ -24,8 +25,8 @@ pub fn rebalance(view: &View<'_>, max_elections: usize) -> Decision<bool> {
 }
 
 /// Runs up to `max_elections` unclean elections for leaderless partitions whose topics allow them.
-/// The decision's response is true if the limit stopped the run, so that another should follow at
-/// once.
+/// The returned `response` is true if the limit was reached, in which case the caller should call
+/// this function again immediately.
 pub fn elect_uncleanly(view: &View<'_>, max_elections: usize) -> Decision<bool> {
     let topics = view.image().topics();
     let allowed = topics.leaderless().filter(|(place, _)| {

@@ -60,8 +60,9 @@ use output::{Deferred, Outbox};
 use probes::Probes;
 use replay::Replay;
 
-/// The log bytes appended between in-memory checkpoints of the metadata image. This bounds the
-/// replay after the active controller steps down.
+/// How many bytes the active controller appends to the log between two in-memory checkpoints of the
+/// metadata image. After stepping down, the controller replays the log from the last checkpoint, so
+/// this value limits the replay.
 const CHECKPOINT_BYTES: usize = 1 << 20;
 /// The minimum duration of a controller stall (a period in which it did not run) that is reported.
 const REPORTED_STALL: Duration = Duration::from_secs(1);
@@ -81,12 +82,13 @@ pub enum Error<E> {
     Activation(WriteError),
 }
 
-/// One controller, active or standby. `T` is the driver's token for a pending response.
+/// The state machine of one controller, active or standby. `T` is a token that the caller chooses
+/// to identify a response that is waiting for a commit.
 #[derive(Debug)]
 pub struct Runtime<T> {
     config: Config,
-    /// Committed metadata: a standby's current state, or the checkpoint from which an active
-    /// controller resumes replay if it steps down.
+    /// The committed metadata. On a standby, this is the current state. On the active controller,
+    /// it is an earlier checkpoint, from which the controller replays the log if it steps down.
     committed: Replay,
     active: Option<ActiveState>,
     /// The earliest time at which a standby may send ControllerRegistration again.
@@ -203,7 +205,8 @@ impl<T> Runtime<T> {
         }
     }
 
-    /// Captures the image for a snapshot or a checkpoint, if one is due.
+    /// Copies the metadata image if an on-disk snapshot or an in-memory checkpoint is due. The copy
+    /// is used only once its records are committed.
     fn capture_image(&mut self, raft: &Raft, now: Now) {
         let end = self.end(raft);
         let is_snapshot_due = self.can_snapshot(raft) && self.snapshots.start_if_due(now.elapsed);
@@ -277,8 +280,9 @@ impl<T> Runtime<T> {
         })
     }
 
-    /// Holds a response until the high watermark reaches `at`. The token comes back exactly once,
-    /// in [`Output::Respond`] or [`Output::NotController`].
+    /// Defers a response until the high watermark reaches `at`. `token` identifies the response.
+    /// `poll` returns the token exactly once: in [`Output::Respond`] after the commit, or in
+    /// [`Output::NotController`] if this controller steps down first.
     pub fn respond_after(&mut self, at: Offset, token: T) {
         #[cfg(feature = "testing")]
         if matches!(self.config.fault, Some(testing::Fault::RespondBeforeCommit)) {
@@ -289,8 +293,9 @@ impl<T> Runtime<T> {
 
     /// Runs the timers of Raft and of the active controller.
     ///
-    /// If requests are waiting, `queued_since` must be no later than the arrival of the oldest.
-    /// Broker timeouts expire only up to that time, because the queue may hold a heartbeat.
+    /// If the caller has unhandled requests in its queue, `queued_since` must be no later than the
+    /// arrival time of the oldest one. Broker timeouts are then checked against that time instead
+    /// of `now`, so that a broker is not fenced while its heartbeat waits in the queue.
     pub fn tick(&mut self, raft: &mut DurableRaft, now: Now, queued_since: Option<Duration>) {
         #[cfg(feature = "testing")]
         let queued_since = queued_since
@@ -322,7 +327,8 @@ impl<T> Runtime<T> {
             .validate(image.cluster(), should_probe, &mut self.outbox, now);
     }
 
-    /// Reports the outcome of an [`Output::Probe`].
+    /// Reports the outcome of a liveness probe of a broker's listener, which the runtime requested
+    /// with [`Output::Probe`].
     pub fn probe_finished(
         &mut self,
         raft: &mut DurableRaft,
@@ -337,8 +343,9 @@ impl<T> Runtime<T> {
         }
     }
 
-    /// When to call [`Runtime::tick`] at the latest, on the scale of [`Now::elapsed`]. An overdue
-    /// broker timeout stays overdue until the driver has served the requests queued before it.
+    /// The latest time at which to call [`Runtime::tick`], on the same clock as [`Now::elapsed`].
+    /// The result can remain in the past after a tick, because a broker timeout does not fire until
+    /// the caller has handled the requests that arrived before the timeout.
     pub fn deadline(&self, raft: &Raft) -> Option<Duration> {
         let active = self.active.as_ref().and_then(ActiveState::deadline);
         let snapshot = self
@@ -352,7 +359,8 @@ impl<T> Runtime<T> {
             .min()
     }
 
-    /// Reports that the write of an [`Output::Snapshot`] has succeeded or failed.
+    /// Reports that the caller has finished writing the snapshot from an [`Output::Snapshot`],
+    /// whether or not the write succeeded.
     pub fn snapshot_finished(&mut self) {
         self.snapshots.finished();
     }
@@ -385,8 +393,9 @@ impl<T> Runtime<T> {
         }
     }
 
-    /// The finalized features at the high watermark. ApiVersions must use these and respond without
-    /// waiting for a commit, because voters negotiate versions before they can commit anything.
+    /// The finalized features as of the high watermark. The ApiVersions handler must use them so
+    /// that it can respond without waiting for a commit. Waiting could deadlock, because voters
+    /// must exchange ApiVersions before they can commit anything.
     pub fn committed_features(&self) -> &Features {
         self.active
             .as_ref()

@@ -160,7 +160,7 @@ pub(crate) async fn metadata(
     metadata_from(client, Route::Discovery, topics, deadline).await
 }
 
-/// Like [`metadata`], with a choice of broker.
+/// Like [`metadata`], but `route` selects the broker that receives the Metadata request.
 pub(crate) async fn metadata_from(
     client: &Client,
     route: Route,
@@ -267,7 +267,8 @@ fn described_partition(partition: &MetadataResponsePartition) -> PartitionDescri
     }
 }
 
-/// Creates a placeholder error for each name, in case the response omits it.
+/// Creates a result map in which each name has a "missing from the response" error. The caller
+/// overwrites the entries that the response contains.
 pub(super) fn placeholders<'a, T>(
     names: impl IntoIterator<Item = &'a SmallString>,
 ) -> BTreeMap<SmallString, Result<T, ItemError>> {

@@ -18,7 +18,7 @@ use crate::leaders::{Leadership, METADATA_MAX_AGE};
 use crate::{ClientError, TopicPartition};
 
 impl Consumer {
-    /// Handles the result of a request task.
+    /// Handles the response or error of a request that ran in a background task.
     pub(super) fn finish(&mut self, done: Done) {
         match done {
             Done::Asked(asked) => {
@@ -244,9 +244,11 @@ impl Consumer {
         }
     }
 
-    /// Whether a partition's response is successful and no seek or unassignment has outdated it.
-    /// Depending on the error code, a failure resets the offset, schedules a retry, or stops the
-    /// partition and queues an error for `poll`.
+    /// Returns true if a partition's response has no error, and the partition has had no seek and
+    /// was not unassigned since the request was sent.
+    ///
+    /// Also handles the error, if any. Depending on `code`, it resets the offset, schedules a
+    /// retry, or stops fetching the partition and queues an error for `poll`.
     fn is_usable<T>(
         &mut self,
         key: &TopicPartition,

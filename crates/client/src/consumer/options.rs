@@ -45,11 +45,11 @@ pub enum OffsetReset {
 /// The target of a seek.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SeekTo {
-    /// This offset.
+    /// The given absolute offset.
     Offset(Offset),
     /// The log start offset.
     Beginning,
-    /// After the last record that can be read.
+    /// The end of the log: the offset after the last record that the consumer may read.
     End,
     /// The first record with this timestamp or a later one, in milliseconds since the Unix epoch.
     /// If there is no such record, the end of the log.
@@ -61,7 +61,8 @@ pub enum SeekTo {
 pub struct ConsumerOptions {
     /// `isolation.level`: controls whether records of open and aborted transactions are returned.
     pub isolation: IsolationLevel,
-    /// `auto.offset.reset`; also the initial position of an assigned partition.
+    /// `auto.offset.reset`: where to start in a newly assigned partition, and where to continue if
+    /// the offset is out of range.
     pub offset_reset: OffsetReset,
     /// `fetch.min.bytes`: the amount of data that a broker waits for before responding.
     pub fetch_min_bytes: i32,
@@ -105,7 +106,7 @@ pub enum ConsumeError {
     /// The position is out of range and `auto.offset.reset` is `none`.
     #[error("{partition}: offset {offset} is out of range; seek to a valid offset")]
     OutOfRange {
-        /// The partition, which is not read until a seek.
+        /// The affected partition. The consumer stops fetching it until `seek` is called.
         partition: TopicPartition,
         /// The offset that is out of range.
         offset: Offset,
@@ -129,7 +130,7 @@ pub enum ConsumeError {
     /// A record batch cannot be decoded or has a wrong checksum.
     #[error("{partition}: at offset {offset}: {error}")]
     Corrupt {
-        /// The partition, which is not read until a seek.
+        /// The affected partition. The consumer stops fetching it until `seek` is called.
         partition: TopicPartition,
         /// The consumer's offset in the partition.
         offset: Offset,
@@ -139,7 +140,7 @@ pub enum ConsumeError {
     /// The leader returned a non-retriable error for the partition.
     #[error("{partition}: {server} returned {code}")]
     Refused {
-        /// The partition, which is not read until a seek.
+        /// The affected partition. The consumer stops fetching it until `seek` is called.
         partition: TopicPartition,
         /// The leader.
         server: ServerAddress,

@@ -25,7 +25,7 @@ enum At {
     Offset(Offset),
     /// The offset must be resolved with ListOffsets.
     Sought(SeekTo),
-    /// Stopped until the caller seeks.
+    /// The partition is not fetched until the application calls `seek`.
     Stopped,
 }
 
@@ -84,8 +84,8 @@ impl Position {
         }
     }
 
-    /// The leader epoch of the last consumed batch, if this leader's log must be checked for
-    /// truncation before fetching (KIP-320).
+    /// Returns the leader epoch of the last consumed batch, with which to check the current
+    /// leader's log for truncation before fetching (KIP-320). Returns `None` if no check is needed.
     pub(super) fn epoch_to_validate(&self, leadership: Leadership) -> Option<LeaderEpoch> {
         self.offset()?;
         let is_known = leadership.epoch.is_none() || self.validated_epoch == leadership.epoch;

@@ -25,7 +25,7 @@ use crate::retry::Deadline;
 use crate::types::by_topic;
 use crate::{ClientError, ItemError, TopicPartition};
 
-/// Sentinel timestamps of ListOffsets.
+/// The special ListOffsets timestamp that requests the latest offset.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 
@@ -56,7 +56,7 @@ impl<T> Asked<T> {
     }
 }
 
-/// The result of a request task.
+/// The result of a request that the consumer ran in a background task.
 pub(super) enum Done {
     Asked(Result<BTreeMap<SmallString, Result<TopicDescription, ItemError>>, ClientError>),
     Fetched {

@@ -65,8 +65,9 @@ impl Session {
         self.known = if id == 0 { Arc::default() } else { wanted };
     }
 
-    /// Resets a session that is or may be invalid, so that the next request creates a new one.
-    /// `is_known` means that the broker may still have the old session, which is then closed.
+    /// Resets a fetch session that may be invalid, so that the next Fetch creates a new one. Pass
+    /// true for `is_known` if the broker may still have the old session. The next Fetch then
+    /// carries the old session id, which makes the broker close that session.
     pub(super) fn lost(&mut self, is_known: bool) {
         if !is_known {
             self.id = 0;

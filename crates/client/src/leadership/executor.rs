@@ -1,5 +1,6 @@
-//! Executes a plan wave by wave: read the cluster, reorder, elect, confirm. A *wave* is a group of
-//! at most [`ExecuteOptions::batch_size`] partitions that are changed together.
+//! Executes a plan of leadership changes in waves. A *wave* is a group of at most
+//! [`ExecuteOptions::batch_size`] partitions that are changed together. For each wave, the executor
+//! reads the cluster's metadata, reorders replicas, elects leaders and confirms the result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
@@ -17,7 +18,8 @@ use crate::{
     MAX_ELECTIONS_PER_REQUEST, PartitionError, TopicPartition, TopicSelection,
 };
 
-/// How long the end of a run waits for the changes to appear in every broker's metadata.
+/// How long the executor waits, after its last change, for every broker's metadata to show the
+/// changes.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Options of [`Executor::run`].
@@ -73,22 +75,24 @@ pub struct Execution {
     pub outcomes: Vec<Outcome>,
 }
 
-/// Applies or reverts a [`Plan`], depending on which of the two was begun on the plan.
+/// Executes a [`Plan`] of leadership changes against a cluster. It applies the plan if the caller
+/// has called `Plan::begin_apply`, and reverts it after `Plan::begin_restore`.
 #[derive(Debug)]
 pub struct Executor<'a> {
     admin: &'a Admin,
     plan: Arc<Plan>,
     before: Cluster,
     current: Cluster,
-    /// Whether `current` has passed [`Self::verify`]. Progress is recorded only then.
+    /// Whether the cluster state in `current` has passed [`Self::verify`]. The plan's progress is
+    /// updated only from a verified state.
     is_verified: bool,
     /// The partitions included in a request so far, each with the controller's error, if any.
     requested: BTreeMap<TopicPartition, Option<PartitionError>>,
 }
 
 impl<'a> Executor<'a> {
-    /// Creates an executor. `cluster` must be the cluster state that was used to begin the plan,
-    /// for example with `Plan::begin_apply`.
+    /// Creates an executor. `cluster` must be the same cluster state that the caller passed to
+    /// `Plan::begin_apply` or `Plan::begin_restore`.
     pub fn new(admin: &'a Admin, plan: Plan, cluster: Cluster) -> Self {
         Self {
             admin,
@@ -155,8 +159,9 @@ impl<'a> Executor<'a> {
         Ok(())
     }
 
-    /// Returns the result so far. Save its plan, so that later runs neither repeat finished moves
-    /// nor undo the changes of other plans.
+    /// Consumes the executor and returns the result, even if the run is incomplete. The caller
+    /// should save the returned plan, which records the finished moves. Otherwise a later run could
+    /// repeat those moves, or undo changes that other plans have made since.
     pub fn finish(self) -> Execution {
         self.execution(self.current.clone())
     }
@@ -196,8 +201,10 @@ impl<'a> Executor<'a> {
         self.requested.get(id) == Some(&None)
     }
 
-    /// Checks that the snapshot is of the plan's cluster, and that missing topics are really deleted.
-    /// Brokers omit unauthorized topics from a listing, but report an error if they are named.
+    /// Checks that `cluster` is the cluster that the plan was made for, and that any planned topic
+    /// missing from `cluster` was really deleted. The missing topics are requested by name, because
+    /// a listing of all topics silently omits unauthorized ones, whereas a request by name returns
+    /// an authorization error.
     async fn verify(&self, cluster: &Cluster) -> Result<(), LeadershipError> {
         self.plan.verify_cluster(cluster)?;
         let names = self.plan.moves().iter().map(|change| &change.topic);
@@ -334,8 +341,9 @@ impl<'a> Executor<'a> {
         Ok(())
     }
 
-    /// Gives all brokers time to learn of the last change, and hence of the earlier ones, so that
-    /// the next command does not plan from stale metadata. The changes are committed either way.
+    /// Waits until every broker's metadata shows the last change, and hence the earlier ones, so
+    /// that the next command does not plan from stale metadata. A timeout is ignored, because the
+    /// controller has already committed the changes.
     async fn wait_for_propagation(&self, last: &Move) {
         let mut brokers = JoinSet::new();
         for &broker in self.current.brokers.keys() {
@@ -357,7 +365,8 @@ fn id(change: &Move) -> TopicPartition {
     TopicPartition::new(change.topic.clone(), change.partition)
 }
 
-/// Keeps a cancelled run from retrying its election in the background.
+/// A guard that stops an ElectLeaders call when dropped, so that the call does not keep retrying in
+/// the background after the executor's run is cancelled.
 struct StopOnDrop(ElectLeadersResult);
 
 impl Drop for StopOnDrop {

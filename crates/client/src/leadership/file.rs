@@ -80,8 +80,9 @@ impl PlanFile {
         self.stored.as_ref().map(|(_, plan)| plan)
     }
 
-    /// Replaces the file atomically and fsyncs it. A newly created plan must first
-    /// [supersede](Plan::supersede) the stored one.
+    /// Writes `plan` to the file atomically and fsyncs it. Before replacing a stored plan with a
+    /// newly created one, the caller must call [`Plan::supersede`], so that the stored plan's
+    /// original replica orders are not lost.
     pub fn save(&mut self, plan: &Plan) -> Result<(), PlanFileError> {
         let directory = self.path.parent().unwrap_or(&self.path);
         let mut temporary = tempfile::Builder::new()

@@ -13,7 +13,8 @@ use crate::retry::Deadline;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Event {
-    /// This many partitions wait for a replica to catch up.
+    /// Execution is waiting for replicas to catch up and join the ISR. Holds the number of affected
+    /// partitions.
     Waiting(usize),
     /// The partitions were divided into waves: groups that are changed together.
     Scheduled {
@@ -60,7 +61,8 @@ impl<'a, T, F: FnMut(Event)> Waves<'a, T, F> {
         }
     }
 
-    /// Returns the next wave, after the pause unless it is the first.
+    /// Returns the next wave (group of partitions), or `None` after the last. Sleeps for the
+    /// configured pause before every wave except the first.
     pub async fn next(&mut self) -> Option<&'a [T]> {
         if !self.current.is_empty() && self.remaining.len() > 0 && !self.pause.is_zero() {
             (self.notify)(Event::Pausing(self.pause));
@@ -80,11 +82,11 @@ impl<'a, T, F: FnMut(Event)> Waves<'a, T, F> {
     }
 }
 
-/// Spaces out repeated metadata requests until a deadline.
+/// Paces a loop that polls metadata, until a deadline.
 ///
-/// Most changes are visible within milliseconds, so the interval starts short and grows with the
-/// time spent waiting. It is never shorter than the previous request took, which keeps a large
-/// response from occupying a broker more than half of the time.
+/// Most changes are visible within milliseconds, so the sleep between polls starts short and grows
+/// with the time spent waiting. The sleep lasts at least as long as the previous request took, so
+/// polling keeps a broker busy at most half of the time, even with large responses.
 #[derive(Debug)]
 pub struct Poller {
     deadline: Deadline,

@@ -50,9 +50,11 @@ impl Origin {
 /// A batch of records for one partition, with their completion channels.
 #[derive(Debug)]
 pub(super) struct Batch {
-    /// The number of records queued for the partition before this batch, which orders its batches.
+    /// The batch's sort key within its partition: the number of records that were queued for the
+    /// partition before this batch.
     pub(super) ordinal: u64,
-    /// Orders batches across partitions, so that `flush` waits only for earlier ones.
+    /// An id that increases with each new batch, across all partitions. `flush` uses it to wait
+    /// only for batches that were created before the call.
     pub(super) flush_id: u64,
     content: Content,
     origin: Origin,
@@ -62,9 +64,11 @@ pub(super) struct Batch {
     pub(super) buffered: usize,
     pub(super) opened: Instant,
     pub(super) attempts: u32,
-    /// The number of batches sent to the partition before this batch's first attempt. It keeps
-    /// retries within the leader's five-batch deduplication window. `None` until the batch is sent,
-    /// and again after it is split or renumbered.
+    /// The batch's index in the partition's send order, assigned at its first attempt. It is `None`
+    /// until then, and again after the batch is split or gets new sequence numbers.
+    ///
+    /// A leader detects duplicates only among a producer's last five batches. The queue uses this
+    /// index to keep a batch that may be retried within those five.
     pub(super) first_sent: Option<u64>,
     pub(super) not_before: Option<Instant>,
     /// The most recent error.

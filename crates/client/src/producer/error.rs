@@ -102,7 +102,7 @@ pub enum ProduceError {
         outcome_unknown: bool,
     },
     /// A retry was rejected, but an earlier attempt may have written the record.
-    #[error("{0}; whether it was written before is unknown")]
+    #[error("{0}; an earlier attempt may have written the record")]
     Uncertain(Box<ProduceError>),
     /// The producer was closed or dropped before the record was acknowledged.
     #[error("the producer was closed before the record was acknowledged")]
@@ -149,7 +149,7 @@ fn expired_text(error: &ProduceError) -> String {
     let after = seconds(*after);
     let last = match last {
         Some(last) => format!("; last error: {last}"),
-        None if *attempts == 0 => "; it has no leader, or its leader does not keep up".to_owned(),
+        None if *attempts == 0 => "; the partition is leaderless or its leader is too slow".to_owned(),
         None => String::new(),
     };
     let unknown = match outcome_unknown {

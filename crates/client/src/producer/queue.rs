@@ -20,8 +20,8 @@ pub(super) struct PartitionQueue {
     /// The batches waiting to be sent, in order. Retries are at the front, and the last batch may
     /// still accept records.
     queue: VecDeque<Batch>,
-    /// Maps each in-flight batch, by `Batch::ordinal`, to the number of batches sent to the
-    /// partition before its first attempt.
+    /// The in-flight batches. The key is `Batch::ordinal`, and the value is the batch's index in
+    /// the partition's send order (`Batch::first_sent`).
     in_flight: BTreeMap<u64, u64>,
     sent: u64,
     next_ordinal: u64,
@@ -32,8 +32,9 @@ pub(super) struct PartitionQueue {
     /// The leader rejected the oldest batch as out of sequence, so the queued batches must be
     /// renumbered in a new producer epoch.
     stuck: bool,
-    /// A batch has been acknowledged in this producer epoch. Until then a leader may accept any
-    /// sequence number as the first, so batches are sent one at a time.
+    /// Whether the leader has acknowledged a batch in this producer epoch. Until it has, it may
+    /// accept any starting sequence number and cannot detect reordering, so batches are sent one at
+    /// a time.
     known: bool,
 }
 
@@ -98,14 +99,15 @@ impl PartitionQueue {
         }
     }
 
-    /// The producer id, epoch and base sequence for the next batch, initially `origin`. Each
-    /// partition keeps its own, since leaders track them per partition.
+    /// Returns the producer id, epoch and base sequence for the next batch. `origin` supplies them
+    /// if this partition has none yet. They are stored per partition, because leaders track them
+    /// per partition.
     fn next_origin(&mut self, origin: Origin) -> Origin {
         *self.next.get_or_insert(origin)
     }
 
-    /// Assigns all queued batches the producer id and epoch of `origin`, and consecutive sequence
-    /// numbers from there.
+    /// Gives all queued batches the producer id and epoch in `origin`, and consecutive sequence
+    /// numbers that start at the sequence in `origin`.
     pub(super) fn renumber_all(&mut self, origin: Origin) {
         let mut next = origin;
         for batch in &mut self.queue {

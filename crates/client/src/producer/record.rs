@@ -87,7 +87,8 @@ impl ProducerRecord {
         BESIDE + len(&self.key) + len(&self.value) + headers
     }
 
-    /// Calls `each` with this record borrowed as a `NewRecord`.
+    /// Borrows this record as a `NewRecord`, the form that batches are built from, and passes it to
+    /// the closure `each`.
     pub(super) fn with<T>(&self, timestamp: i64, each: impl FnOnce(&NewRecord<'_>) -> T) -> T {
         let headers: Vec<Header<'_>> = self
             .headers
@@ -130,7 +131,7 @@ pub struct RecordMetadata {
 /// A future that resolves when a record is acknowledged or fails. Dropping it does not cancel the
 /// send.
 #[derive(Debug)]
-#[must_use = "whether the record was written is only known from this"]
+#[must_use = "await the Delivery to learn whether the record was written"]
 pub struct Delivery(pub(super) oneshot::Receiver<Result<RecordMetadata, ProduceError>>);
 
 impl Future for Delivery {

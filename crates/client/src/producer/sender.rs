@@ -77,7 +77,7 @@ struct Lane {
     not_before: Option<Instant>,
 }
 
-/// The result of a request task.
+/// The result of a Produce, Metadata or InitProducerId request that ran in a background task.
 enum Done {
     Produced(Produced),
     Asked(Result<BTreeMap<SmallString, Result<TopicDescription, ItemError>>, ClientError>),

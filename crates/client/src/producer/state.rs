@@ -22,7 +22,8 @@ pub(super) struct State {
     pub(super) queues: HashMap<TopicPartition, PartitionQueue>,
     /// The partitions that may have batches waiting to be sent.
     pub(super) waiting: BTreeSet<TopicPartition>,
-    /// The initial producer id, epoch and sequence for new partitions, once known.
+    /// The producer id, epoch and sequence number for the first batch of each partition, or `None`
+    /// until the producer id is known.
     pub(super) origin: Option<Origin>,
     /// The fatal error that stopped the producer.
     pub(super) fatal: Option<ProduceError>,
@@ -181,15 +182,16 @@ impl State {
         self.partitioner.leave(topic);
     }
 
-    /// Makes all queued batches skip `linger.ms`. Returns the newest batch's id for `flush` to
-    /// await.
+    /// Starts a flush by making all queued batches skip `linger.ms`. Returns the `flush_id` of the
+    /// newest incomplete batch, or `None` if there is nothing to wait for.
     pub(super) fn hurry(&mut self) -> Option<u64> {
         let last = *self.incomplete.last_key_value()?.0;
         self.flush_through = self.flush_through.max(Some(last));
         Some(last)
     }
 
-    /// Whether all batches up to `flush_id` have completed.
+    /// Whether every batch with an id up to and including `flush_id` has been acknowledged or has
+    /// failed.
     pub(super) fn has_ended(&self, flush_id: u64) -> bool {
         let first = self.incomplete.first_key_value();
         first.is_none_or(|(first, _)| *first > flush_id)
@@ -203,7 +205,7 @@ impl State {
         }
     }
 
-    /// Counts one more incomplete batch after a batch was split, so that `flush` awaits both
+    /// Records that the batch with this `flush_id` was split in two, so that `flush` waits for both
     /// halves.
     pub(super) fn split(&mut self, flush_id: u64) {
         *self.incomplete.entry(flush_id).or_default() += 1;

@@ -1,6 +1,8 @@
-//! The validation that a broker applies to config changes before it forwards them.
+//! The validation that a broker applies to config changes before it forwards them to the
+//! controller.
 //!
-//! Controllers do not validate broker configs, because the result depends on the broker's file.
+//! Controllers do not validate broker configs, because their validity depends on the broker's
+//! static configuration file.
 
 use std::collections::{BTreeMap, BTreeSet};
 

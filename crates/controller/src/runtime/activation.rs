@@ -81,8 +81,8 @@ fn first_records(bootstrap: Vec<Record>, min_insync_replicas: usize) -> Vec<Reco
 
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
-/// The record that registers a controller, unless this incarnation is registered or the
-/// `metadata.version` has no controller registrations.
+/// Builds the record that registers `controller`. Returns `None` if the same incarnation is already
+/// registered, or if the `metadata.version` does not support controller registration.
 pub(super) fn registration(image: &Image, controller: &Controller) -> Option<Record> {
     let version = image.features().metadata_version()?;
     let known = image.cluster().controller(controller.id);

@@ -39,7 +39,8 @@ pub enum WriteError {
     /// does not support metadata transactions.
     #[error("writing {0} records atomically requires metadata.version 3.6-IV1 or later")]
     NoTransactions(usize),
-    /// The image rejected a record, which is a bug in the handler.
+    /// A record could not be applied to the metadata image. This indicates a bug in the request
+    /// handler that generated the record.
     #[error("failed to apply a metadata record: {0}")]
     Apply(#[from] ApplyError),
     /// Raft rejected the append.
@@ -87,13 +88,14 @@ impl<R> Pending<R> {
 #[derive(Debug)]
 pub(super) struct ActiveState {
     pub(super) epoch: LeaderEpoch,
-    /// The metadata up to `end`, including uncommitted records.
+    /// The metadata image with every appended record applied, including uncommitted ones.
     pub(super) image: Image,
     pub(super) end: Offset,
     /// Whether a failed write may have left records in the image that are not in the log. If so,
     /// the image must be rebuilt before the next request is handled.
     pub(super) is_poisoned: bool,
-    /// The last high watermark seen as leader. A later one may cover another leader's records.
+    /// The last high watermark that this node saw while it was the quorum leader. It is saved for
+    /// stepping down, when Raft's high watermark may already include the new leader's records.
     pub(super) committed_end: Offset,
     pub(super) committed_features: Features,
     pub(super) activation_end: Offset,
@@ -138,8 +140,9 @@ impl ActiveState {
 
 /// A handle to the active controller, borrowed to handle one request, event or timer tick.
 ///
-/// In its methods, `principal` identifies the requester for [`LeaderChanges`], and `connection` is
-/// the request's connection, or `None` if that has already closed.
+/// Several methods share two parameters. `principal` is the request's sender, and is included in
+/// [`LeaderChanges`] reports. `connection` is the connection that the request arrived on, or `None`
+/// if that connection has already closed.
 #[derive(Debug)]
 pub struct Active<'a, T> {
     pub(super) state: &'a mut ActiveState,
@@ -339,8 +342,8 @@ impl<T> Active<'_, T> {
         self.state.detector.contact(connection, broker, None, now);
     }
 
-    /// Reports that a connection has closed. If it was a broker's last connection, the broker
-    /// becomes suspect.
+    /// Reports that a connection has closed. If it was a broker's last connection, the failure
+    /// detector suspects that the broker has failed.
     pub fn connection_closed(&mut self, connection: ConnectionId) {
         let now = self.now();
         self.state.detector.connection_closed(connection, now);

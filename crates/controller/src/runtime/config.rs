@@ -17,15 +17,19 @@ pub struct Config {
     pub registration: Controller,
     /// The settings that request handlers read.
     pub controller: ControllerConfig,
-    /// The broker that runs in the same process, if any. It is never fenced early.
+    /// The broker that runs in the same process, if any. The failure detector never fences this
+    /// broker before its session expires.
     pub local_broker: Option<BrokerId>,
     /// `broker.session.timeout.ms`: the time without a heartbeat after which a broker is fenced.
     pub session_timeout: Duration,
     /// Whether to probe broker listeners, and to fence a broker early when its probes fail.
     pub probes: bool,
-    /// `klamm.broker.connection.loss.grace.ms`: how long a broker may have no connection to the
-    /// controller before it is probed, or fenced if it cannot be probed. With `None`, it is probed
-    /// immediately, and keeps its session if it cannot be probed.
+    /// `klamm.broker.connection.loss.grace.ms`: how long a broker may be disconnected from the
+    /// controller before the controller probes the broker's listener. A broker that cannot be
+    /// probed is fenced after this time.
+    ///
+    /// With `None`, a disconnected broker is probed immediately, and one that cannot be probed is
+    /// fenced only when its session expires.
     pub connection_loss_grace: Option<Duration>,
     /// `klamm.broker.silence.timeout.ms`: the time without a fetch or heartbeat after which a
     /// connected broker is probed.
@@ -40,9 +44,11 @@ pub struct Config {
     /// `metadata.max.idle.interval.ms`: the time without a write after which a `NoOpRecord` is
     /// appended.
     pub max_idle_interval: Option<Duration>,
-    /// A write that exceeds this size and need not be atomic is split into batches.
+    /// The batch size limit for non-atomic writes to the metadata log, in bytes. A larger write is
+    /// split into several batches.
     pub batch_bytes: usize,
-    /// An atomic write that exceeds this size becomes a transaction of several batches.
+    /// The batch size limit for atomic writes to the metadata log, in bytes. A larger write becomes
+    /// a metadata transaction of several batches.
     pub atomic_batch_bytes: usize,
     /// A fault to inject for testing, if any.
     #[cfg(feature = "testing")]

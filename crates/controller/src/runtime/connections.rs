@@ -5,31 +5,35 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_metadata::BrokerEpoch;
 use klamm_protocol::BrokerId;
 
-/// Identifies an inbound connection. The driver must not reuse an id.
+/// Identifies an inbound connection. The caller assigns the ids, and must not reuse one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId(pub u64);
 
-/// The open connections of each broker.
+/// Tracks each broker's open connections to the active controller.
 ///
-/// A Fetch request names a broker but not its incarnation, whereas a heartbeat or registration
-/// carries the broker epoch. After activation, and after a broker has lost all its connections, a
-/// Fetch may therefore come from a new incarnation.
+/// Only a heartbeat or registration shows which incarnation of a broker is connected, because those
+/// requests carry the broker epoch. A Fetch request identifies only the broker. After controller
+/// activation, or after a broker has lost all its connections, a Fetch may therefore come from a
+/// restarted broker instead of the registered incarnation.
 #[derive(Debug, Default)]
 pub(super) struct Connections {
     owners: BTreeMap<ConnectionId, BrokerId>,
-    /// Peers choose the broker ids, so only those with an open connection have an entry.
+    /// The connections of each broker. An entry is removed with its last connection, so that a peer
+    /// cannot grow the map by sending arbitrary broker ids.
     brokers: BTreeMap<BrokerId, BrokerConnections>,
 }
 
 #[derive(Debug, Default)]
 struct BrokerConnections {
     open: BTreeSet<ConnectionId>,
-    /// The latest broker epoch presented since the broker last had no connection.
+    /// The broker epoch from the broker's latest heartbeat or registration. `None` if the broker
+    /// has sent only Fetch requests since it connected.
     epoch: Option<BrokerEpoch>,
 }
 
 impl Connections {
-    /// Attributes an open connection to the broker that a request on it names.
+    /// Records that connection `id` belongs to `broker`, because a request on the connection
+    /// carried that broker id.
     pub(super) fn identify(
         &mut self,
         id: ConnectionId,
@@ -45,7 +49,7 @@ impl Connections {
         state.epoch = epoch.or(state.epoch);
     }
 
-    /// Removes a connection. Returns its broker if that has no other connection.
+    /// Removes a closed connection. If it was a broker's last connection, returns that broker's id.
     pub(super) fn close(&mut self, id: ConnectionId) -> Option<BrokerId> {
         let broker = self.owners.remove(&id)?;
         let open = &mut self.brokers.get_mut(&broker)?.open;
@@ -57,7 +61,8 @@ impl Connections {
         Some(broker)
     }
 
-    /// Disregards a broker's connections until it uses them again.
+    /// Stops tracking a broker's connections, even if they are still open. A connection is tracked
+    /// again when the broker sends another request on it.
     pub(super) fn forget(&mut self, broker: BrokerId) {
         for id in self.brokers.remove(&broker).unwrap_or_default().open {
             self.owners.remove(&id);

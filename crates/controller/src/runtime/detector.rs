@@ -28,10 +28,12 @@ use crate::{EarlierRun, Lost, Now, Sessions};
 pub use suspicion::Evidence;
 use suspicion::{CONFIRMATION_DELAY, Suspicion};
 
-/// How often the detector runs while any broker is registered, so that it can notice stalls.
+/// How often the failure detector runs while any broker is registered. A late run reveals that the
+/// controller itself was stalled.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// The longest normal interval between two broker liveness checks. Only the excess is treated as a
-/// controller stall, so an overloaded controller still fences a dead broker eventually.
+/// The longest normal interval between two runs of the failure detector. Time beyond this interval
+/// counts as a controller stall, and is added to broker timeouts. The interval itself is not added,
+/// so even an overloaded controller eventually fences a dead broker.
 const MAX_CHECK_GAP: Duration = Duration::from_millis(150);
 /// The longest reconnect backoff of Apache Kafka's Raft client: 500 ms plus 20% jitter.
 const RECONNECT_BACKOFF: Duration = Duration::from_millis(600);
@@ -43,23 +45,26 @@ pub(super) struct FailureDetector {
     /// Brokers that were fenced before their sessions expired.
     pub(super) early_fenced: Lost,
     connections: Connections,
-    /// The registered brokers that can be fenced early. Empty if early fencing is disabled.
+    /// The liveness state of each registered broker that may be fenced before its session expires.
+    /// Empty if such early fencing is disabled.
     monitored: BTreeMap<BrokerId, Liveness>,
     session_timeout: Duration,
     policy: Policy,
     last_check: Now,
     is_majority_suspect: bool,
-    /// When early fencing resumes, after a majority of the brokers was suspect.
+    /// The time until which brokers are fenced only on session expiry. It is set when most brokers
+    /// seem to have failed at once, which suggests a problem with the controller's own network.
     suspended_until: Now,
 }
 
-/// The settings of early fencing.
+/// The settings for fencing a failed broker early, before its session expires.
 #[derive(Clone, Copy, Debug)]
 struct Policy {
     is_enabled: bool,
     grace: Option<Duration>,
     silence: Option<Duration>,
-    /// The broker in the controller's process, which is alive whatever its connections do.
+    /// The broker that runs in the controller's own process, if any. It is known to be alive, so
+    /// its connections are not monitored.
     local_broker: Option<BrokerId>,
 }
 
@@ -67,25 +72,29 @@ struct Policy {
 struct Liveness {
     /// The last fetch, heartbeat or registration; `None` if there was none since activation.
     last_contact: Option<Now>,
-    /// Since when the broker has had no connection.
+    /// The time since which the broker has had no connection to this controller, or `None` if it is
+    /// connected.
     disconnected_at: Option<Now>,
     suspicion: Suspicion,
 }
 
 impl Liveness {
-    /// Whether the broker is connected, and has made contact within `window` if that is set.
+    /// Whether the broker is connected and has sent a request within the last `window`. If `window`
+    /// is `None`, a request of any age counts.
     fn is_in_contact(&self, window: Option<Duration>, now: Now) -> bool {
         let is_recent = |at: Now| window.is_none_or(|window| now < at.after(window));
         self.disconnected_at.is_none() && self.last_contact.is_some_and(is_recent)
     }
 
-    /// Whether the broker responds to probes, but has not found this controller yet.
+    /// Whether the broker responded to a liveness probe, but has sent no request to this controller
+    /// since the controller became active. Such a broker is alive and is expected to connect.
     fn is_expected(&self) -> bool {
         let answered_at = self.suspicion.finished_with(ProbeOutcome::Answered);
         self.last_contact.is_none() && answered_at.is_some()
     }
 
-    /// When to probe the broker, unless it makes contact first.
+    /// The time at which to send the broker its next liveness probe, if no request from the broker
+    /// arrives before then.
     fn next_probe(&self, policy: Policy) -> Option<Now> {
         let suspect_at = match (self.disconnected_at, policy.grace) {
             (Some(at), Some(grace)) => at.after(grace.max(CONFIRMATION_DELAY)),
@@ -95,7 +104,8 @@ impl Liveness {
         Some(suspect_at.max(self.suspicion.next_probe()?))
     }
 
-    /// The evidence against the broker, and when it becomes conclusive.
+    /// Returns the evidence that the broker has failed, if any, and the time from which that
+    /// evidence is sufficient to fence the broker.
     fn evidence(&self, policy: Policy) -> Option<(Evidence, Now)> {
         let is_disconnected = self.disconnected_at.is_some();
         if is_disconnected && let Some(at) = self.suspicion.refused_at() {
@@ -154,8 +164,9 @@ impl FailureDetector {
         }
     }
 
-    /// Extends every timeout by the time the controller has been stalled since the previous call,
-    /// and returns that time. Must be called before any other use of `now`.
+    /// Detects whether the controller was stalled (did not run) since the previous call. Extends
+    /// every broker timeout by the length of the stall, and returns that length. The caller must
+    /// call this method before passing a new `now` to any other method.
     pub(super) fn discount_stall(&mut self, cluster: &Cluster, now: Now) -> Duration {
         let stall = now.0.saturating_sub(self.last_check.after(MAX_CHECK_GAP).0);
         self.last_check = now;
@@ -174,7 +185,8 @@ impl FailureDetector {
         stall
     }
 
-    /// Records a broker's request on an open connection. A Fetch request has no broker epoch.
+    /// Records that a broker sent a request on an open connection, which shows that the broker is
+    /// alive. `epoch` is `None` for a Fetch request.
     pub(super) fn contact(
         &mut self,
         connection: ConnectionId,
@@ -210,7 +222,8 @@ impl FailureDetector {
         self.connections.is_connected(broker.id, broker.epoch)
     }
 
-    /// What is known about a registered incarnation when another one tries to replace it.
+    /// Returns the connection state of the broker's registered incarnation. The state is used to
+    /// decide whether a new incarnation may register with the same broker id.
     pub(super) fn incarnation(&self, broker: &Broker) -> EarlierRun {
         match (self.is_connected(broker), broker.fenced) {
             (true, _) => EarlierRun::Connected,
@@ -220,8 +233,11 @@ impl FailureDetector {
         }
     }
 
-    /// Probes the suspect brokers, or suspends early fencing if they are the majority. The caller
-    /// must have handled all inputs that arrived before `handled_until`.
+    /// Requests liveness probes of the brokers that are disconnected or have stopped sending
+    /// requests. If that applies to most brokers, the controller's own network is the likely cause,
+    /// so probing and fencing before session expiry are suspended instead.
+    ///
+    /// The caller must have handled all inputs that arrived before `handled_until`.
     pub(super) fn probe_suspects<T>(
         &mut self,
         cluster: &Cluster,
@@ -263,8 +279,9 @@ impl FailureDetector {
         }
     }
 
-    /// The next broker to fence, with the evidence if its session has not expired. Brokers are
-    /// fenced one at a time, so that each election sees the results of the previous ones.
+    /// Returns the next broker to fence and the evidence of its failure. The evidence is `None` if
+    /// the broker's session simply expired. Brokers are fenced one at a time, so that each leader
+    /// election sees the results of the previous ones.
     pub(super) fn next_failed(
         &mut self,
         image: &Image,
@@ -289,8 +306,9 @@ impl FailureDetector {
         }
     }
 
-    /// Whether at least half of the brokers are known to be reachable, and one of them shares an
-    /// ISR with the suspect. Without that one, fencing would make no partition available.
+    /// Whether `suspect` may be fenced before its session expires. At least half of the unfenced
+    /// brokers must be known to be reachable. A reachable broker must also share an ISR with
+    /// `suspect`, because otherwise fencing would not make any partition available.
     fn may_fence_early(
         &self,
         image: &Image,
@@ -316,8 +334,8 @@ impl FailureDetector {
             && partitions.any(|(_, it)| it.isr().iter().any(|id| reachable.contains(id)))
     }
 
-    /// Records that a broker was fenced early. Unclean elections that would discard its data are
-    /// then deferred for one session timeout.
+    /// Records that a broker was fenced before its session expired. Unclean elections that would
+    /// discard the broker's data are then deferred for one session timeout.
     pub(super) fn fenced_early(&mut self, broker: BrokerId, now: Now) {
         self.early_fenced
             .add(broker, now.after(self.session_timeout));
@@ -344,7 +362,8 @@ impl FailureDetector {
         deadlines.into_iter().flatten().min()
     }
 
-    /// The unfenced brokers that can be fenced early.
+    /// The unfenced brokers that may be fenced before their sessions expire, each with its liveness
+    /// state.
     fn candidates(&self, cluster: &Cluster) -> impl Iterator<Item = (BrokerId, &Liveness)> {
         unfenced(cluster).filter_map(|broker| Some((broker.id, self.monitored.get(&broker.id)?)))
     }
