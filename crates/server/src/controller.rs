@@ -48,8 +48,8 @@ const MAX_BATCH: usize = 100;
 /// choose the ids, so their number needs a bound.
 const MAX_REJECTED_BROKERS: usize = 1_000;
 
-/// Sends a pending response. Its argument is false if the controller stepped down before the
-/// commit.
+/// A callback that sends a response which was waiting for a metadata commit. The argument is true
+/// if the commit happened, and false if the controller lost leadership first.
 pub(crate) struct Responder(Box<dyn FnOnce(bool) + Send>);
 
 impl std::fmt::Debug for Responder {
@@ -243,7 +243,8 @@ impl Controller {
         self.runtime.end(self.quorum.raft())
     }
 
-    /// The committed features, and their epoch: the last committed offset, or -1.
+    /// Returns the committed feature levels and the finalized features epoch. The epoch is the last
+    /// committed metadata offset, or -1 if there is none.
     pub(crate) fn committed_features(&self) -> (&Features, Offset) {
         let end = self.quorum.raft().high_watermark().unwrap_or(Offset(0));
         (self.runtime.committed_features(), Offset(end.0 - 1))
@@ -272,8 +273,8 @@ impl Controller {
         Access::new(self.node.authorizer.as_ref(), client, || self.image())
     }
 
-    /// Calls `respond` with true when the high watermark reaches `at`, or with false on a
-    /// step-down.
+    /// Calls `respond(true)` when the high watermark reaches `at`, or `respond(false)` if this
+    /// controller loses leadership first.
     pub(crate) fn respond_after(
         &mut self,
         at: Offset,

@@ -99,13 +99,14 @@ const CONTROLLER: BrokerId = BrokerId(100);
 pub struct EmbeddedCluster {
     /// Properties appended to every node's configuration.
     properties: String,
-    /// Set if the cluster is secured.
+    /// The generated TLS and SASL credentials; `None` unless the cluster is secured.
     credentials: Option<Credentials>,
     controllers: BTreeMap<BrokerId, Controller>,
     brokers: BTreeMap<BrokerId, Broker>,
     hosts: Hosts,
     links: Links,
-    /// Declared last, so that a temporary directory is deleted after the nodes have stopped.
+    /// The cluster's data directory. This field is declared last so that it is dropped last: a
+    /// temporary directory must be deleted only after the nodes have stopped.
     data_dir: DataDir,
 }
 
@@ -118,7 +119,8 @@ enum DataDir {
 
 #[derive(Debug)]
 struct Broker {
-    /// The node's listener port. 0 selects a free port at the first start, which restarts reuse.
+    /// The broker's listener port. If 0, a free port is chosen at the first start and kept across
+    /// restarts.
     port: u16,
     is_paused: watch::Sender<bool>,
     node: Option<BrokerNode>,

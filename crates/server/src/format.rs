@@ -39,8 +39,9 @@ pub use voters::{InitialController, ParseInitialControllerError};
 pub struct Request {
     /// The cluster id; must not be empty.
     pub cluster_id: String,
-    /// The initial `metadata.version`. Unless `features` sets it, defaults to the latest production
-    /// version, or to the latest of all if the node enables unstable feature versions.
+    /// The initial `metadata.version`. If neither this field nor `features` sets it, the latest
+    /// production version is used. A node that enables unstable feature versions defaults to the
+    /// latest version, even an unstable one.
     pub release: Option<MetadataVersion>,
     /// Initial feature levels. Other features use the release's defaults.
     pub features: Vec<FeatureLevel>,
@@ -111,13 +112,14 @@ pub struct PlannedDirectory {
 /// A directory's purpose, as `kafka-storage.sh` names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DirectoryKind {
-    /// Partition logs.
+    /// A directory for partition logs.
     Data,
     /// The metadata log of a broker-only node, or of a controller formatted without initial voters.
     Metadata,
-    /// The metadata log of a controller that is not an initial voter.
+    /// The metadata log directory of a controller that is not an initial voter of its dynamic
+    /// quorum.
     DynamicMetadata,
-    /// The metadata log of an initial voter.
+    /// The metadata log directory of an initial voter of a dynamic quorum.
     DynamicMetadataVoter,
 }
 

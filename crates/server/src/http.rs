@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// The pause after a failed accept, which usually means that file descriptors are exhausted.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
-/// The minimum age of a connection before it can be evicted.
+/// How long a connection must have been open before it may be closed to make room for a new one.
 const EVICTION_GRACE: Duration = Duration::from_secs(1);
 /// How long a closing connection may take to finish its response.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);

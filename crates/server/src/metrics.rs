@@ -1,5 +1,6 @@
-//! Prometheus metrics. Names match Apache Kafka's JMX metrics under the usual exporter rules, or
-//! start with `klamm_`. Tables define them, and a test compares the documentation with those.
+//! Prometheus metrics. A metric either has the name that the usual JMX exporter rules give to
+//! Apache Kafka's metric, or starts with `klamm_`. The metrics are defined in constant tables, and
+//! a test checks the documentation against those tables.
 
 mod broker;
 mod controller;
@@ -41,7 +42,7 @@ pub(crate) struct ControllerMetrics {
     pub(crate) log_end_epoch: i32,
     pub(crate) high_watermark: Option<i64>,
     pub(crate) voters: usize,
-    /// Empty unless this node is the leader.
+    /// The replication progress of each voter. Empty unless this node is the quorum leader.
     pub(crate) voter_progress: Vec<klamm_raft::VoterProgress>,
     pub(crate) observers: usize,
     /// Whether the voters in the log override configured static voters.

@@ -21,7 +21,8 @@ use crate::settings::BrokerSettings;
 
 /// The most connections per broker and API.
 const MAX_CONNECTIONS: usize = 8;
-/// The most pairs of broker and API that the log limiter tracks.
+/// The maximum number of (broker, API) pairs tracked for rate-limiting log lines about failed
+/// requests.
 const MAX_LOGGED: usize = 64;
 
 /// Connections to the other brokers, opened on demand.
@@ -38,7 +39,7 @@ pub(crate) struct Peers {
 
 struct Pool {
     permits: Semaphore,
-    /// Idle connections, each with the negotiated version of the pool's API.
+    /// The idle connections, each with its negotiated API version. A pool serves only one API.
     idle: Mutex<Vec<(Connection, i16)>>,
 }
 
@@ -75,8 +76,9 @@ impl Peers {
         }
     }
 
-    /// Sends a request once, in version `min_version` or later. Logs the cause and returns `None`
-    /// if there is no response, which includes the broker being fenced in the meantime.
+    /// Sends a request to `broker` without retries, using API version `min_version` or later. If
+    /// the request fails, or `broker` is fenced before it responds, logs the cause and returns
+    /// `None`.
     pub(crate) async fn call<R: Request>(
         &self,
         broker: BrokerId,

@@ -69,7 +69,8 @@ impl Publisher {
         }
     }
 
-    /// Tracks the metadata offset for heartbeats until the broker has caught up.
+    /// Waits until the broker has caught up with the metadata log. Meanwhile, publishes each update
+    /// without applying it to the replicas, so that heartbeats report the current metadata offset.
     async fn catch_up(&mut self) {
         let mut stage = self.signals.stage.subscribe();
         loop {

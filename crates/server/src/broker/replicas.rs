@@ -107,7 +107,8 @@ struct Shared {
     /// Locked while a metadata update is applied. Shutdown sets it to `true` to block later
     /// updates.
     publishing_stopped: Mutex<bool>,
-    /// Read-locked while a periodic task runs. Shutdown sets it to `true` to block later runs.
+    /// Whether shutdown has stopped the periodic tasks. A running task holds the read lock, so
+    /// shutdown waits for that task before it sets the flag.
     periodic_stopped: RwLock<bool>,
     /// Keeps the directories locked while any task can still write to them.
     _locked_dirs: Option<Arc<dyn std::fmt::Debug + Send + Sync>>,

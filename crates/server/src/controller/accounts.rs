@@ -1,8 +1,9 @@
 //! The SCRAM accounts of a controller's listeners.
 //!
-//! Controllers must authenticate each other to elect a leader, but they replay the metadata log
-//! only after a leader has committed it. Until then, a controller uses the users in its local log,
-//! or those from formatting if the cluster is new.
+//! Controllers must authenticate each other before they can elect a leader, but they replay the
+//! metadata log, which holds the credentials, only after a leader has committed it. To break this
+//! cycle, a controller starts with the credentials found in its local log. A new cluster starts
+//! with those written by `klamm format`.
 
 use klamm_metadata::{Image, Record, ScramCredentials};
 use klamm_protocol::Offset;

@@ -79,7 +79,8 @@ impl Controller {
         }
     }
 
-    /// Logs the voter set when it changes, but not the earlier sets that a node catches up on.
+    /// Logs the voter set if it has changed. Logs nothing while this node is catching up with the
+    /// metadata log, because the voter sets that it replays may be outdated.
     fn log_voters(&mut self) {
         let raft = self.quorum.raft();
         if *raft.voters() == self.logged_voters || !(raft.is_leader() || raft.is_caught_up()) {

@@ -21,7 +21,8 @@ const CORRELATION_ID: [u8; 4] = *b"klam";
 /// The maximum length of a DNS name.
 const MAX_HOST_LEN: usize = 253;
 
-/// Runs probes and reports their outcomes to the controller. Dropping it cancels them.
+/// Probes broker listeners to check that they respond, and reports the outcomes to the controller's
+/// failure detector. Dropping the prober cancels the running probes.
 pub(crate) struct Prober {
     connector: Arc<dyn Connector>,
     controller: Handle,
@@ -135,17 +136,20 @@ fn api_versions_request() -> Vec<u8> {
     )
 }
 
-/// A ClientHello for TLS 1.3 and 1.2 (RFC 8446, section 4.1.2). The handshake is never continued,
-/// so it needs no TLS library. It has no key share: a TLS 1.3 server responds with a
-/// HelloRetryRequest, which costs no signature.
+/// Builds a ClientHello for TLS 1.3 and 1.2 (RFC 8446, section 4.1.2), to probe a TLS listener. The
+/// probe never continues the handshake, so no TLS library is needed. The message offers no key
+/// share, so a TLS 1.3 server responds with a HelloRetryRequest and does not have to compute a
+/// signature.
 fn client_hello(host: &str) -> Vec<u8> {
-    /// The TLS 1.3 suites, and ECDHE with AES-GCM or ChaCha20 for ECDSA and RSA keys.
+    /// The cipher suites that the ClientHello offers: the TLS 1.3 suites, and ECDHE with AES-GCM or
+    /// ChaCha20 for ECDSA and RSA keys.
     const CIPHER_SUITES: [u16; 9] = [
         0x1301, 0x1302, 0x1303, 0xc02b, 0xc02c, 0xc02f, 0xc030, 0xcca8, 0xcca9,
     ];
-    /// X25519, P-256, P-384 and P-521.
+    /// The key exchange groups that the ClientHello offers: X25519, P-256, P-384 and P-521.
     const GROUPS: [u16; 4] = [29, 23, 24, 25];
-    /// ECDSA, RSA-PSS and RSA PKCS #1 with SHA-2, and Ed25519.
+    /// The signature schemes that the ClientHello offers: ECDSA, RSA-PSS and RSA PKCS #1 with
+    /// SHA-2, and Ed25519.
     const SIGNATURES: [u16; 10] = [
         0x0403, 0x0503, 0x0603, 0x0804, 0x0805, 0x0806, 0x0401, 0x0501, 0x0601, 0x0807,
     ];

@@ -18,13 +18,15 @@ use crate::settings::ControllerSettings;
 #[derive(Debug)]
 pub(super) struct Controller {
     port: u16,
-    /// Holds the port while the node is not running. It refuses connections.
+    /// A socket that reserves the controller's port while the controller is stopped. The socket is
+    /// bound but not listening, so connections are refused.
     reservation: Option<TcpSocket>,
     pub(super) node: Option<ControllerNode>,
 }
 
 impl Controller {
-    /// Selects a free port, which the other voters must know before this one starts.
+    /// Reserves a free port for a controller without starting it. The port is chosen early because
+    /// the other voters need it in their configuration.
     pub(super) fn new(id: BrokerId) -> Result<Self, EmbeddedError> {
         let failed = |source| EmbeddedError::Listen {
             id,
@@ -63,8 +65,9 @@ impl EmbeddedCluster {
         self.controllers.values().find_map(Controller::address)
     }
 
-    /// The ID of the active controller; `None` during an election. If a partitioned controller has
-    /// not noticed its replacement yet, this is the replacement.
+    /// The ID of the active controller; `None` during an election. If several controllers consider
+    /// themselves active, as can happen during a network partition, returns the one with the
+    /// highest leader epoch.
     pub async fn active_controller(&self) -> Option<BrokerId> {
         let mut latest = None;
         for (id, controller) in &self.controllers {

@@ -33,7 +33,7 @@ pub enum EmbeddedError {
     /// A directory cannot be created or opened.
     #[error("{}: {source}", path.display())]
     Dir {
-        /// The directory.
+        /// The directory that could not be created or opened.
         path: PathBuf,
         /// The underlying error.
         source: io::Error,
@@ -48,7 +48,7 @@ pub enum EmbeddedError {
         path.display()
     )]
     OtherCount {
-        /// The directory.
+        /// The data directory of the existing cluster.
         path: PathBuf,
         /// The number of brokers in the existing cluster.
         found: u16,
@@ -66,13 +66,13 @@ pub enum EmbeddedError {
     Config {
         /// The affected node.
         id: BrokerId,
-        /// The cause.
+        /// The problems found in the configuration.
         source: ConfigError,
     },
     /// A node's listener cannot be bound.
     #[error("{} cannot listen on {address}: {source}", node(*id))]
     Listen {
-        /// The node.
+        /// The node whose listener could not be bound.
         id: BrokerId,
         /// The address that could not be bound.
         address: ServerAddress,
@@ -88,9 +88,9 @@ pub enum EmbeddedError {
     /// A node's directory does not belong to this cluster.
     #[error("{} {what}; use an empty directory or that of an embedded cluster", path.display())]
     Foreign {
-        /// The directory.
+        /// The directory that does not belong to this cluster.
         path: PathBuf,
-        /// A description of the mismatch.
+        /// Why the directory was rejected, such as "is no longer formatted".
         what: String,
     },
     /// A file in a node's directory cannot be read.
@@ -102,17 +102,17 @@ pub enum EmbeddedError {
     /// A node failed to start.
     #[error("{} failed to start: {source}", node(*id))]
     Start {
-        /// The node.
+        /// The node that failed to start.
         id: BrokerId,
-        /// The cause.
+        /// The node's startup error.
         source: StartError,
     },
     /// A broker failed.
     #[error("broker {id} has stopped: {source}")]
     Broker {
-        /// The broker.
+        /// The broker that failed.
         id: BrokerId,
-        /// The cause.
+        /// The fatal error that stopped the broker.
         source: BrokerFatal,
     },
     /// The controller failed.

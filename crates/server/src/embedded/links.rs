@@ -23,9 +23,10 @@ pub(super) struct Links(watch::Sender<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// The brokers' local address. Their advertised host may be reachable only for clients.
+    /// The IP address at which nodes connect to the brokers. It replaces the advertised host, which
+    /// may be reachable only from clients.
     broker_host: Option<IpAddr>,
-    /// The node behind each port.
+    /// The node that listens on each port.
     ports: BTreeMap<u16, BrokerId>,
     /// The pairs of nodes separated by a network partition, each with the lower id first.
     partitioned: BTreeSet<(BrokerId, BrokerId)>,

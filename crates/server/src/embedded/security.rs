@@ -16,11 +16,13 @@ const SECURITY_DIR: &str = "security";
 const TRUST_STORE: &str = "ca.pem";
 const KEY_STORE: &str = "node.pem";
 const PASSWORD: &str = "password";
-/// Records the host that the certificate names besides the loopback ones, if any.
+/// The name of the file that stores the non-loopback host, if any, for which the certificate was
+/// generated.
 const HOST: &str = "host";
 const VALIDITY_DAYS: i32 = 3650;
 
-/// The generated credentials. The nodes and the client file all log in as the user `admin`.
+/// The generated credentials of a secured cluster. The nodes authenticate as the user `admin`, as
+/// do clients that use the generated client properties file.
 pub(super) struct Credentials {
     /// The absolute path of the security directory.
     dir: PathBuf,
@@ -28,8 +30,9 @@ pub(super) struct Credentials {
 }
 
 impl Credentials {
-    /// Loads the credentials of the cluster in `data_dir`. If there are none, generates them if
-    /// `create` is true. The certificate must be valid for the advertised `host`.
+    /// Loads the credentials of the cluster in `data_dir`. Missing credentials are generated if
+    /// `create` is true; otherwise the result is `None`. Fails if the certificate is not valid for
+    /// the advertised `host`.
     pub(super) fn open(
         data_dir: &Path,
         host: &str,
@@ -104,7 +107,8 @@ impl Credentials {
         write_private(&path, text.as_bytes()).map_err(error_at(&path))
     }
 
-    /// The login module of `admin`, with the password as the value of each of `options`.
+    /// Builds the SASL/PLAIN JAAS configuration for the user `admin`. Each JAAS option named in
+    /// `options` is set to that user's password.
     fn jaas(&self, options: &[&str]) -> String {
         let password = escaped(&self.password.replace('\\', r"\\").replace('"', r#"\""#));
         let options: Vec<_> = options
@@ -131,7 +135,8 @@ impl std::fmt::Debug for Credentials {
     }
 }
 
-/// Adds `admin` to the configured super users, because the nodes cannot work without it.
+/// Adds the user `admin` to `super.users`. The nodes authenticate to each other as `admin`, so that
+/// user must always be authorized.
 pub(super) fn add_super_user(properties: &mut Properties) {
     let others = properties
         .get("super.users")
@@ -158,7 +163,8 @@ fn generate(data_dir: &Path, other_host: Option<&str>) -> io::Result<()> {
     fs::rename(&staging, data_dir.join(SECURITY_DIR))
 }
 
-/// Atomically writes a file with mode 0600, which is that of a temporary file.
+/// Atomically writes a file that only its owner can access. The mode, 0600, comes from the
+/// temporary file that is renamed to `path`.
 fn write_private(path: &Path, content: &[u8]) -> io::Result<()> {
     let mut file = NamedTempFile::new_in(path.parent().unwrap_or(path))?;
     file.write_all(content)?;

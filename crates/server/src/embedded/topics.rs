@@ -1,4 +1,5 @@
-//! Creates topics without a client, which could need credentials or a route to the advertised host.
+//! Creates topics in an embedded cluster through a broker's channel to the controller. An admin
+//! client is not used, because it might need credentials or be unable to reach the advertised host.
 
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ pub enum CreateTopicError {
         /// The controller's error message.
         message: String,
     },
-    /// The topic exists with this other partition count.
+    /// The topic already exists with a different partition count. Contains the existing count.
     #[error("the topic already exists with a partition count of {0}")]
     PartitionCount(usize),
     /// A node is stopped, paused or unreachable.

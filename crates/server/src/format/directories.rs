@@ -11,7 +11,7 @@ use super::{DirectoryKind, FormatError, METADATA_DIR, PlannedDirectory, Request}
 use crate::os::random_uuid;
 use crate::settings::NodeSettings;
 
-/// A storage directory and its state.
+/// The result of inspecting a storage directory: its path, and whether it is usable and formatted.
 #[derive(Debug)]
 pub struct Inspected {
     /// The directory's path.

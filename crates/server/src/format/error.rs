@@ -140,7 +140,8 @@ pub enum FormatError {
          file, or move the log away", path.display()
     )]
     StrayLog { path: PathBuf, file: String },
-    /// A directory was formatted concurrently. Other directories may have been written.
+    /// A directory became formatted between planning and writing. This run may already have
+    /// formatted other directories.
     #[error(
         "{} was formatted in the meantime: another process is formatting it, or log.dirs \
          lists it twice", .0.display()

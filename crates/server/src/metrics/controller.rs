@@ -77,8 +77,8 @@ impl MetricsRecorder {
         self.last_append_ms = now.timestamp_ms;
     }
 
-    /// Records the commit latency of the sampled append once the high watermark, `offset`, covers
-    /// it.
+    /// Records a commit latency sample if the new high watermark, `offset`, has reached the end of
+    /// the append being timed. Only one append is timed at once.
     pub(crate) fn committed(&mut self, offset: Offset, now: Duration) {
         if let Some((end, since)) = self.uncommitted
             && end <= offset

@@ -6,8 +6,8 @@ use std::time::Duration;
 /// The minimum time between two lines about the same event.
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// Suppresses repeated log lines by tracking the last logged event for each key. Peers can choose
-/// the keys, so the history is cleared when it reaches `max` entries.
+/// Suppresses repeated log lines by tracking the last logged event for each key. Keys can come from
+/// remote requests, so the history is cleared at `max` entries to bound its memory.
 #[derive(Debug)]
 pub(crate) struct LogLimiter<K, E> {
     max: usize,

@@ -1,4 +1,4 @@
-//! The rows of metric tables, and the controller's table.
+//! The `Metric` type, which defines one metric, and the list of the controller's metrics.
 
 use super::text::{Descriptor, Kind, Samples};
 use super::{BrokerMetrics, BrokerState, Scrape};

@@ -63,7 +63,7 @@ impl<'a> Samples<'a> {
         );
     }
 
-    /// Writes a sample whose label has the value `of`.
+    /// Writes a labelled sample: `name{label="<of>"} <value>`.
     pub(crate) fn labelled(&mut self, of: impl Display, value: impl Display) {
         let of = escaped(&of.to_string());
         let Descriptor { name, label, .. } = self.descriptor;

@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use hdrhistogram::Histogram;
 
-/// How often the sliding window discards its older half. Statistics cover between one and two such
-/// intervals.
+/// Half the length of the sliding window. At this interval the older half of the samples is
+/// discarded, so statistics cover the last 2.5 to 5 minutes.
 const HALF: Duration = Duration::from_secs(150);
 /// The longest duration that a histogram tracks, in microseconds. Longer ones are clamped.
 const MAX_MICROS: u64 = 600_000_000;
 /// The histograms' precision in significant decimal digits. With two, a histogram takes 11 kB.
 const DIGITS: u8 = 2;
 
-/// A histogram of the durations recorded in about the last 2.5 to 5 minutes. Apache Kafka's covers
-/// about five.
+/// A histogram of the durations recorded in about the last 2.5 to 5 minutes. For comparison, Apache
+/// Kafka's histograms cover about five minutes.
 #[derive(Debug)]
 pub(crate) struct Window {
     /// Histograms of the current and the previous interval, in microseconds.
@@ -105,7 +105,8 @@ impl Window {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Idle {
     waited: Duration,
-    /// The time and the cumulative idle time at the start of each half of the sliding window.
+    /// A `(time, total idle time so far)` pair for the start of the current interval, and another
+    /// for the start of the previous one. The two intervals form the sliding window.
     marks: [(Duration, Duration); 2],
 }
 
@@ -126,7 +127,7 @@ impl Idle {
         }
     }
 
-    /// The idle fraction, from 0 to 1.
+    /// The fraction of the sliding window that was spent idle, from 0 to 1.
     pub(crate) fn ratio(&self, now: Duration) -> f64 {
         let (since, before) = self.marks[1];
         let passed = now.saturating_sub(since).as_secs_f64();

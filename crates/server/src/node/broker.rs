@@ -39,8 +39,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 const DROP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The minimum number of worker threads with `Workers::All`. Connections and fetchers do file I/O
-/// on them, because a page cache access costs less than a thread handoff. The spare workers keep
-/// serving while a slow disk blocks one.
+/// directly on the workers, because a page cache access costs less than a thread handoff. A slow
+/// disk can therefore block a worker, and the minimum leaves others to serve requests.
 const MIN_WORKERS: usize = 4;
 
 /// How many threads a broker runs on.
@@ -48,8 +48,9 @@ const MIN_WORKERS: usize = 4;
 pub(crate) enum Workers {
     /// One per core but at least `MIN_WORKERS`, for a broker that has the machine to itself.
     All,
-    /// An equal share of the cores among this many brokers. When brokers compete for cores, more
-    /// threads only add wakeups.
+    /// The cores are divided equally among the given number of brokers, and this broker gets
+    /// threads for its share. More threads would only add wakeups, because the brokers compete for
+    /// the same cores.
     OneOf(usize),
 }
 
@@ -238,7 +239,7 @@ impl BrokerNode {
         }
     }
 
-    /// Whether [`BrokerNode::failed`] has returned.
+    /// Whether the broker has exited and [`BrokerNode::failed`] has already reported the exit.
     fn has_exited(&self) -> bool {
         self.components.lifecycle.exited.is_terminated()
             || self.components.observer_exit.is_terminated()

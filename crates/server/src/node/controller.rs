@@ -33,7 +33,7 @@ use crate::settings::{
 #[derive(Clone, Debug)]
 pub(crate) struct LocalBroker {
     pub(crate) signals: Arc<Signals>,
-    /// The listeners of both roles.
+    /// The registry of both the broker's and the controller's listeners.
     pub(crate) listener_registry: ListenerRegistry,
 }
 
@@ -247,9 +247,9 @@ impl ControllerNode {
         self.exited.is_terminated()
     }
 
-    /// Resigns if this node leads other voters, flushes the metadata log and closes all
-    /// connections. The ports are released when the tokio runtime next runs the listeners, which
-    /// may be after this returns.
+    /// Stops the controller gracefully: resigns if it is the leader of a multi-voter quorum,
+    /// flushes the metadata log and closes all connections. The ports may still be bound when this
+    /// returns; they are released when tokio next polls the listener tasks.
     pub fn stop(mut self) -> Result<(), Fatal> {
         self.shut_down(Shutdown::Graceful)
     }

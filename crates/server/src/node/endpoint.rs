@@ -24,7 +24,8 @@ use crate::settings::ConnectionSettings;
 /// How long a health check or metrics scrape waits for the controller before it returns 503.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// HTTP connections are limited separately from those of the Kafka listeners.
+/// The limits of the HTTP endpoint. Its connections do not count towards the connection limits of
+/// the Kafka listeners.
 const LIMITS: HttpLimits = HttpLimits {
     connections: 32,
     head_time: Duration::from_secs(10),

@@ -17,7 +17,7 @@ pub enum StartError {
     /// An I/O operation on a log directory or the metadata log directory failed.
     #[error("{}: {source}; check metadata.log.dir and log.dirs", path.display())]
     Dir {
-        /// The directory.
+        /// The directory on which the I/O operation failed.
         path: PathBuf,
         /// The underlying error.
         source: io::Error,
@@ -38,7 +38,7 @@ pub enum StartError {
         path.display()
     )]
     OtherNode {
-        /// The directory.
+        /// The directory that belongs to another node.
         path: PathBuf,
         /// The node ID in the directory's `meta.properties`.
         found: BrokerId,
@@ -47,12 +47,12 @@ pub enum StartError {
     },
     /// The node's directories belong to different clusters.
     #[error(
-        "{} was formatted for cluster {found}, and the other directories for {expected}; give the \
-         node directories of one cluster",
+        "{} was formatted for cluster {found}, and the other directories for {expected}; all of a \
+         node's directories must belong to the same cluster",
         path.display()
     )]
     OtherCluster {
-        /// The directory.
+        /// The directory whose cluster ID differs from that of the others.
         path: PathBuf,
         /// The cluster ID in the directory's `meta.properties`.
         found: String,
@@ -74,7 +74,7 @@ pub enum StartError {
     #[error(transparent)]
     Replicas(#[from] OpenError),
     /// No listener is configured.
-    #[error("the node has no listener; set listeners, and controller.listener.names with it")]
+    #[error("the node has no listener; set both listeners and controller.listener.names")]
     NoListener,
     /// A listener cannot be bound.
     #[error("listener {name} cannot listen on {address}: {source}; check listeners")]
@@ -86,8 +86,8 @@ pub enum StartError {
         /// The underlying error.
         source: io::Error,
     },
-    /// The metadata quorum has voters other than this node. Never returned, because a quorum may
-    /// have any number of voters.
+    /// An obsolete error that is never returned. It meant that the metadata quorum had voters other
+    /// than this node, which is now supported.
     #[error(
         "the metadata quorum has the voters {voters:?}, but this release of klamm requires \
          node {node_id} to be the only voter"

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// A point in time on both clocks.
+/// A point in time, as both monotonic and wall-clock time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Now {
     /// Monotonic time since the node started, used for all timeouts.

@@ -13,8 +13,9 @@ const MAX_LIMIT: u64 = 1 << 20;
 const OPEN_MAX: u64 = 10_240;
 /// An open file limit below this causes a warning.
 const LOW_LIMIT: u64 = 4_096;
-/// File descriptors set aside for event loops, listeners and their reserved connections, outbound
-/// connections, briefly opened files and the metadata log. Capped at half of the open file limit.
+/// The number of file descriptors set aside before the open file limit is divided into budgets,
+/// capped at half of that limit. They cover event loops, listeners and their reserved connections,
+/// outbound connections, briefly opened files and the metadata log.
 const RESERVED: usize = 128;
 /// The maximum number of cached log file handles.
 const MAX_OPEN_FILES: usize = 2_048;

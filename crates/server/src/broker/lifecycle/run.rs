@@ -19,7 +19,8 @@ use crate::broker::{ControllerChannel, Published};
 /// Backoff after a retriable registration error.
 const REGISTRATION_PAUSE: Duration = Duration::from_millis(100);
 
-/// How long to wait for the metadata that shows which features are unsupported.
+/// How long the broker waits for metadata after its registration is rejected for unsupported
+/// features. The metadata is needed to name those features in the error.
 const FEATURES_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long registration may take before a warning is logged.
@@ -268,9 +269,11 @@ impl LifecycleManager {
     }
 }
 
-/// Waits for new metadata while another broker is in controlled shutdown, so that the next
-/// heartbeat can be sent early. That broker may exit only when all brokers have reported a metadata
-/// offset that includes its partitions' new leaders.
+/// Completes when this broker has metadata beyond `reported` while another broker is in controlled
+/// shutdown. The caller then sends a heartbeat early.
+///
+/// This speeds up the shutdown: the stopping broker may exit only after all brokers have reported,
+/// by heartbeat, that they applied the resulting leader changes.
 async fn wait_for_shutdown_progress(
     published: &mut watch::Receiver<Published>,
     id: BrokerId,

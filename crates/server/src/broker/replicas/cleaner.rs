@@ -37,8 +37,9 @@ pub(super) fn run(shared: &Arc<Shared>) -> impl Future<Output = ()> + use<> {
     }
 }
 
-/// Cancels the running pass when a killed broker's runtime drops the cleaner's task. The pass would
-/// otherwise keep the log directories locked.
+/// A guard that cancels the running compaction pass when dropped. Killing a broker drops the
+/// cleaner's task, but the pass runs on a blocking thread and would otherwise continue, keeping the
+/// log directories locked.
 struct CloseOnDrop(watch::Sender<bool>);
 
 impl Drop for CloseOnDrop {
@@ -47,7 +48,7 @@ impl Drop for CloseOnDrop {
     }
 }
 
-/// Runs one pass over each log that needs it. Returns whether any pass made progress.
+/// Runs one compaction pass over each log that needs it. Returns whether any pass made progress.
 fn compact_due_logs(shared: &Shared) -> bool {
     let dirty_ratio = |hosted: Arc<HostedReplica>| {
         let ratio =
@@ -82,7 +83,8 @@ fn plan(
         .plan_compaction(policy, first_dirty, state.replica.last_stable(), now_ms)
 }
 
-/// Runs one pass over a log. Returns its new first dirty offset, or `None` if that did not change.
+/// Runs one compaction pass over a log. Returns the log's new first dirty offset, or `None` if the
+/// offset did not change.
 fn compact(shared: &Shared, hosted: &HostedReplica) -> Option<Offset> {
     let (mut pass, policy) = with_cleanable(shared, hosted, |state| {
         let Some(mut pass) = plan(shared, hosted, state)? else {
@@ -147,7 +149,8 @@ fn with_cleanable<T>(
     result.ok().flatten()
 }
 
-/// Limits a pass to `log.cleaner.io.max.bytes.per.second`, and cancels it at shutdown.
+/// Returns a callback that throttles a compaction pass to `log.cleaner.io.max.bytes.per.second` and
+/// cancels the pass at shutdown.
 fn throttle(shared: &Shared) -> impl FnMut(u64) -> ControlFlow<()> {
     let started = Instant::now();
     let mut total_bytes = 0;

@@ -1,8 +1,9 @@
 //! Handles Fetch requests from consumers and followers.
 //!
-//! A session scans only the partitions that changed, so idle partitions cost nothing. A follower's
-//! fetches of an idle partition are reported to the replica with the next append
-//! (`Replica::asked_again`), so that the follower does not appear to lag.
+//! A fetch session checks only the partitions that changed, so idle partitions cost nothing. As a
+//! result, an idle partition does not see a follower's repeated fetches. The follower's last fetch
+//! time is instead updated just before the next append (`Replica::asked_again`), so that the
+//! follower does not appear to lag.
 
 mod access;
 mod recalls;
@@ -32,9 +33,9 @@ use scan::Limits;
 pub(super) use scan::unreadable;
 pub(super) use sessions::Sessions;
 
-/// The first version in which topics have ids in place of names.
+/// The first Fetch version that identifies topics by id instead of by name.
 const WITH_TOPIC_IDS: i16 = 13;
-/// The first version in which a consumer may read from a follower.
+/// The first Fetch version in which a consumer may read from a follower.
 const FROM_FOLLOWERS: i16 = 11;
 
 impl Replicas {
@@ -50,8 +51,9 @@ impl Replicas {
             .await
     }
 
-    /// Responds once `min_bytes` are available or `max_wait_ms` has passed. Leader hints use the
-    /// endpoints of `listener`.
+    /// Handles a Fetch request with the permissions in `access`. Responds once `min_bytes` are
+    /// available or `max_wait_ms` has passed. If the response redirects the client to another
+    /// leader (KIP-951), it gives that leader's endpoint for `listener`.
     pub(crate) async fn fetch_as(
         &self,
         access: Access<'_>,

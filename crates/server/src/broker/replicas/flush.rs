@@ -12,7 +12,8 @@ use tokio::time::{Instant, timeout_at};
 use super::hosted::HostedReplica;
 use super::{Shared, periodic};
 
-/// The partitions with unflushed records, by flush deadline. Idle partitions cost nothing.
+/// A queue of the partitions with unflushed records, ordered by flush deadline. Idle partitions are
+/// not queued, so the flush task never visits them.
 #[derive(Debug, Default)]
 pub(super) struct FlushQueue {
     deadlines: Mutex<BTreeSet<(Instant, Place)>>,
@@ -81,8 +82,9 @@ fn flush_due(shared: &Shared) {
     }
 }
 
-/// Advances a deferred roll by one step, or else flushes the active segment if the topic sets
-/// `flush.ms`. The replica is not locked during the fsyncs.
+/// Runs one background flush of a replica's log. If a segment roll is waiting for fsyncs, performs
+/// the roll's next flush step. Otherwise flushes the active segment if the topic sets `flush.ms`.
+/// The replica is not locked during the fsyncs.
 fn flush(shared: &Shared, hosted: &HostedReplica) -> Result<(), ErrorCode> {
     let (unflushed, is_roll) = shared.with(hosted, &shared.context(), |state| {
         let is_roll = state.log.has_deferred_rolls();

@@ -24,7 +24,8 @@ use super::{periodic, producers, removal};
 
 /// A local replica, with its log and state behind one mutex.
 ///
-/// The lock holder may block on disk I/O, which the broker's connection threads allow.
+/// A thread may block on disk I/O while it holds the mutex. This is deliberate: the broker does
+/// file I/O directly on the threads that serve connections.
 #[derive(Debug)]
 pub(super) struct HostedReplica {
     pub(super) place: Place,
@@ -61,7 +62,7 @@ pub(super) struct State {
     /// Produce requests waiting for their batches to be committed.
     acks: BTreeMap<WaiterId, oneshot::Sender<Result<(), ProduceError>>>,
     watchers: Watchers,
-    /// DeleteRecords requests waiting for the followers.
+    /// The DeleteRecords requests that are waiting for the low watermark to reach their offset.
     deletions: Vec<(Offset, oneshot::Sender<Offset>)>,
     /// Whether the log is closed or about to be deleted.
     is_gone: bool,
@@ -97,7 +98,8 @@ pub(super) enum Refused {
 }
 
 impl Refused {
-    /// Returns the error code for the response, and logs an unexpected rejection by the log.
+    /// Returns the response's error code for this failed append. Also logs the error if it is an
+    /// unexpected storage error.
     pub(super) fn report(&self, hosted: &HostedReplica) -> ErrorCode {
         match self {
             Self::Replica(error) => (*error).into(),
@@ -115,8 +117,8 @@ impl Refused {
 pub(super) enum Unusable {
     /// The replica was closed or removed.
     Gone,
-    /// The replica's log directory is offline. Holds the error if this operation caused the
-    /// failure.
+    /// The replica's log directory is offline. Contains the disk error if the current operation hit
+    /// it, or `None` if the failure happened earlier.
     Failed(Option<LogError>),
 }
 
@@ -300,7 +302,7 @@ impl State {
                 assert_eq!(
                     appended.first,
                     prepared.base(),
-                    "the log and its replica end at the same offset"
+                    "the log and the replica state machine must have the same end offset"
                 );
                 if self.log.segments().next_back() != segment {
                     producers::save(&mut self.log, self.replica.producers())?;
@@ -391,8 +393,9 @@ impl State {
         Ok(Ok(()))
     }
 
-    /// Returns the low watermark if it has reached `before`, or else a receiver that yields it once
-    /// the followers have deleted the records too.
+    /// Checks whether the followers have also deleted the records below `before`. If so, returns
+    /// the low watermark. Otherwise returns `Err` with a receiver that yields the low watermark
+    /// once it reaches `before`.
     pub(super) fn await_deletion(
         &mut self,
         before: Offset,
@@ -482,7 +485,7 @@ impl State {
         assert_eq!(
             start,
             self.log.end(),
-            "the log and its replica end at the same offset"
+            "the log and the replica state machine must have the same end offset"
         );
         self.log.begin_epoch_lazily(epoch);
     }

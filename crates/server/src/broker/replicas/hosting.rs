@@ -20,8 +20,9 @@ use super::{Replicas, Shared, ignored_configs};
 use crate::broker::{MetadataDelta, Published};
 use crate::os::random_id;
 
-/// The most replicas that one metadata update creates before it becomes visible. A small topic is
-/// thus writable as soon as clients can see it, and a large one does not delay leader changes.
+/// The maximum number of replicas that the broker creates before it exposes a metadata update to
+/// clients. A small topic is thus writable as soon as clients can see it. A larger topic's replicas
+/// are created afterwards, so that they do not delay leader changes.
 const MAX_IMMEDIATE_CREATIONS: usize = 64;
 
 impl Replicas {
@@ -43,7 +44,8 @@ impl Replicas {
         !self.0.backlog().is_empty()
     }
 
-    /// Creates the next few replicas that [`Self::publish`] postponed.
+    /// Creates the next batch of replicas from the backlog. [`Self::publish`] puts new replicas in
+    /// the backlog when a metadata update has too many to create at once.
     pub(crate) async fn create_from_backlog(&self) {
         self.blocking(Shared::create_from_backlog).await;
     }
@@ -178,8 +180,8 @@ impl Shared {
         here.map(|(place, _)| place).chain(hosted).collect()
     }
 
-    /// Renames as stray the logs loaded at startup that the metadata does not assign to this
-    /// broker. Their files are kept for inspection.
+    /// Finds the logs that were loaded at startup but are not assigned to this broker, and renames
+    /// their directories to mark them as stray. The files are kept for inspection.
     fn set_strays(&self, image: &Image) {
         let is_stray = |place: &Place| {
             let partition = image.topics().partition(*place);
@@ -294,7 +296,8 @@ impl Shared {
         Some(hosted)
     }
 
-    /// Creates a log. A crash can leave it without a topic id; startup then marks it as stray.
+    /// Creates a partition's directory and empty log. If the broker crashes before the topic id is
+    /// written, the next startup marks the directory as stray.
     fn create(&self, place: Place, name: &PartitionDir, dir: &LogDir) -> Result<Opened, LogError> {
         dir.forget_recovery_point(name)?;
         let root = dir.partitions().create(name)?;
@@ -310,9 +313,9 @@ impl Shared {
         open_log(dir, name, &self.open_files, Recover::All, known)
     }
 
-    /// Chooses the directory assigned in the metadata, or else the one with the fewest logs.
-    /// Returns `None` if the assigned directory may be offline, so that an empty log never replaces
-    /// its data.
+    /// Chooses the log directory for a new replica: the one assigned in the metadata, or else the
+    /// one with the fewest logs. Returns `None` if the assigned directory may be offline, because
+    /// an empty log created elsewhere would replace the replica's existing data.
     fn choose_dir(&self, partition: &Partition) -> Option<Arc<LogDir>> {
         let named = partition.directory(self.broker)?;
         if let Some(dir) = self.dirs.iter().find(|dir| dir.id() == named) {

@@ -65,7 +65,8 @@ pub(super) async fn send(shared: Weak<Shared>, mut proposals: mpsc::UnboundedRec
     }
 }
 
-/// The delay before sending these ISR changes; `None` unless all of them are retries.
+/// Returns the retry backoff to wait before sending these ISR changes, or `None` if any of them is
+/// a first attempt.
 fn backoff(batch: &BTreeMap<Place, ProposedIsr>) -> Option<Duration> {
     let fewest = batch.values().map(|proposal| proposal.attempt).min()?;
     (fewest > 0).then(|| BACKOFF * 2_u32.pow((fewest - 1).min(MAX_DOUBLINGS)))

@@ -23,7 +23,8 @@ use super::{Replicas, Shared};
 pub(crate) struct LeaderLog {
     shared: Arc<Shared>,
     hosted: Arc<HostedReplica>,
-    /// The required leader epoch; `None` accepts any.
+    /// The leader epoch that the partition must have for operations to succeed; `None` accepts any
+    /// epoch.
     epoch: Option<LeaderEpoch>,
 }
 
@@ -129,7 +130,10 @@ impl LeaderLog {
         })
     }
 
-    /// See [`klamm_replica::Replica::begin_verification`].
+    /// Starts verifying that this partition is part of the producer's transaction (KIP-890).
+    /// Returns `None` if the transaction is already open in this partition. Otherwise returns the
+    /// verification guard to pass to the append once the coordinator has confirmed. See
+    /// [`klamm_replica::Replica::begin_verification`].
     pub(crate) fn begin_verification(
         &self,
         producer_id: i64,
@@ -180,7 +184,8 @@ impl LeaderLog {
         self.with(|state, _| Ok(Ok(read(state))))
     }
 
-    /// Runs `act` on the locked replica. Its outer error takes the log directory offline.
+    /// Runs `act` on the locked replica if this broker is still the leader. A `LogError` from `act`
+    /// takes the log directory offline; an `ErrorCode` fails only this operation.
     fn with<T>(
         &self,
         act: impl FnOnce(&mut State, &ReplicaContext) -> Result<Result<T, ErrorCode>, LogError>,

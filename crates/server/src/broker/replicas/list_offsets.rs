@@ -18,7 +18,8 @@ use super::fetch::isolation;
 use super::hosted::{HostedReplica, ReplicaContext, State};
 use super::{Replicas, Shared};
 
-/// Sentinel timestamps that select special offsets.
+/// The special ListOffsets timestamp that requests the latest offset. The constants below select
+/// the other special offsets.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
@@ -26,9 +27,9 @@ const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
-/// The first version with OFFSET_NOT_AVAILABLE.
+/// The first ListOffsets version that can return OFFSET_NOT_AVAILABLE.
 const WITH_NOT_AVAILABLE: i16 = 5;
-/// The first version with leader epochs.
+/// The first ListOffsets version with leader epoch fields.
 const WITH_EPOCHS: i16 = 4;
 
 impl Replicas {

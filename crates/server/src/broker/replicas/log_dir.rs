@@ -29,8 +29,8 @@ pub(crate) struct LogDir {
     pub(super) first_dirty: FirstDirtyOffsets,
     failed: AtomicBool,
     written: Mutex<CheckpointCache>,
-    /// Incremented before each log truncation, so that a concurrent checkpoint does not write a
-    /// recovery point that it collected earlier.
+    /// A counter that is incremented before each log truncation. The checkpoint writer uses it to
+    /// detect that the recovery points it just collected may now be too high.
     lowered: AtomicU64,
     /// Incremented whenever a checkpointed value changes.
     changes: AtomicU64,
@@ -57,8 +57,9 @@ struct CheckpointCache {
 #[derive(Debug, Default)]
 struct CachedCheckpoint {
     entries: Vec<PartitionOffset>,
-    /// The value of `LogDir::changes` when `entries` was collected. While that counter is
-    /// unchanged, checkpointing skips the scan of possibly thousands of idle logs.
+    /// The value of the change counter `LogDir::changes` when `entries` was collected. If the
+    /// counter still has this value, the checkpoint is current and the logs, possibly thousands,
+    /// need not be scanned.
     at: Option<u64>,
 }
 
@@ -133,7 +134,7 @@ impl LogDir {
         self.id
     }
 
-    /// The partition directories.
+    /// The partition subdirectories of this log directory.
     pub(super) fn partitions(&self) -> &PartitionDirs {
         &self.partitions
     }
@@ -199,8 +200,9 @@ impl LogDir {
         self.changes.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Writes a checkpoint if its content changed. `collect` scans every log, and runs again if a
-    /// recovery point was lowered concurrently.
+    /// Writes a checkpoint file if its content changed. `collect` must return the offset of every
+    /// log. If a log is truncated while `collect` runs, the offsets may be stale, so `collect` is
+    /// called again.
     pub(super) fn checkpoint(
         &self,
         checkpoint: OffsetCheckpoint,
@@ -228,10 +230,8 @@ impl LogDir {
         }
     }
 
-    /// Resets any checkpointed recovery point of a new log to 0, because the log may reuse the name
-    /// of a longer, deleted one.
-    ///
-    /// The same applies to its first dirty offset.
+    /// Resets a partition's checkpointed recovery point and first dirty offset to 0 before its log
+    /// is created. The checkpoints may still hold the offsets of a deleted log with the same name.
     pub(super) fn forget_recovery_point(&self, partition: &PartitionDir) -> Result<(), LogError> {
         self.first_dirty.truncate(partition, Offset(0))?;
         let is_known = find(&mut self.written().recovery_points.entries, partition).is_some();
@@ -241,10 +241,9 @@ impl LogDir {
         }
     }
 
-    /// Lowers a recovery point before truncation, so that it never exceeds the log end after a
-    /// crash.
-    ///
-    /// The same applies to the first dirty offset.
+    /// Lowers a partition's checkpointed recovery point and first dirty offset to at most `end`.
+    /// Call this before truncating the log to `end`, so that neither offset exceeds the log end
+    /// offset after a crash.
     pub(super) fn lower_recovery_point(
         &self,
         partition: &PartitionDir,
@@ -267,8 +266,8 @@ impl LogDir {
         self.path.join(TRANSACTIONS_INDEXED).exists()
     }
 
-    /// Records that all transaction indexes are complete. This needs no fsync, because losing the
-    /// file only causes another rebuild.
+    /// Creates the marker file which shows that all transaction indexes in this directory are
+    /// complete. The marker is not fsynced: if it is lost, the indexes are just rebuilt again.
     pub(super) fn mark_transaction_indexes(&self) -> Result<(), LogError> {
         let created = self.root.open(TRANSACTIONS_INDEXED, OpenMode::Create);
         created.map(drop).map_err(|source| LogError::Io {

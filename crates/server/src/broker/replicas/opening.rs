@@ -31,7 +31,7 @@ use crate::settings::logs::LogSettings;
 
 /// The parameters for opening the replica manager.
 pub(crate) struct ReplicasConfig {
-    /// This broker.
+    /// This broker's id.
     pub(crate) broker: BrokerId,
     /// Replication and log settings.
     pub(crate) settings: ReplicaSettings,
@@ -61,7 +61,7 @@ pub enum OpenError {
     NoDir {
         /// One of the failed directories.
         path: PathBuf,
-        /// That directory's error.
+        /// The error that made the log directory at `path` unusable.
         source: LogError,
     },
     /// There is no directory to open.
@@ -83,15 +83,16 @@ pub(super) struct Opened {
     pub(super) log: Log,
     pub(super) producers: Producers,
     pub(super) high_watermark: Offset,
-    /// The offset that a follower truncates to, so that it fetches the last batch again. Set only
-    /// if crash recovery found that batch after an offset gap and could not verify its base offset.
-    /// See [`Recovery::unsure_from`](klamm_log::Recovery::unsure_from).
+    /// The offset to truncate to if this replica becomes a follower, so that the last batch is
+    /// fetched again. Set only if crash recovery found an offset gap before the last batch, which
+    /// may mean that the batch's base offset is corrupt. See
+    /// [`Recovery::unsure_from`](klamm_log::Recovery::unsure_from).
     pub(super) unsure_from: Option<Offset>,
 }
 
 impl Opened {
-    /// Prepares the log for a follower: if recovery could not verify the last batch's offset,
-    /// truncates that batch so that it is fetched again.
+    /// Prepares the log for use by a follower replica. If crash recovery could not verify the last
+    /// batch's base offset, removes that batch so that it is fetched from the leader again.
     pub(super) fn follow(&mut self, dir: &LogDir, name: &PartitionDir) -> Result<(), LogError> {
         if let Some(end) = self.unsure_from.take() {
             let end = end.max(self.log.start());

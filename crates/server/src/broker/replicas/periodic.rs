@@ -105,7 +105,8 @@ pub(super) fn checkpoint(shared: &Shared, checkpoint: OffsetCheckpoint) {
     }
 }
 
-/// The replica's offsets that checkpoint files store, for detecting when those files are stale.
+/// Returns the replica's high watermark, recovery point and log start offset. A change in any of
+/// them means that the checkpoint files are stale.
 pub(super) fn in_checkpoints(state: &State) -> [Offset; 3] {
     let high_watermark = state.replica.log().high_watermark();
     [high_watermark, state.log.flushed(), state.log.start()]

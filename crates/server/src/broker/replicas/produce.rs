@@ -21,11 +21,11 @@ use super::records::leader_hint;
 use super::verification::Verifications;
 use super::{Replicas, Shared};
 
-/// The first version in which topics have ids in place of names.
+/// The first Produce version that identifies topics by id instead of by name.
 const WITH_TOPIC_IDS: i16 = 13;
-/// The first version with error messages.
+/// The first Produce version whose response includes error messages.
 const WITH_MESSAGES: i16 = 8;
-/// The first version with leader hints (KIP-951).
+/// The first Produce version whose response can name a partition's current leader (KIP-951).
 const WITH_LEADERS: i16 = 10;
 
 /// The result of a Produce request.
@@ -44,7 +44,8 @@ struct Outcome {
     /// The topic's index in the request.
     topic: usize,
     answer: PartitionProduceResponse,
-    /// The pending commit, with acks=all.
+    /// The replica and the handle for waiting until the batch is committed. Set only for
+    /// `acks=all`.
     waiting: Option<(Arc<HostedReplica>, Commitment)>,
 }
 
@@ -81,8 +82,9 @@ impl Replicas {
             .await
     }
 
-    /// Appends the batches and responds once `acks` is satisfied. Leader hints use the endpoints of
-    /// `listener`.
+    /// Handles a Produce request after transaction verification: appends the batches and responds
+    /// once `acks` is satisfied. If the response redirects the client to another leader (KIP-951),
+    /// it gives that leader's endpoint for `listener`.
     ///
     /// All appends happen in this future's first poll, so the connection can then start its next
     /// Produce without reordering batches.

@@ -8,8 +8,10 @@ use klamm_replica::Producers;
 /// How many bytes of the log are read at once when rebuilding producer state.
 const READ_BYTES: usize = 1 << 20;
 
-/// Rebuilds the producer state from the latest readable snapshot, and the transaction index from
-/// the latest one at or before `indexed_to`.
+/// Rebuilds the producer state by replaying the log from the latest readable producer snapshot.
+///
+/// Also repairs the transaction index, which is known to be complete only up to `indexed_to`. That
+/// replay starts from the latest snapshot at or before `indexed_to`.
 pub(super) fn load(
     log: &mut Log,
     indexed_to: Offset,
@@ -26,7 +28,8 @@ pub(super) fn load(
     Ok(producers)
 }
 
-/// Advances `producers` to `end`, and rewrites the transaction index for those batches.
+/// Applies the log's batches from `producers.end()` up to `end` to the producer state, and rewrites
+/// the transaction index for that range.
 fn replay(
     log: &mut Log,
     producers: &mut Producers,

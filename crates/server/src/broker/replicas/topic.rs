@@ -12,7 +12,7 @@ use klamm_protocol::records::{Codec, Compression, DecompressLimit};
 /// The keys that decide which records retention deletes.
 const RETENTION_KEYS: [&str; 3] = ["cleanup.policy", "retention.ms", "retention.bytes"];
 
-/// The keys that protect records from compaction.
+/// The topic configs that set how long records and tombstones are safe from compaction.
 const COMPACTION_KEYS: [&str; 2] = ["min.compaction.lag.ms", "delete.retention.ms"];
 
 /// The default limit on a batch's decompressed size, needed because batches are decompressed in
@@ -40,14 +40,15 @@ pub(super) struct TopicSettings {
     pub(super) deletes: bool,
     /// Whether `cleanup.policy` includes `compact`, which requires record keys.
     pub(super) compacts: bool,
-    /// The compaction settings. `None` suspends compaction, because one is set but has no valid
-    /// value.
+    /// The compaction settings. `None` if a compaction config is set but has no valid value, in
+    /// which case the topic is not compacted.
     pub(super) compaction: Option<CompactionPolicy>,
     /// `max.message.bytes`: the largest batch.
     pub(super) max_batch_bytes: usize,
     /// `max.decompressed.message.bytes`: the largest record in a compressed batch.
     pub(super) max_record_bytes: usize,
-    /// The largest batch after decompression. An explicit `max_record_bytes` can raise it.
+    /// The maximum size of a batch after decompression. Setting `max.decompressed.message.bytes`
+    /// explicitly can raise this limit.
     pub(super) decompress_limit: DecompressLimit,
     /// Whether `message.timestamp.type` is `LogAppendTime`.
     pub(super) append_time: bool,

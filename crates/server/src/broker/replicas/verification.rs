@@ -34,8 +34,9 @@ enum Status {
 }
 
 impl Replicas {
-    /// Whether a transaction's first write needs the coordinator's confirmation. In transaction
-    /// version 2 it always does, because that request adds the partition.
+    /// Whether the leader must send AddPartitionsToTxn to the coordinator before a transaction's
+    /// first write to a partition. Always true in transaction version 2 (`bumps_epoch`), where the
+    /// leader, not the producer, adds the partition to the transaction.
     pub(crate) fn needs_coordinator(&self, bumps_epoch: bool) -> bool {
         bumps_epoch || self.0.log_settings.verifies_transactions
     }
@@ -132,7 +133,8 @@ impl Verifications {
         }
     }
 
-    /// The guard to append a partition's batch with, or the error to return for it.
+    /// Returns a partition's transaction verification result: the verification guard to pass to the
+    /// append, `None` if no verification was needed, or the error code for the response.
     pub(super) fn result(
         &self,
         topic: &str,
@@ -147,8 +149,8 @@ impl Verifications {
     }
 }
 
-/// Converts a coordinator's error to one that producers expect in a Produce response. Every client
-/// retries NOT_ENOUGH_REPLICAS.
+/// Converts a transaction coordinator's error to one that producers expect in a Produce response.
+/// Transient errors generally become NOT_ENOUGH_REPLICAS, because every client retries that error.
 fn produce_error(error: ErrorCode, version: i16) -> ErrorCode {
     match error {
         ErrorCode::CONCURRENT_TRANSACTIONS if version >= WITH_IMPLICIT_ADD => error,

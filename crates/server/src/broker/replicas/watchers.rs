@@ -18,8 +18,8 @@ pub(super) struct Watch {
     changed: Mutex<Vec<u64>>,
     /// Whether the waiting fetch must complete immediately.
     is_recalled: AtomicBool,
-    /// Whether `Recalls` tracks this subscription, so that it can complete the follower's waiting
-    /// Fetch early.
+    /// Whether this subscription is registered in `Recalls`, the list of follower fetches that the
+    /// broker can complete early.
     is_listed: AtomicBool,
     wakes: Notify,
 }
@@ -36,7 +36,7 @@ impl Watch {
         }
     }
 
-    /// Records the time of a fetch, which covers every partition in the session.
+    /// Records `now` as the last fetch time for all partitions in the fetch session.
     pub(super) fn asked(&self, now: Duration) {
         let now = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
         self.asked_at_ms.fetch_max(now, Ordering::Relaxed);
@@ -58,8 +58,10 @@ impl Watch {
         self.wakes.notify_one();
     }
 
-    /// Clears the early-completion flag for a new Fetch, and marks this subscription as tracked by
-    /// `Recalls`. Returns whether it was already tracked.
+    /// Prepares for a new Fetch by clearing the flag that makes a waiting Fetch complete early.
+    ///
+    /// Returns false on the first call only. The caller must then register this subscription in
+    /// `Recalls`, the list of follower fetches that the broker can complete early.
     pub(super) fn clear_recall(&self) -> bool {
         self.is_recalled.store(false, Ordering::Release);
         self.is_listed.swap(true, Ordering::Relaxed)
@@ -81,8 +83,8 @@ impl Watch {
     }
 }
 
-/// The fetch sessions subscribed to one partition's next change, each with its key for the
-/// partition.
+/// The fetch sessions to notify when one partition next changes. Each entry includes the key by
+/// which that session identifies the partition.
 #[derive(Debug, Default)]
 pub(super) struct Watchers(Vec<(Weak<Watch>, u64)>);
 

@@ -88,8 +88,9 @@ impl Transactions {
         })
     }
 
-    /// Verifies the partitions in which a Produce request starts a transaction. Completes in its
-    /// first poll if there are none.
+    /// Verifies with the transaction coordinator each partition that this Produce request writes to
+    /// for the first time in its transaction (KIP-890). If there are no such partitions, the future
+    /// completes on its first poll.
     pub(crate) async fn verify_produce(
         &self,
         request: &ProduceRequest,
@@ -119,7 +120,8 @@ impl Transactions {
         verifications
     }
 
-    /// Verifies a group's partition for TxnOffsetCommit, and returns the guard to append with.
+    /// Verifies for TxnOffsetCommit that the group's `__consumer_offsets` partition is part of the
+    /// transaction. Returns the verification guard to pass to the append, if one is needed.
     pub(crate) async fn verify_offset_commit(
         &self,
         id: &str,

@@ -1,9 +1,10 @@
 //! The path of a request through the controller.
 //!
-//! The connection's task decodes the request and queues one closure. The controller's task
-//! authorizes it and runs its handler, whose records are appended and applied at once, so that the
-//! next request sees them. The response waits until the high watermark covers what the handler saw,
-//! even for a read. The connection's task then encodes it.
+//! The connection's task decodes the request and queues it as a closure. The controller's task
+//! authorizes the request and runs the handler. The handler's records are appended and applied
+//! immediately, so that the next request sees them. The response is held until all metadata that
+//! the handler saw is committed, even for a read-only request. The connection's task then encodes
+//! the response.
 
 use std::convert::identity;
 
@@ -26,7 +27,8 @@ pub(super) struct Call {
     /// The request's connection and client. For a forwarded request, the client is the one that the
     /// Envelope names.
     pub(super) origin: Origin,
-    /// For a forwarded request, the sender of the Envelope and the authorization that it needs.
+    /// The broker that forwarded this request in an Envelope, and the permission that this broker
+    /// must have. `None` if the request was not forwarded.
     pub(super) envelope: Option<(Client, Authorization)>,
     pub(super) arrived: klamm_controller::Now,
     pub(super) controller: Handle,
@@ -43,13 +45,13 @@ pub(super) trait ActiveHandler: ErrorResponse {
 
 /// A read-only API that standby controllers serve too.
 pub(super) trait ReadHandler: ErrorResponse {
-    /// Whether the handler reads uncommitted metadata, so that its response must wait for a commit.
-    /// Must be false for an API that sets up connections, because voters have to connect before
-    /// they can commit anything.
+    /// Whether the handler reads uncommitted metadata, in which case the response is held until
+    /// that metadata is committed. Must be false for APIs used during connection setup. Holding
+    /// those responses would deadlock, because voters must connect before they can commit anything.
     const READS_UNCOMMITTED: bool = true;
 
-    /// Whether NOT_CONTROLLER replaces a response whose metadata was still uncommitted when the
-    /// controller stepped down.
+    /// Whether the request fails with NOT_CONTROLLER if the controller loses leadership before the
+    /// metadata that the handler read is committed.
     const FAILS_ON_STEP_DOWN: bool = false;
 
     fn handle(&self, call: &Call, controller: &Controller) -> Self::Response;
@@ -84,8 +86,9 @@ impl Call {
         }
     }
 
-    /// Queues a request, and runs `work` on the controller's task if both the request and its
-    /// Envelope are authorized. `denied` wraps the response to an unauthorized client.
+    /// Queues a request for the controller's task, which authorizes it and then runs `work`. For a
+    /// forwarded request, the forwarding broker must be authorized too. If the client is not
+    /// authorized, `denied` converts the error response to the result type `T`.
     pub(super) async fn submit<R: ErrorResponse, T: Send + 'static>(
         self,
         request: R,

@@ -1,7 +1,9 @@
-//! Fails a request at its timeout while it waits for other voters. Its records may still commit.
+//! Times out controller requests whose records a majority of voters has not acknowledged in time.
+//! The records of a timed-out request may still be committed later.
 //!
-//! A request without a timeout fails when the leader resigns for lack of a majority. A sole voter
-//! waits only for its disk, and always returns the actual result.
+//! A request without a timeout waits until the leader resigns for lack of a majority, and then
+//! fails. In a single-voter quorum requests never time out, because a commit waits only for the
+//! local disk.
 
 use std::future::pending;
 use std::time::Duration;
@@ -62,7 +64,8 @@ async fn serve<R: Timed>(call: Call, frame: Bytes) -> RequestResult {
     respond::<R>(&header, &response)
 }
 
-/// Completes after a positive timeout, unless the controller is the sole voter.
+/// Completes when a request's `timeout_ms` has elapsed. Never completes if `timeout_ms` is not
+/// positive or the quorum has only one voter.
 async fn expired(controller: Handle, timeout_ms: i32) {
     if let Ok(millis @ 1..) = u64::try_from(timeout_ms) {
         tokio::time::sleep(Duration::from_millis(millis)).await;

@@ -27,7 +27,8 @@ pub(super) trait RaftHandler: ErrorResponse {
     }
 }
 
-/// Maps each request type to its variant of Raft's enums, with optional further methods.
+/// Implements `RaftHandler` for each request type, given its variant name in `klamm_raft::Request`
+/// and `klamm_raft::Response`. An optional block overrides the trait's default methods.
 macro_rules! raft_handlers {
     ($($request:ty => $variant:ident $({ $($methods:tt)* })?,)*) => {$(
         impl RaftHandler for $request {
@@ -118,7 +119,8 @@ async fn serve<R: RaftHandler>(call: Call, frame: Bytes) -> RequestResult {
     respond::<R>(&header, &response)
 }
 
-/// Whether a request that brokers can forward failed because this node is not the leader.
+/// Whether this is a NOT_LEADER_OR_FOLLOWER response to one of the Raft APIs that brokers forward:
+/// AddRaftVoter, RemoveRaftVoter or DescribeQuorum.
 fn is_not_leader(response: &klamm_raft::Response) -> bool {
     let not_leader = ErrorCode::NOT_LEADER_OR_FOLLOWER.0;
     match response {

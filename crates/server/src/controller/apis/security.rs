@@ -77,8 +77,8 @@ impl ActiveHandler for CreateDelegationTokenRequest {
     }
 }
 
-/// Identifies the sender of a token request. A forwarding broker has already checked that its client
-/// is authenticated.
+/// Returns the principal that sent a delegation token request, and whether it may manage tokens.
+/// For a forwarded request, the broker has already checked that the client is authenticated.
 fn requester<'a>(call: &'a Call, active: &Active<'_>) -> TokenRequester<'a> {
     TokenRequester {
         principal: &call.origin.client.principal,

@@ -13,7 +13,7 @@ use crate::quorum::shared::ActiveController;
 /// joins it.
 #[derive(Debug)]
 pub(super) struct ObserverThread {
-    /// Signals the thread to stop. Like the thread's handle, `None` once the thread is joined.
+    /// Signals the thread to stop. `None` once the thread has been joined.
     stop: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<Result<(), StoreError>>>,
 }
@@ -43,7 +43,8 @@ impl Drop for ObserverThread {
     }
 }
 
-/// The thread that follows the metadata log, and the active controller that it reports.
+/// A broker's source of metadata: the thread that follows the metadata log, and a channel on which
+/// that thread reports which controller is active.
 pub(super) struct MetadataSource {
     pub(super) active: watch::Receiver<Option<ActiveController>>,
     pub(super) observer: ObserverThread,

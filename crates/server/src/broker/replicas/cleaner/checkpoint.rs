@@ -8,10 +8,12 @@ use klamm_protocol::Offset;
 
 use crate::broker::replicas::periodic::entry;
 
-/// The contents of `cleaner-offset-checkpoint`.
+/// The first dirty (not yet compacted) offset of each log, as stored in
+/// `cleaner-offset-checkpoint`.
 ///
-/// An offset that is too low only repeats work. One that is too high would let the cleaner remove a
-/// tombstone and keep the value that it deletes, so lowering an offset is durable at once.
+/// An offset that is too low only makes the cleaner repeat work. An offset that is too high could
+/// make the cleaner remove a tombstone but keep the key's older value. A lowered offset is
+/// therefore written to disk immediately.
 #[derive(Debug)]
 pub(crate) struct FirstDirtyOffsets {
     root: Arc<dyn Dir>,
@@ -26,7 +28,7 @@ impl FirstDirtyOffsets {
         }
     }
 
-    /// Reads the file at startup.
+    /// Loads the offsets from `cleaner-offset-checkpoint` at startup.
     pub(crate) fn load(&self) -> Result<(), LogError> {
         match CleanerCheckpoint::read(&*self.root) {
             Err(error @ LogError::Unreadable { .. }) => {
@@ -51,12 +53,13 @@ impl FirstDirtyOffsets {
         self.offsets().get(partition).copied().unwrap_or_default()
     }
 
-    /// Sets an offset in memory.
+    /// Sets a partition's first dirty offset in memory, without writing the checkpoint file.
     pub(super) fn set(&self, partition: &PartitionDir, offset: Offset) {
         self.offsets().insert(partition.clone(), offset);
     }
 
-    /// Marks a whole log as dirty if it is about to be truncated to `end`, inside its clean part.
+    /// Prepares for truncating a log to `end`. If `end` is below the log's first dirty offset,
+    /// marks the whole log as dirty and writes the checkpoint file.
     pub(crate) fn truncate(&self, partition: &PartitionDir, end: Offset) -> Result<(), LogError> {
         if self.get(partition) <= end {
             return Ok(());
@@ -75,7 +78,7 @@ impl FirstDirtyOffsets {
         }
     }
 
-    /// Writes the file, without the logs that have been deleted.
+    /// Writes `cleaner-offset-checkpoint`, omitting the logs that have been deleted.
     pub(super) fn write(&self) -> Result<(), LogError> {
         let mut offsets = self.offsets();
         offsets.retain(|partition, _| self.root.file(&partition.name()).exists());

@@ -13,8 +13,10 @@ use crate::rpc::Access;
 /// The topics of a fetch session that the client may not read, with the error for each.
 pub(super) type DeniedTopics = HashMap<TopicKey, ErrorCode>;
 
-/// Authorizes every topic of the session, and marks the denied partitions to be reported. The
-/// result is valid only while the session stays locked, because another request can add topics.
+/// Returns the fetch session's topics that the client may not read, and marks their partitions so
+/// that the response includes the error.
+///
+/// The result is valid only while the session stays locked, because another request can add topics.
 pub(super) fn denied_topics(
     session: &mut Session,
     reader: Reader,

@@ -1,5 +1,7 @@
-//! Completes ("recalls") a follower's waiting Fetch when this broker becomes leader of another of
-//! its partitions, so that its next Fetch includes that partition.
+//! Completes a follower's waiting Fetch early, which this module calls a "recall".
+//!
+//! A recall happens when this broker becomes the leader of another partition that the follower
+//! replicates. The follower can then send a new Fetch that includes the partition.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -11,8 +13,8 @@ use tokio::time::Instant;
 
 use super::super::watchers::Watch;
 
-/// The lower bound on a follower's fetch wait after an earlier Fetch was completed early
-/// ("recalled") so that the follower could add a partition.
+/// The smallest wait limit that `Recalls::begin` imposes on a follower's Fetch. Waits are shortened
+/// when the follower has a new partition to fetch from this broker.
 const MIN_WAIT: Duration = Duration::from_millis(5);
 
 /// Tracks followers' waiting Fetch requests, so that they can be completed early ("recalled") when
@@ -28,12 +30,14 @@ struct Inner {
 }
 
 impl Recalls {
-    /// Registers a follower's Fetch for early completion (a "recall"). Returns a cap on its wait,
-    /// or `None` for a consumer or a follower that has never been recalled.
+    /// Registers a follower's Fetch so that it can be completed early ("recalled") when the
+    /// follower has a new partition to fetch. Returns the longest time that this Fetch may wait, or
+    /// `None` for a consumer or a follower that has never been recalled.
     ///
-    /// After a recall, a follower with lagging metadata fetches again without the new partition, so
-    /// the cap is the time since the recall. That bounds the follower's delay to twice its metadata
-    /// lag, and backs off exponentially if it never adds the partition.
+    /// The limit is needed because a recalled follower with stale metadata fetches again without
+    /// the new partition. The limit equals the time since the last recall, so successive waits
+    /// double. The follower thus adds the partition within twice its metadata lag, and backs off
+    /// exponentially if it never does.
     pub(super) fn begin(&self, watch: &Arc<Watch>, now: Instant) -> Option<Duration> {
         let follower = watch.follower()?;
         let mut inner = self.inner();

@@ -25,9 +25,9 @@ use crate::rpc::FileRegion;
 /// extra system calls would.
 pub(in crate::broker::replicas) const MIN_REGION_BYTES: usize = 32 * 1024;
 
-/// One response may hold at most 1/`RESPONSE_SHARE` of the permits for zero-copy file ranges, so
-/// that a stalled client cannot take them all. A connection has one response with records in flight
-/// at a time.
+/// Limits one Fetch response to 1/`RESPONSE_SHARE` of the permits for zero-copy file ranges, so
+/// that a stalled client cannot take them all. This also limits each connection, because a
+/// connection sends only one response with records at a time.
 const RESPONSE_SHARE: usize = 8;
 
 /// Limits how many segment file ranges ("regions") pending Fetch responses hold for zero-copy

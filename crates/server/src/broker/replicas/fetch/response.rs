@@ -19,9 +19,9 @@ use super::scan::{PartitionScan, Scanned};
 use super::session::{Session, TopicKey};
 use crate::rpc::{FileRegion, RequestError, Response, encode, encode_around};
 
-/// The first version with the diverging epoch and current leader.
+/// The first Fetch version whose response has the diverging epoch and current leader fields.
 const WITH_DIVERGING: i16 = 12;
-/// The first version with leader endpoints (KIP-951).
+/// The first Fetch version whose response includes leader endpoints (KIP-951).
 const WITH_ENDPOINTS: i16 = 16;
 
 /// The partitions of a response.

@@ -37,8 +37,9 @@ pub(super) struct Scanned {
 pub(super) struct PartitionScan {
     pub(super) slot: Slot,
     pub(super) reply: Result<FetchReply, ErrorCode>,
-    /// Whether the partition can be skipped until it changes. Never true for a follower outside the
-    /// ISR, since any of its fetches may let it join.
+    /// Whether later fetches in this session can skip the partition until it changes. Always false
+    /// for a follower outside the ISR, because the leader must check on every fetch whether that
+    /// follower can join the ISR.
     is_up_to_date: bool,
     /// Whether the error in `reply` suggests that the follower has newer metadata than this broker.
     /// Such an error is transient, so the Fetch keeps waiting.
@@ -91,8 +92,9 @@ impl Scanned {
         self.bytes >= limits.min_bytes || self.partitions.iter().any(has_changed)
     }
 
-    /// Omits partitions whose metadata has not reached this broker yet, because an error would make
-    /// the follower back off. Only incremental responses may omit partitions.
+    /// Removes from the results the partitions that failed because this broker's metadata is older
+    /// than the follower's. Returning those errors would make the follower back off. Call this only
+    /// for an incremental fetch, because a full response must list every partition.
     pub(super) fn keep_waiting(&mut self) {
         self.partitions.retain(|found| !found.is_early);
     }
@@ -309,8 +311,9 @@ fn position(wanted: &SessionPartition) -> FetchPosition {
     }
 }
 
-/// Classifies a failed log read. Corrupt data and an out-of-range offset become the inner error
-/// code, for the response. Any other error is the outer one, which takes the log directory offline.
+/// Classifies a failed log read. Returns `Ok(Err(code))` with the response's error code for corrupt
+/// data or an out-of-range offset. Returns any other error as `Err`, which takes the log directory
+/// offline.
 pub(crate) fn unreadable<T>(error: LogError) -> Result<Result<T, ErrorCode>, LogError> {
     match error {
         LogError::Corrupt { .. } | LogError::Unreadable { .. } => {

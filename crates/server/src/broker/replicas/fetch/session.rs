@@ -120,8 +120,8 @@ impl Session {
         self.wanted.insert(slot, wanted);
     }
 
-    /// Allocates a number that is unique in this session, to identify a partition or to give it a
-    /// position in the round-robin order.
+    /// Returns the next value of the session's counter. The values serve as partition identifiers
+    /// within the session and as positions in the round-robin order.
     fn number(&mut self) -> u64 {
         self.next += 1;
         self.next
@@ -137,8 +137,8 @@ impl Session {
         &self.watch
     }
 
-    /// Converts a partition's identifier within the session to the key that its change
-    /// notifications carry.
+    /// Returns the key under which the fetch session subscribes to a partition's changes. `slot`
+    /// identifies the partition within the session.
     pub(super) fn watch_name(slot: Slot) -> u64 {
         slot.0
     }

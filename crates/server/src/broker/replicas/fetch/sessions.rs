@@ -9,8 +9,8 @@ use klamm_protocol::{BrokerId, ErrorCode};
 
 use super::session::Session;
 
-/// The idle time after which any fetch session may be evicted from a full cache. Before that, only
-/// a consumer's session may be evicted, and only for a follower's.
+/// How long a fetch session must be idle before any new session may evict it from a full cache. A
+/// new follower session may evict a consumer session sooner.
 const MIN_IDLE: Duration = Duration::from_secs(120);
 
 /// The fetch session that a Fetch request created or resumed.

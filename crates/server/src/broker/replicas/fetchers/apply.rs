@@ -92,8 +92,8 @@ impl Fetcher {
         (fetch.leader == self.leader).then_some(Requested { hosted, fetch })
     }
 
-    /// Applies a Fetch response to the follower replicas. For partitions that were out of range,
-    /// then requests the leader's log start and end offsets with ListOffsets.
+    /// Applies a Fetch response to the follower replicas. Then, for each partition that got
+    /// OFFSET_OUT_OF_RANGE, requests the leader's log start and end offsets with ListOffsets.
     pub(super) async fn take(
         &self,
         shared: &Shared,
@@ -235,8 +235,9 @@ impl Fetcher {
     }
 }
 
-/// Out-of-range partitions that await the leader's log start and end offsets. They do not fetch
-/// meanwhile, so dropping this guard fails their lookups and lets them resume.
+/// A guard for the partitions that got OFFSET_OUT_OF_RANGE and are waiting for ListOffsets to
+/// return the leader's log start and end offsets. These partitions are not fetched while they wait.
+/// Dropping the guard marks the remaining lookups as failed, so that fetching resumes.
 struct PendingOffsets<'a> {
     fetcher: &'a Fetcher,
     shared: &'a Shared,

@@ -21,7 +21,7 @@ use super::session::{Draft, Session};
 const FETCH_VERSIONS: VersionRange = VersionRange::new(15, i16::MAX);
 /// The versions of ListOffsets that check the leader epoch.
 const LIST_OFFSETS_VERSIONS: VersionRange = VersionRange::new(4, i16::MAX);
-/// The ListOffsets timestamps for the latest and earliest offsets.
+/// The special ListOffsets timestamp that requests the latest offset.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 

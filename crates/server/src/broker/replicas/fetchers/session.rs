@@ -57,8 +57,9 @@ impl Session {
         self.epoch == 0
     }
 
-    /// Builds a request from the changed positions; `None` removes a partition. For a new session
-    /// the caller must pass all partitions.
+    /// Builds the session-dependent fields of the next Fetch request. `dirty` lists the partitions
+    /// whose fetch position changed; a position of `None` removes the partition from the session.
+    /// For a new session, `dirty` must list all partitions.
     pub(super) fn draft(
         &mut self,
         dirty: impl IntoIterator<Item = (Place, Option<FetchPartition>)>,
@@ -109,7 +110,8 @@ impl Session {
         };
     }
 
-    /// Resets to a full fetch, because the leader has or may have lost the session.
+    /// Discards the fetch session, so that the next request is a full fetch. Called when the leader
+    /// may no longer have the session.
     pub(super) fn lost(&mut self) {
         *self = Self::default();
     }

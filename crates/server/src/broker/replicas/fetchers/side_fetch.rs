@@ -19,9 +19,9 @@ use super::task::until;
 use super::{Fetcher, Revised};
 use crate::os::or_pending;
 
-/// The most consecutive failures for which a new partition is retried on the temporary second
-/// connection. It then waits for the next regular Fetch, since metadata lag on the leader is no
-/// longer the likely cause.
+/// The retry limit for fetching a newly added partition on the temporary second connection. These
+/// retries cover a short metadata lag on the leader. More consecutive failures suggest another
+/// cause, so the partition then waits for the next regular Fetch.
 const MAX_FAILURES: u32 = 5;
 
 /// Waits for `answer`, the response to the in-flight Fetch. Partitions that are added meanwhile are
@@ -78,8 +78,11 @@ struct LatePartitions {
 }
 
 impl LatePartitions {
-    /// Updates the fetch positions of changed partitions that the in-flight Fetch (`requested`)
-    /// does not cover. Returns whether any need a new Fetch, and the next retry deadline.
+    /// Recomputes the fetch positions of partitions that were added or changed, except those
+    /// already covered by `requested`, the in-flight Fetch.
+    ///
+    /// Returns whether a new Fetch is needed on the second connection, and the earliest time at
+    /// which a failed partition may be retried.
     fn revise(
         &mut self,
         shared: &Shared,
