@@ -15,7 +15,8 @@ use places::PartitionSet;
 /// The number of partitions per copy-on-write chunk.
 const CHUNK: usize = 64;
 
-/// The coordinators' internal topics. A partition's leader is the coordinator for its keys.
+/// The internal topics in which coordinators store their state. The leader of each partition is the
+/// coordinator for the keys, such as group ids, that hash to that partition.
 const INTERNAL_TOPICS: [&str; 3] = [
     "__consumer_offsets",
     "__transaction_state",
@@ -32,7 +33,8 @@ pub fn is_internal_topic(topic: &str) -> bool {
 pub struct Topic {
     id: Uuid,
     name: Arc<str>,
-    /// Chunks of [`CHUNK`] partitions; the last may have fewer, and none is empty.
+    /// The partitions, in copy-on-write chunks of [`CHUNK`]. The last chunk may be shorter, but no
+    /// chunk is empty.
     chunks: Vec<Arc<Vec<Partition>>>,
 }
 
@@ -79,12 +81,13 @@ impl Topic {
     }
 }
 
-/// The topics, with indexes of their partitions.
+/// All topics in the cluster, with secondary indexes to find partitions by broker or by state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Topics {
     by_id: SharedMap<Uuid, Arc<Topic>>,
     by_name: SharedMap<Arc<str>, Uuid>,
-    /// Topic names containing '.' or '_', keyed by their normalized metric name.
+    /// An index for detecting metric name collisions. Each topic whose name contains '.' or '_' has
+    /// a key `(normalized name, topic name)`, where normalizing replaces '.' with '_'.
     collidable: SharedMap<(Arc<str>, Arc<str>), ()>,
     indexes: Indexes,
 }
@@ -365,7 +368,8 @@ impl Topics {
     }
 }
 
-/// Replaces '.' with '_'. Returns `None` if the name contains neither.
+/// Normalizes a topic name as metrics do, by replacing '.' with '_'. Returns `None` if the name
+/// contains neither character, and so cannot collide with another.
 fn unified(name: &str) -> Option<Arc<str>> {
     name.contains(['.', '_'])
         .then(|| name.replace('.', "_").into())

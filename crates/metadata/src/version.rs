@@ -12,10 +12,11 @@ use thiserror::Error;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MetadataVersion(i16);
 
-/// The level of the first row of [`TABLE`].
+/// The `metadata.version` feature level that the first row of [`TABLE`] describes.
 const FIRST_LEVEL: i16 = 7;
 
-/// Each level's name, and whether it changed the record format, which blocks a downgrade.
+/// One row per `metadata.version` level: its name, and whether it changed the metadata record
+/// format. A format change blocks downgrades past that level.
 const TABLE: &[(&str, bool)] = &[
     ("3.3-IV3", true),
     ("3.4-IV0", true),
@@ -58,7 +59,8 @@ impl MetadataVersion {
     /// The first level that supports eligible leader replicas: 4.0-IV1.
     pub(crate) const WITH_ELR: Self = Self(23);
 
-    /// The version with this feature level, if 4.4.0 knows it.
+    /// Looks up a version by feature level. Returns `None` if Kafka 4.4.0 does not define the
+    /// level.
     pub fn from_level(level: i16) -> Option<Self> {
         let version = Self(level);
         version.row().map(|_| version)
@@ -86,7 +88,7 @@ impl MetadataVersion {
         (low.0 + 1..=high.0).any(|level| Self(level).row().is_some_and(|(_, changed)| *changed))
     }
 
-    /// Whether RegisterBrokerRecord says if a broker migrates from ZooKeeper (3.4-IV0).
+    /// Whether RegisterBrokerRecord has the flag for brokers migrating from ZooKeeper (3.4-IV0).
     pub fn allows_zk_migration(self) -> bool {
         self.0 >= 8
     }
@@ -166,8 +168,8 @@ pub struct ParseMetadataVersionError(String);
 impl FromStr for MetadataVersion {
     type Err = ParseMetadataVersionError;
 
-    /// Parses a version's name, or a release such as `4.4` or `4.4.0`, which stands for its last
-    /// version.
+    /// Parses a version name such as `4.4-IV2`. A release number such as `4.4` or `4.4.0` selects
+    /// the last metadata version of that release.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let release: Vec<&str> = text.split('.').take(2).collect();
         let release = format!("{}-", release.join("."));

@@ -42,8 +42,8 @@ pub async fn accept_tls(tls: &TlsServer, mut socket: TcpStream) -> Result<Accept
     ))
 }
 
-/// Gives the client time to read an alert. Closing a socket with unread data resets the connection,
-/// and the client would report the reset instead.
+/// Delays closing the socket, so that the client can read the TLS alert. Closing a socket with
+/// unread data resets the connection, and the client would report the reset instead of the alert.
 #[cfg(feature = "tls")]
 async fn linger(socket: &mut TcpStream) {
     use tokio::io::{AsyncWriteExt, copy, sink};

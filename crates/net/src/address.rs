@@ -12,7 +12,8 @@ pub struct ServerAddress {
 }
 
 impl ServerAddress {
-    /// The address of a host name or IP address, without brackets, and a port.
+    /// Creates an address from a host name or IP address and a port. An IPv6 `host` has no
+    /// brackets.
     pub fn new(host: impl Into<String>, port: u16) -> Self {
         Self {
             host: host.into(),

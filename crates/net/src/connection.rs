@@ -132,9 +132,9 @@ impl Connection {
         self.call_decoding(version, request, deadline, decode).await
     }
 
-    /// Like [`Connection::call`], for ApiVersions, whose error response may be in version 0.
-    /// `decode` takes the whole frame, including the header, and returns the response and its
-    /// throttle time.
+    /// Like [`Connection::call`], but with a custom response decoder. ApiVersions needs this,
+    /// because its error response may be in version 0. `decode` takes the whole frame, including
+    /// the header, and returns the response and its throttle time.
     pub async fn call_decoding<R: Request, T: Send + 'static>(
         &self,
         version: i16,
@@ -241,8 +241,8 @@ impl Shared {
         Ok((id, segments.map_err(|error| Cause::Encode { api, error })?))
     }
 
-    /// Records why the connection closed, unless a cause is already set. Must be called before any
-    /// waiting call is dropped.
+    /// Records why the connection closed, unless a cause is already set. Call this before dropping
+    /// any pending request, so that the request's caller can see the cause.
     fn close(&self, cause: Cause) {
         let _ = self.closed.set(cause);
     }
@@ -257,7 +257,8 @@ enum Command {
     },
 }
 
-/// Passes a response to its caller, and returns the throttle time. An error closes the connection.
+/// A callback that passes a response frame to the waiting caller and returns the response's
+/// throttle time. If it returns an error, the connection is closed.
 type Deliver = Box<dyn FnOnce(&Bytes) -> Result<Duration, Cause> + Send>;
 
 struct Outgoing {
@@ -266,7 +267,8 @@ struct Outgoing {
     ticket: Arc<AtomicU8>,
 }
 
-/// Decides the race between a caller that cancels a request and the task that sends it.
+/// The atomic state of a request: queued, sent or cancelled. It ensures that a request is either
+/// cancelled by its caller or sent by the connection task, never both.
 #[derive(Default)]
 struct Ticket(Arc<AtomicU8>);
 

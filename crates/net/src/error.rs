@@ -81,9 +81,9 @@ pub enum Cause {
          this may not be a Kafka server, or a proxy reorders responses: check the address"
     )]
     Correlation {
-        /// The ID of the oldest in-flight request.
+        /// The correlation ID of the oldest in-flight request.
         expected: i32,
-        /// The ID in the response.
+        /// The correlation ID in the response.
         got: i32,
     },
     /// A response arrived while no request was in flight.

@@ -14,7 +14,7 @@ pub const DEFAULT_MAX_FRAME_BYTES: usize = 100 * 1024 * 1024;
 /// The minimum read buffer space, so that one read can return several small frames.
 const READ_BYTES: usize = 8 * 1024;
 
-/// The most buffers in one vectored write; Linux takes no more than 1,024.
+/// The maximum number of buffers per vectored write. It must not exceed Linux's limit of 1,024.
 const MAX_SLICES: usize = 64;
 
 /// A framing error.
@@ -28,7 +28,8 @@ pub enum FrameError {
         length: i32,
         /// The limit, in bytes.
         limit: usize,
-        /// The protocol that the length bytes appear to belong to.
+        /// The non-Kafka protocol, such as HTTP or TLS, that the four length bytes resemble, if
+        /// any.
         looks_like: Option<OtherProtocol>,
     },
     /// The stream ended within a frame.
@@ -132,9 +133,11 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         Ok(Some(self.buffer.split_to(len).freeze()))
     }
 
-    /// Like [`FrameReader::next`], for a caller that has budgeted memory for the frame. A frame
-    /// that does not fit the reader's buffer gets an allocation of its own, which the reader
-    /// retains only if the call is cancelled.
+    /// Like [`FrameReader::next`], but allocates space for the whole frame at once. The caller must
+    /// already have budgeted that memory.
+    ///
+    /// A frame too large for the reader's buffer is read into a new buffer. The reader switches
+    /// back to its old buffer afterwards, unless the call is cancelled.
     pub async fn next_preallocated(&mut self) -> Result<Option<Bytes>, FrameError> {
         let Some((len, _)) = self.peek(0).await? else {
             return Ok(None);

@@ -1,7 +1,8 @@
 //! Chooses a leader for each partition from its *candidates*, the replicas that the planner allows
 //! to lead it.
 //!
-//! The solvers identify brokers by dense indexes, and return one broker per [`Item`].
+//! The solvers identify a broker by its index in `Problem::brokers`. They return the chosen leader
+//! of each partition ([`Item`]).
 
 mod exact;
 mod flow;
@@ -14,35 +15,37 @@ use klamm_protocol::BrokerId;
 
 use crate::{Cluster, Goal, Partition};
 
-/// A leader assignment problem.
+/// The input for choosing partition leaders: each partition's current and possible leaders.
 pub(crate) struct Problem<'a> {
     cluster: &'a Cluster,
     brokers: Vec<BrokerId>,
     /// The partitions that have a leader, in the order of [`Cluster::partitions`].
     items: Vec<Item>,
-    /// The candidate lists of all items, concatenated.
+    /// The possible leaders of all partitions, concatenated, as indexes into `brokers`.
     candidates: Vec<usize>,
 }
 
-/// A partition as the solvers see it, with its topic and current leader given as indexes.
+/// A partition that needs a leader chosen. Its topic and current leader are stored as indexes.
 struct Item {
     topic: usize,
     leader: usize,
-    /// A non-empty range of [`Problem::candidates`], in assignment order.
+    /// The non-empty range of [`Problem::candidates`] that lists this partition's possible leaders,
+    /// in replica assignment order.
     candidates: Range<usize>,
     weight: u64,
 }
 
 pub(crate) struct Solution {
-    /// The leaders, in the order of [`Cluster::partitions`].
+    /// The chosen leader of each partition, in the order of [`Cluster::partitions`].
     pub(crate) leaders: Vec<Option<BrokerId>>,
-    /// Whether the limit on leader changes cut the solution short.
+    /// Whether some leader changes were omitted to stay within `max_moves`.
     pub(crate) is_partial: bool,
 }
 
 impl<'a> Problem<'a> {
-    /// Builds the problem. `list_candidates` fills in a partition's possible leaders. If there are
-    /// none, or the partition is being reassigned, its leader stays and still counts as load.
+    /// Builds the leader assignment problem for `cluster`. `list_candidates` fills in a partition's
+    /// possible leaders. A partition that has none, or is being reassigned, keeps its current
+    /// leader and still counts towards that broker's load.
     pub(crate) fn new(
         cluster: &'a Cluster,
         list_candidates: impl Fn(&Partition, &mut Vec<BrokerId>),
@@ -107,7 +110,8 @@ impl<'a> Problem<'a> {
         &self.candidates[self.items[item].candidates.clone()]
     }
 
-    /// Whether the partition's current leader is not a candidate, and must therefore be replaced.
+    /// Whether partition `item` needs a new leader, because its current one is not allowed to lead
+    /// it.
     fn must_move(&self, item: usize) -> bool {
         !self.candidates(item).contains(&self.items[item].leader)
     }

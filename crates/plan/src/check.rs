@@ -1,4 +1,5 @@
-//! Health checks: of the cluster as it is, with some nodes stopped, and against an earlier state.
+//! Health checks: whether the cluster is healthy now, whether given nodes can be stopped safely,
+//! and whether its health has degraded since an earlier snapshot.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -96,8 +97,9 @@ pub fn check_health(cluster: &Cluster, quorum: Option<&Quorum>) -> Vec<Finding> 
     findings
 }
 
-/// Lists what would be unavailable with `nodes` stopped, most severe first. Partitions without a
-/// replica on these nodes are ignored, and so is the quorum unless one of them is a voter.
+/// Lists the availability problems that stopping `nodes` would leave, most severe first. Only
+/// partitions with a replica on `nodes` are checked. The controller quorum is checked only if
+/// `nodes` includes a voter.
 pub fn check_stop(
     cluster: &Cluster,
     quorum: Option<&Quorum>,
@@ -117,8 +119,8 @@ pub fn check_stop(
     Ok(findings)
 }
 
-/// Returns a sign that the cluster got worse: a broker was lost, a partition went offline, or an
-/// assigned replica dropped out of an ISR.
+/// Compares two cluster snapshots and returns one new problem, if any: a broker was lost, a
+/// partition went offline, or an assigned replica dropped out of an ISR.
 pub fn regression(before: &Cluster, after: &Cluster) -> Option<Finding> {
     if let Some(&id) = before
         .brokers

@@ -93,7 +93,7 @@ impl Cluster {
         counts
     }
 
-    /// Rejects ids that belong neither to a live broker nor to a replica.
+    /// Fails if a broker id is unknown: it is neither a live broker nor in any replica list.
     pub(crate) fn require_brokers<'a>(
         &self,
         ids: impl IntoIterator<Item = &'a BrokerId>,
@@ -136,7 +136,7 @@ impl Topic {
 }
 
 impl Partition {
-    /// Creates a fully replicated partition of weight 1 that its first replica leads.
+    /// Creates a partition of weight 1, with all replicas in sync and the first one as leader.
     pub fn new(index: i32, replicas: Vec<BrokerId>) -> Self {
         Self {
             index,

@@ -43,12 +43,12 @@ pub enum PlanError {
         /// The id of the connected cluster.
         actual: String,
     },
-    /// The plan would overwrite an unrestored plan for another operation, and so lose the original
-    /// replica orders.
+    /// The plan file holds a plan for another operation whose changes have not been reverted.
+    /// Overwriting that plan would lose the original replica orders.
     #[error("the file holds an unrestored plan ({0}); restore it first, or choose another file")]
     Unrestored(Operation),
-    /// A stored plan cannot be continued, because another plan or tool has reordered this
-    /// partition, given as `topic-index`.
+    /// A stored plan cannot be resumed, because another plan or tool has reordered a partition's
+    /// replicas. The string names the partition as `topic-index`.
     #[error(
         "partition {0} was reordered outside this plan; restore the later plan first, or choose another file"
     )]

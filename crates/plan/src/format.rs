@@ -106,7 +106,7 @@ impl Plan {
 
 impl Document {
     fn compact(&self) -> String {
-        serde_json::to_string(self).expect("strings and numbers serialize")
+        serde_json::to_string(self).expect("a plan is always serializable as JSON")
     }
 
     fn compute_checksum(&self) -> String {

@@ -1,8 +1,11 @@
-//! A plan, its life cycle, and the decision of what each move still requires.
+//! Leadership change plans: their life cycle, and the next action for each partition.
 //!
-//! A *move* is the change to one partition. Progress within a run is derived from the cluster, so a
-//! plan that was saved before the first change remains valid wherever its execution stops. Finished
-//! moves are recorded after each run, because another plan can bring back an earlier replica order.
+//! A *move* is the planned change to one partition. During execution, progress is derived from the
+//! cluster's metadata. A plan saved before the first change can therefore be resumed after any
+//! interruption.
+//!
+//! Finished moves are also recorded in the plan after each execution. Otherwise, a move would look
+//! unfinished if another plan later put the replicas back in their earlier order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -43,17 +46,17 @@ pub enum Operation {
 pub enum State {
     /// Execution has not started.
     Planned,
-    /// Some moves may have been applied.
+    /// Execution has started, so some partitions may already have been changed.
     Applying,
     /// All moves were applied.
     Applied,
-    /// Some moves may have been reverted.
+    /// A restore has started, so some partitions may already have their original replica order.
     Restoring,
-    /// All moves were reverted or have become obsolete.
+    /// Every change was reverted, except where the partition was since deleted or reassigned.
     Restored,
 }
 
-/// The change to one partition. All its replica lists are permutations of each other.
+/// The planned change to one partition's replica order and leader. The replica set never changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Move {
@@ -69,34 +72,38 @@ pub struct Move {
     pub target: Vec<BrokerId>,
     /// Whether the first replica of `target` must become the leader.
     pub elect: bool,
-    /// The targets of earlier runs, any of which the partition may still have.
+    /// The replica orders that earlier executions of this plan tried to set. The partition may
+    /// still have any of them.
     pub(crate) earlier_targets: Vec<Vec<BrokerId>>,
-    /// Whether the partition was seen with the `target` order, and this plan has not begun to
-    /// change it since. If so, any other order was set by another plan or tool, even `original`:
-    /// draining broker 1 and then broker 2 turns `[1, 2]` back into `[1, 2]`.
+    /// Whether the partition is known to have reached the `target` replica order. The flag is
+    /// cleared when this plan starts to change the order again.
+    ///
+    /// While the flag is set, any other order must come from another plan or tool. That includes
+    /// `original`: if this plan drains broker 1 and turns `[1, 2]` into `[2, 1]`, a later drain of
+    /// broker 2 sets `[1, 2]` again.
     pub(crate) applied: bool,
-    /// Whether a restore has finished this move. Later restores ignore the partition, even if it has
-    /// the order `target` again.
+    /// Whether this change has been reverted. If so, later restores skip the partition, even if its
+    /// replica order equals `target` again.
     pub(crate) restored: bool,
 }
 
-/// What a [`Move`] still requires.
+/// The next action needed to complete a partition's planned change ([`Move`]).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// The partition is in the planned state.
     Done,
-    /// At least one request is needed.
+    /// The partition still needs a replica reordering, a leader election, or both.
     Change {
         /// Whether to set the replica order to [`Plan::goal`].
         reorder: bool,
         /// Whether to run a preferred leader election afterwards.
         elect: bool,
     },
-    /// The partition must be left alone.
+    /// The partition cannot be changed, for the given reason.
     Blocked(Obstacle),
 }
 
-/// Why a partition is left alone.
+/// The reason why a plan cannot change a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Obstacle {
@@ -110,7 +117,7 @@ pub enum Obstacle {
     Reassigned,
     /// The replicas have an order that this plan did not set.
     Reordered,
-    /// This replica must be in sync first.
+    /// The change cannot proceed until this broker is in the partition's ISR.
     NotInSync(BrokerId),
     /// All replicas are on drained brokers.
     NoOtherReplica,
@@ -146,7 +153,8 @@ impl Plan {
         matches!(self.state, State::Restoring | State::Restored)
     }
 
-    /// Returns the replica order that a move leads to in the plan's current direction.
+    /// Returns the replica order to set for `change`: its original order if the plan is being
+    /// restored, and its target order otherwise.
     pub fn goal<'a>(&self, change: &'a Move) -> &'a [BrokerId] {
         if self.is_restore() {
             &change.original
@@ -166,14 +174,16 @@ impl Plan {
         })
     }
 
-    /// Prepares this new plan to replace `previous` without losing an original replica order.
+    /// Merges the stored plan `previous` into this new plan, so that this plan can replace it and
+    /// still restore the original replica orders.
     ///
-    /// Repeating an operation continues it: the targets are new, because a broker may have failed
-    /// in between, and the originals are inherited. A plan with nothing to restore is discarded.
+    /// If both plans are for the same operation, this plan inherits the original orders of
+    /// `previous`. It keeps its own target orders, because a broker may have failed in the
+    /// meantime. `previous` is ignored if it has nothing to restore.
     ///
-    /// Fails if `previous` is an unrestored plan for another operation, or if one of its partitions
-    /// has since been reordered. Continuing it then could put it both before and after another
-    /// plan, so that neither could be restored first.
+    /// Fails if `previous` is an unrestored plan for another operation. Also fails if a third plan
+    /// or tool has since reordered one of its partitions. The merged plan would then hold changes
+    /// from both before and after the third plan, so neither could be restored first.
     pub fn supersede(&mut self, previous: &Self, cluster: &Cluster) -> Result<(), PlanError> {
         if previous.state == State::Restored || previous.operation == Operation::Elect {
             return Ok(());
@@ -215,7 +225,7 @@ impl Plan {
         Ok(())
     }
 
-    /// Marks the plan as being applied, including moves that were restored earlier. The caller must
+    /// Sets the plan's state to `Applying` and clears every move's `restored` flag. The caller must
     /// save the plan before changing the cluster.
     pub fn begin_apply(&mut self, cluster: &Cluster) -> Result<(), PlanError> {
         self.verify_cluster(cluster)?;
@@ -243,7 +253,8 @@ impl Plan {
         Ok(())
     }
 
-    /// Records the result of an execution, complete or not.
+    /// Updates the plan's progress from the state of `cluster` after a complete or partial
+    /// execution.
     pub fn record(&mut self, cluster: &Cluster) {
         let is_complete = self
             .moves
@@ -274,7 +285,8 @@ impl Plan {
         }
     }
 
-    /// Decides what a move still requires in the plan's current direction.
+    /// Returns the next action needed to apply `change`, or to revert it if the plan is being
+    /// restored.
     pub fn step(&self, change: &Move, cluster: &Cluster) -> Step {
         self.try_step(change, cluster).unwrap_or_else(Step::Blocked)
     }
@@ -346,7 +358,7 @@ impl Plan {
 }
 
 impl Move {
-    /// Creates a move that changes nothing yet.
+    /// Creates a no-op move, whose target is the partition's current replica order.
     pub(crate) fn new(name: &SmallString, topic: &Topic, partition: &Partition) -> Self {
         Self {
             topic: name.clone(),
@@ -368,7 +380,8 @@ impl Move {
         self
     }
 
-    /// Iterates over every order that the partition can have if only this plan has changed it.
+    /// Iterates over the replica orders that this plan expects the partition to have: the original
+    /// order, the target, and the targets of earlier executions.
     pub(crate) fn orders(&self) -> impl Iterator<Item = &Vec<BrokerId>> {
         [&self.original, &self.target]
             .into_iter()
@@ -401,7 +414,8 @@ impl Move {
         new
     }
 
-    /// Finds the partition, provided that only this plan has changed its assignment.
+    /// Looks up this move's partition in `cluster`. Fails if the partition no longer exists, or if
+    /// anything other than this plan has changed its replica assignment.
     pub(crate) fn locate<'a>(&self, cluster: &'a Cluster) -> Result<&'a Partition, Obstacle> {
         let partition = cluster
             .topics

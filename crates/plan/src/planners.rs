@@ -1,4 +1,7 @@
-//! The planners. Each considers every topic in the snapshot; remove topics to narrow its scope.
+//! Functions that create drain, balance, transfer and election plans.
+//!
+//! Each function considers every topic in the given `Cluster`. To limit a plan to some topics,
+//! remove the others from that value first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,16 +10,17 @@ use klamm_protocol::BrokerId;
 use crate::assign::Problem;
 use crate::{Cluster, Move, Operation, Partition, Plan, PlanError, State};
 
-/// What [`balance`] evens out.
+/// The measure of broker load that [`balance`] evens out.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Goal {
-    /// Leaders per broker, and then each topic's leaders per broker. Solved exactly.
+    /// Evens out the leader count per broker and, as a second priority, the spread of each topic's
+    /// leaders across brokers. The result is optimal.
     #[default]
     BrokersThenTopics,
-    /// Leaders per broker. Solved exactly.
+    /// Evens out the leader count per broker. The result is optimal.
     Brokers,
-    /// The sum of [`Partition::weight`] per leader. Solved by a greedy heuristic.
+    /// Evens out the total [`Partition::weight`] that each broker leads, using a greedy heuristic.
     Weight,
 }
 
@@ -24,21 +28,23 @@ pub enum Goal {
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct BalanceOptions {
-    /// What to even out.
+    /// The measure of broker load to even out.
     pub goal: Goal,
     /// The maximum number of leader changes. The most effective ones are chosen greedily.
     pub max_moves: Option<usize>,
-    /// Brokers that lead a partition only if they already do and no other replica can.
+    /// The brokers to move leadership away from. Such a broker gains no leadership, and remains a
+    /// partition's leader only if no other replica can take over.
     pub excluded: BTreeSet<BrokerId>,
-    /// Racks that lead every partition for which they have an in-sync replica.
+    /// The racks to place leaders in, whenever a partition has an in-sync replica in one of them.
     pub preferred_racks: Vec<String>,
 }
 
-/// Plans to move `brokers` to the end of every replica list and to spread their leadership evenly.
+/// Plans to drain `brokers`: they move to the end of every replica list, and the partitions that
+/// they lead are spread evenly over the other brokers.
 ///
-/// No other leader changes. Brokers in `avoided`, and brokers that appear to be drained already,
-/// take over only as a last resort. Partitions that cannot move are part of the plan, and
-/// [`Plan::step`] gives the reason. `previous` is the plan that this one will
+/// All other partitions keep their leader. Brokers in `avoided`, and brokers that appear to be
+/// drained already, take over only as a last resort. The plan also lists partitions that cannot
+/// move, and [`Plan::step`] gives the reason. `previous` is the plan that this one will
 /// [supersede](Plan::supersede), if any.
 pub fn drain(
     cluster: &Cluster,
@@ -86,9 +92,11 @@ pub fn drain(
     Ok(Plan::new(cluster, Operation::Drain(brokers.clone()), moves))
 }
 
-/// Returns the live brokers that are the preferred leader of no replicated partition. Kafka does not
-/// record drains, so this is the only trace that one leaves. The changes of `previous` are
-/// disregarded, so that a resumed drain reaches the same conclusion as its first run.
+/// Returns the live brokers that appear to be drained already. Kafka does not record drains, so a
+/// broker counts as drained if it is not the preferred leader of any multi-replica partition.
+///
+/// Changes made by the `previous` plan are ignored, so that a resumed drain gets the same result as
+/// its first run.
 fn demoted_brokers(cluster: &Cluster, previous: Option<&Plan>) -> BTreeSet<BrokerId> {
     let originals: BTreeMap<_, _> = previous
         .into_iter()
@@ -109,8 +117,8 @@ fn demoted_brokers(cluster: &Cluster, previous: Option<&Plan>) -> BTreeSet<Broke
 
 /// Plans to even out leadership with the fewest leader changes.
 ///
-/// Evenness is the sum of squared loads, whose minimum also minimizes the highest leader count.
-/// Offline partitions and running reassignments are left alone.
+/// The plan minimizes the sum of squared broker loads, which also minimizes the highest leader
+/// count. Partitions that are offline or being reassigned are not changed.
 pub fn balance(cluster: &Cluster, options: &BalanceOptions) -> Result<Plan, PlanError> {
     require_other_broker(cluster, &options.excluded)?;
     let mut in_preferred_rack = BTreeSet::new();
@@ -209,7 +217,7 @@ fn require_other_broker(cluster: &Cluster, brokers: &BTreeSet<BrokerId>) -> Resu
     Ok(())
 }
 
-/// Keeps only the preferred candidates, if there are any.
+/// Keeps only the `candidates` that satisfy `is_preferred`. Keeps all of them if none does.
 fn prefer(candidates: &mut Vec<BrokerId>, is_preferred: impl Fn(&BrokerId) -> bool) {
     if candidates.iter().any(&is_preferred) {
         candidates.retain(is_preferred);

@@ -16,7 +16,8 @@ pub enum MessageKind {
     Header,
     /// A record of the metadata log.
     Metadata,
-    /// Anything else that is stored: raft, storage and embedded data.
+    /// Any other schema, such as Raft control records, storage formats and data embedded in
+    /// messages.
     Data,
     /// The key of a coordinator's record.
     CoordinatorKey,

@@ -1,4 +1,4 @@
-//! The schemas that the messages are generated from, as texts for `klamm_schema::Schema::parse`.
+//! The JSON source of Kafka's message schemas, which `klamm_schema::Schema::parse` can parse.
 
 /// The source of one Kafka message schema, embedded at build time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

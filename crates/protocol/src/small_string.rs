@@ -51,8 +51,8 @@ impl Inline {
         &self.bytes[..usize::from(self.len)]
     }
 
-    /// Revalidates UTF-8, because `unsafe` is forbidden. This costs a few nanoseconds; prefer
-    /// `as_bytes` if a `str` is not needed.
+    /// Returns the contents as a `str`. This revalidates the UTF-8, because the crate forbids
+    /// `unsafe`. That costs a few nanoseconds, so prefer `as_bytes` if a `str` is not needed.
     #[inline]
     fn as_str(&self) -> &str {
         str::from_utf8(self.as_bytes()).expect("the constructors accept only valid UTF-8")
@@ -145,8 +145,8 @@ impl SmallString {
     }
 }
 
-/// Whether a short string is ASCII. Tests its prefix and suffix, which may overlap, as one integer
-/// each.
+/// Whether a short string is all ASCII. For speed, the first and last few bytes are loaded as two
+/// possibly overlapping integers, whose high bits are tested together.
 #[inline(always)]
 fn is_short_ascii(text: &[u8]) -> bool {
     macro_rules! ends {
@@ -235,7 +235,7 @@ impl PartialOrd for SmallString {
 }
 
 impl Ord for SmallString {
-    /// The order of `str`, which is that of the bytes.
+    /// Compares bytewise, which gives the same order as `str`.
     fn cmp(&self, other: &Self) -> Ordering {
         self.as_bytes().cmp(other.as_bytes())
     }

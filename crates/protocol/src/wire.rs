@@ -22,6 +22,6 @@ pub use tagged::{TaggedField, TaggedFields};
 pub use varint::{put_varint, put_varlong, unsigned_varint_len, varint_len, varlong_len};
 pub use writer::Writer;
 
-/// The longest string, in bytes: its length is an int16 in older versions, and Apache Kafka keeps
-/// the limit in compact ones.
+/// The maximum string length in bytes. Non-flexible versions encode the length as an int16, and
+/// Apache Kafka applies the same limit to compact strings.
 const STRING_MAX: usize = i16::MAX as usize;

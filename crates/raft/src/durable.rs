@@ -1,4 +1,4 @@
-//! Enforces the durability order of [`Raft`]'s outputs.
+//! Ensures that [`Raft`]'s state is written to disk before the messages that depend on it are sent.
 
 use std::ops::Deref;
 
@@ -16,7 +16,8 @@ pub type ControlRecords = Vec<(Offset, ControlRecord)>;
 
 /// The persistent state of a Raft node. Operations take effect in the order of the calls.
 pub trait Storage {
-    /// A failed operation. The node must stop, because the stored state is unknown.
+    /// The error from a failed storage operation. After one, the node must stop, because its
+    /// on-disk state is unknown.
     type Error;
 
     /// Writes `quorum-state` and returns when it is durable.
@@ -139,12 +140,12 @@ impl DurableRaft {
         Ok(None)
     }
 
-    /// See [`Raft::handle_request`].
+    /// Handles an inbound request. See [`Raft::handle_request`].
     pub fn handle_request(&mut self, inbound: Inbound, now: Now) {
         self.raft.handle_request(inbound, now);
     }
 
-    /// See [`Raft::handle_response`].
+    /// Handles the response to an outbound request, or its failure. See [`Raft::handle_response`].
     pub fn handle_response(
         &mut self,
         id: RequestId,
@@ -154,27 +155,28 @@ impl DurableRaft {
         self.raft.handle_response(id, result, now);
     }
 
-    /// See [`Raft::flushed`].
+    /// Marks an append and all earlier ones as durable. See [`Raft::flushed`].
     pub fn flushed(&mut self, append: AppendId, now: Now) {
         self.raft.flushed(append, now);
     }
 
-    /// See [`Raft::tick`].
+    /// Processes expired timers. See [`Raft::tick`].
     pub fn tick(&mut self, now: Now) {
         self.raft.tick(now);
     }
 
-    /// See [`Raft::enable_auto_join`].
+    /// Makes this node add itself to the voter set once it has caught up. See
+    /// [`Raft::enable_auto_join`].
     pub fn enable_auto_join(&mut self) {
         self.raft.enable_auto_join();
     }
 
-    /// See [`Raft::resign`].
+    /// Resigns if this node is the leader of `epoch`. See [`Raft::resign`].
     pub fn resign(&mut self, epoch: LeaderEpoch, now: Now) {
         self.raft.resign(epoch, now);
     }
 
-    /// See [`Raft::append`].
+    /// Appends record batches as the leader of `epoch`. See [`Raft::append`].
     pub fn append(
         &mut self,
         epoch: LeaderEpoch,
@@ -184,7 +186,7 @@ impl DurableRaft {
         self.raft.append(epoch, batches, now)
     }
 
-    /// See [`Raft::upgrade`].
+    /// Upgrades `kraft.version` as the leader of `epoch`. See [`Raft::upgrade`].
     pub fn upgrade(
         &mut self,
         epoch: LeaderEpoch,
@@ -194,12 +196,12 @@ impl DurableRaft {
         self.raft.upgrade(epoch, version, now)
     }
 
-    /// See [`Raft::snapshot_made`].
+    /// Registers a durable snapshot that the caller created. See [`Raft::snapshot_made`].
     pub fn snapshot_made(&mut self, id: OffsetAndEpoch, len: u64) -> Result<(), SnapshotError> {
         self.raft.snapshot_made(id, len)
     }
 
-    /// See [`Raft::trim`].
+    /// Advances the log start offset to the end of snapshot `id`. See [`Raft::trim`].
     pub fn trim(&mut self, id: OffsetAndEpoch) -> Result<(), SnapshotError> {
         self.raft.trim(id)
     }

@@ -11,9 +11,9 @@ use crate::{KRaftVersion, ReplicaKey, VoterSet};
 pub struct ElectionState {
     /// The latest epoch that the node has seen.
     pub epoch: LeaderEpoch,
-    /// The leader of that epoch, once it is known.
+    /// The leader of `epoch`, if known.
     pub leader: Option<BrokerId>,
-    /// The candidate that the node voted for in that epoch.
+    /// The candidate that this node voted for in `epoch`, if any.
     pub voted: Option<ReplicaKey>,
 }
 

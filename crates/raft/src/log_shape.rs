@@ -27,7 +27,7 @@ pub struct LogShape {
 /// The result of validating a replica's fetch offset and last fetched epoch against the local log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Position {
-    /// The replica has a prefix of the log.
+    /// The replica's log is a prefix of the local log, so it can keep fetching.
     Valid,
     /// The replica must truncate: the logs diverge at or before this point.
     Diverging(OffsetAndEpoch),
@@ -76,7 +76,8 @@ impl LogShape {
         self.flushed
     }
 
-    /// The epoch of the last record, or of the snapshot that the log continues; 0 without either.
+    /// The epoch of the last record. For an empty log, this is the epoch of the preceding snapshot,
+    /// or 0 if there is none.
     pub fn last_epoch(&self) -> LeaderEpoch {
         let of_snapshot = || {
             self.latest_snapshot()
@@ -111,7 +112,7 @@ impl LogShape {
         self.flushed >= self.end
     }
 
-    /// Assigns an id to the append that produced the current log end offset.
+    /// Tracks the most recent append as not yet flushed, and returns a new id for it.
     pub(crate) fn register_append(&mut self) -> AppendId {
         self.last_append += 1;
         let id = AppendId(self.last_append);
@@ -195,7 +196,8 @@ impl LogShape {
         self.snapshots.get(&id).copied()
     }
 
-    /// Whether the epoch of `id` matches that of the record before its offset.
+    /// Whether snapshot `id` matches the log: the record before `id.offset` must have `id.epoch`.
+    /// If that record is not in the log, the snapshot must already be registered.
     pub(crate) fn is_valid_snapshot_id(&self, id: OffsetAndEpoch) -> bool {
         match self.epoch_before(id.offset) {
             Some(epoch) => epoch == id.epoch,

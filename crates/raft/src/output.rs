@@ -8,7 +8,7 @@ use crate::{
     AnswerId, ControlError, ElectionState, Node, OffsetAndEpoch, Request, RequestId, Response,
 };
 
-/// The placeholder node id of the first bootstrap server. Further servers count downwards.
+/// The placeholder node id of the first bootstrap server. The next servers get -3, -4 and so on.
 pub(crate) const FIRST_BOOTSTRAP_ID: i32 = -2;
 
 /// An action for the caller to perform. Outputs must be processed in order.
@@ -76,7 +76,7 @@ pub struct Answer {
     pub id: AnswerId,
     /// The response, without record data.
     pub response: Response,
-    /// The data that the caller must read into the response.
+    /// The log or snapshot range that the caller must read and attach to the response, if any.
     pub read: Option<Read>,
 }
 
@@ -147,7 +147,7 @@ pub enum Incident {
          check that every node has a unique node.id"
     )]
     InconsistentLeader {
-        /// The epoch.
+        /// The epoch for which two different leaders were reported.
         epoch: LeaderEpoch,
         /// The leader known to this node.
         known: Option<BrokerId>,

@@ -65,11 +65,12 @@ pub struct Raft {
     /// The highest known high watermark. It never decreases.
     high_watermark: Option<Offset>,
     peers: Peers,
-    /// The elections that this node has started since it last knew a leader.
+    /// The number of elections that this node has started since it last knew a leader.
     elections: u32,
-    /// Whether this node still has to add itself to the voters.
+    /// Whether auto-join is pending: this node has yet to add itself to the voter set.
     is_joining: bool,
-    /// The endpoint of a silent leader, and the time until which this observer avoids it.
+    /// The endpoint of an unresponsive leader, and the time until which this node, as an observer,
+    /// sends its Fetch requests to other servers instead.
     avoided: Option<(Endpoint, Duration)>,
     random: Random,
     outputs: VecDeque<Output>,
@@ -78,9 +79,11 @@ pub struct Raft {
     announced: Option<Leadership>,
     /// The snapshot that the caller is installing in place of the log.
     installing: Option<OffsetAndEpoch>,
-    /// Delayed fetches from a former leadership, to be failed after the role transition.
+    /// The Fetch requests that were still waiting when this node lost leadership. They fail with
+    /// `NOT_LEADER_OR_FOLLOWER` once the node has entered its new role.
     refused: Vec<Parked>,
-    /// A pending voter change, to be failed after the role transition.
+    /// The voter set change that was in progress when this node lost leadership. It is aborted once
+    /// the node has entered its new role.
     refused_change: Option<VoterChange>,
 }
 
@@ -91,8 +94,9 @@ pub struct Start {
     pub election: Option<ElectionState>,
     /// The offsets, epochs and snapshots of the on-disk log, all of which must already be durable.
     pub log: LogShape,
-    /// The control records of the latest snapshot and of the log after it, in order. A snapshot's
-    /// records are given its end offset minus one, which is -1 for the bootstrap snapshot.
+    /// The control records from the latest snapshot and the log after it, in order, with their
+    /// offsets. Records from a snapshot use the snapshot's end offset minus one as their offset,
+    /// which is -1 for the bootstrap snapshot.
     pub control: Vec<(Offset, ControlRecord)>,
     /// `controller.quorum.voters`, used until the log contains a voter set.
     pub static_voters: VoterSet,
@@ -246,7 +250,8 @@ impl Raft {
         matches!(&self.role, Role::Follower(role) if role.has_fetched && !role.has_failed)
     }
 
-    /// Whether this node is following the leader and has all records that it reported as committed.
+    /// Whether this node is following the leader and has reached the leader's reported high
+    /// watermark.
     pub fn is_caught_up(&self) -> bool {
         self.is_following() && matches!(&self.role, Role::Follower(role) if role.is_caught_up)
     }
@@ -332,7 +337,7 @@ impl Raft {
         id.is_none_or(|id| id == self.settings.cluster_id)
     }
 
-    /// Validates a request that only the leader of `epoch` can serve.
+    /// Checks that this node is the leader and that a request's `epoch` is the current epoch.
     fn check_leader(&self, epoch: LeaderEpoch) -> Result<(), ErrorCode> {
         if epoch < self.epoch {
             Err(ErrorCode::FENCED_LEADER_EPOCH)

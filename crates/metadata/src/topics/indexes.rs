@@ -10,8 +10,9 @@ use crate::{Partition, Place};
 /// Indexes of partitions by broker and by state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Indexes {
-    /// The partitions in which a broker is a replica, ISR or ELR member, or leader. Nearly every
-    /// entry is an in-sync replica, so filtering one index is cheaper than maintaining four.
+    /// For each broker, the partitions in which it is a replica, ISR member, ELR member or leader.
+    /// These sets mostly overlap, so filtering one combined index is cheaper than maintaining one
+    /// per role.
     pub(super) by_broker: BTreeMap<BrokerId, PartitionSet>,
     /// How many partitions there are.
     pub(super) partitions: usize,

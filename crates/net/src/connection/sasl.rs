@@ -67,8 +67,9 @@ impl Connection {
 
     /// Fails if the listener requires SASL. Call it on a new, unauthenticated connection.
     ///
-    /// Such a listener responds to ApiVersions, and then closes the connection on the next request
-    /// without an error. Only a SaslHandshake distinguishes that from a restart.
+    /// A SASL listener responds to ApiVersions, but closes the connection without an error on the
+    /// next unauthenticated request. That looks like a broker restart, so this method sends a
+    /// SaslHandshake to tell the two apart.
     pub async fn check_sasl_is_not_required(
         &self,
         versions: &ServerVersions,
@@ -161,8 +162,11 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Sends a request and waits for its response. `check` runs in the reader: the server closes the
-    /// connection right after an error response, and that error must be the one that is reported.
+    /// Sends a SASL request and waits for its response.
+    ///
+    /// `check` validates the response as soon as it is read, before the next read from the socket.
+    /// The server disconnects right after an error response, so a later check would report the
+    /// disconnect instead of the SASL error.
     async fn call<R: Request>(
         &mut self,
         version: i16,

@@ -19,8 +19,10 @@ use tokio::time::Instant;
 /// The age at which a failed connection attempt to an address may be forgotten.
 const RETENTION: Duration = Duration::from_secs(600);
 
-/// Locks the table of each address's last connection failure. The table is process-wide, because
-/// `TcpConnector` is `Copy` and so that one connection's failure spares the others a timeout.
+/// Locks the table that holds the time of each address's last connection failure.
+///
+/// The table is process-wide, so that all connections avoid an address once one has timed out on
+/// it. Also, `TcpConnector` is `Copy` and so cannot own the table.
 fn failures() -> MutexGuard<'static, BTreeMap<SocketAddr, Instant>> {
     static FAILURES: Mutex<BTreeMap<SocketAddr, Instant>> = Mutex::new(BTreeMap::new());
     FAILURES.lock().unwrap_or_else(PoisonError::into_inner)

@@ -7,11 +7,12 @@
 //! 3. the number of leader changes,
 //! 4. the number of leaders that are not their partition's first candidate.
 //!
-//! The first objective divides the brokers into *tiers*, within which counts differ by at most one.
-//! Most clusters are a single tier. Where replica placement rules that out, the flow is infeasible,
-//! and its minimum cut separates brokers with a count of at least some `k` from brokers with at most
-//! `k`. Partitions can cross the cut only towards the busier side, which no optimum does, so both
-//! sides are solved independently.
+//! To meet the first objective, the solver divides the brokers into *tiers*: groups whose leader
+//! counts differ by at most one. It starts with all brokers in one tier, which suits most clusters.
+//! If replica placement makes such even counts impossible, the flow is infeasible. Its minimum cut
+//! then splits the brokers into a busier group, with at least some `k` leaders each, and a group
+//! with at most `k`. Leadership could only move from the second group to the busier one, which no
+//! optimal solution does. The two groups are therefore solved independently.
 //!
 //! The other objectives are arc costs. Each partition supplies one unit of flow, which passes through
 //! a *slot* (one topic on one broker) and a broker to the sink.
@@ -50,7 +51,7 @@ pub(super) fn balance(problem: &Problem<'_>, per_topic: bool) -> Vec<usize> {
         } else {
             tier.assign_to_brokers(|item, broker| tier.cost(item, broker), &mut leaders)
         };
-        solved.expect("the tier is feasible");
+        solved.expect("an even leader assignment was already found for these brokers");
     }
     leaders
 }
@@ -58,26 +59,27 @@ pub(super) fn balance(problem: &Problem<'_>, per_topic: bool) -> Vec<usize> {
 /// A group of brokers and partitions that can be balanced independently of the rest.
 struct Tier<'a> {
     problem: &'a Problem<'a>,
-    /// Whether each broker belongs to the tier.
+    /// For each broker index, whether that broker belongs to this group.
     members: Vec<bool>,
-    /// The partitions that these brokers lead, in ascending order.
+    /// The partitions that this group's brokers lead, as ascending indexes into `Problem::items`.
     items: Vec<usize>,
 }
 
-/// The partitions of one topic that one broker can lead.
+/// Counts how many partitions of one topic a given broker is able to lead.
 #[derive(Clone, Copy, Default)]
 struct Slot {
-    /// The node that stands for the broker in the topic's flow network.
+    /// The index of this broker's node in the topic's flow network.
     node: usize,
     /// The number of partitions that only this broker can lead.
     fixed: i64,
-    /// The number of partitions that either this broker or another can lead.
+    /// The number of the topic's partitions for which this broker is one of several possible
+    /// leaders.
     optional: i64,
 }
 
 impl Slot {
-    /// Returns how many partitions the broker must take, beyond those that only it can lead, to
-    /// come closest to leading `count` partitions of the topic.
+    /// Returns how many more partitions the broker needs in order to lead `count` partitions of the
+    /// topic. It already leads `self.fixed` partitions, and can take at most `self.optional` more.
     fn fill_to(self, count: i64) -> i64 {
         (count - self.fixed).clamp(0, self.optional)
     }
@@ -102,7 +104,8 @@ impl Tier<'_> {
             + REORDER_COST * i64::from(broker != self.problem.candidates(item)[0])
     }
 
-    /// Returns the brokers whose entry in `cut` equals `side`, with the partitions that they lead.
+    /// Splits this group of brokers along a minimum cut and returns one part: the brokers for which
+    /// `cut[broker] == side`, and the partitions that `leaders` assigns to them.
     fn side_of(&self, cut: &[bool], side: bool, leaders: &[usize]) -> Self {
         Self {
             problem: self.problem,
@@ -121,9 +124,11 @@ impl Tier<'_> {
         }
     }
 
-    /// Creates a network in which each broker of the tier absorbs the average leader count, rounded
-    /// either way, and assigns the partitions that have only one candidate.
-    /// A broker's node has the broker's index.
+    /// Creates a flow network with one node per broker, at the broker's index. One unit of flow
+    /// represents the leadership of one partition.
+    ///
+    /// Each broker in this group must receive the group's average leader count, rounded up or down.
+    /// Partitions with only one possible leader are counted towards that broker from the start.
     fn broker_network(&self) -> Network {
         let size = self.members.iter().filter(|&&member| member).count();
         let (share, remainder) = (self.items.len() / size, self.items.len() % size);
@@ -152,8 +157,9 @@ impl Tier<'_> {
         network
     }
 
-    /// Balances leader counts across this group of brokers, ignoring topics. If the counts cannot
-    /// be brought within one of each other, the error marks one side of a minimum cut.
+    /// Chooses `leaders` so that the leader counts of this group's brokers differ by at most one,
+    /// ignoring topics. If that is impossible, the error holds a minimum cut of the flow network:
+    /// one flag per node that says which side the node is on.
     fn assign_to_brokers(
         &self,
         cost: impl Fn(usize, usize) -> i64,
@@ -176,8 +182,10 @@ impl Tier<'_> {
         self.solve(network, first_arcs, leaders)
     }
 
-    /// Solves each topic alone, which is fast because its network is small, and then joins the
-    /// solutions and corrects the brokers' totals.
+    /// Chooses `leaders` so that leader counts are even both per broker and within each topic.
+    ///
+    /// Each topic is first balanced alone, which is fast because its flow network is small. The
+    /// networks are then merged and solved again to even out the brokers' total counts.
     fn assign_to_slots(&self, leaders: &mut [usize]) -> Result<(), Vec<bool>> {
         let mut network = self.broker_network();
         let mut first_arcs = Vec::new();
@@ -198,8 +206,10 @@ impl Tier<'_> {
         self.solve(network, first_arcs, leaders)
     }
 
-    /// Builds one topic's network, and returns it with the brokers that its first nodes stand for.
-    /// The partitions' nodes follow, and a sink that stands for all brokers is the last.
+    /// Builds the flow network that balances the leaders of one topic's partitions, `items`.
+    ///
+    /// The nodes are, in order: one per broker, one per partition with several possible leaders,
+    /// and the sink. The returned vector maps each broker node to its broker index.
     fn topic_network(
         &self,
         items: &[usize],
@@ -257,8 +267,11 @@ impl Tier<'_> {
         (network, brokers)
     }
 
-    /// Solves a network and reads off the leaders, even if it is infeasible. `first_arcs` locates
-    /// the arcs of each partition that has several candidates.
+    /// Solves the flow network and stores each partition's chosen broker in `leaders`. `leaders` is
+    /// updated even if no feasible flow exists.
+    ///
+    /// For each partition with several possible leaders, `first_arcs` holds the index of its first
+    /// outgoing arc.
     fn solve(
         &self,
         mut network: Network,
@@ -280,8 +293,9 @@ impl Tier<'_> {
     }
 }
 
-/// Adds a partition with an arc for each `(node, cost)` option, and sends its flow through the
-/// cheapest. The option nodes must have a potential of zero.
+/// Adds a partition's node to the flow network, with one arc to each possible leader in `options`,
+/// given as `(node, cost)`. The partition's one unit of flow initially takes the cheapest arc.
+/// Every node in `options` must have a potential of zero.
 fn add_choice(network: &mut Network, options: impl Iterator<Item = (usize, i64)> + Clone) {
     let (best, lowest) = options
         .clone()
@@ -303,8 +317,11 @@ fn add_choice(network: &mut Network, options: impl Iterator<Item = (usize, i64)>
     }
 }
 
-/// Copies a solved topic into the tier's network, with the slots' brokers in place of its sink.
-/// Shifting the potentials so that the sink's equals the brokers' preserves all reduced costs.
+/// Merges one topic's solved flow network into `network`, which covers all topics. Each arc into
+/// the topic's sink is redirected to the corresponding broker's node in `network`.
+///
+/// All copied node potentials are shifted equally, so that the old sink would have the same
+/// potential as the broker nodes. This keeps every arc's reduced cost unchanged.
 fn join(network: &mut Network, topic: &Network, brokers: &[usize]) {
     let offset = network.nodes.len();
     let sink = topic.nodes.len() - 1;

@@ -1,16 +1,20 @@
 //! Minimum-cost flow with convex arc costs, by the primal-dual method.
 //!
-//! Every node has a potential, and the *reduced cost* of a residual edge is its cost plus the
-//! potential of its tail minus that of its head. A flow is optimal if no reduced cost is negative
-//! and no node has an excess. The caller supplies a start that meets the first condition. The solver
-//! preserves it while it routes the excesses, so a good start leaves little work.
+//! Every node has a *potential* (its dual variable) and an *excess* (flow that it has yet to pass
+//! on). The *reduced cost* of a residual edge from `u` to `v` is
+//! `cost + potential(u) - potential(v)`. A flow is optimal if no reduced cost is negative and no
+//! node has an excess.
+//!
+//! The caller supplies an initial flow and potentials with no negative reduced cost. The solver
+//! keeps that invariant while it routes the excess flow, so a good initial flow leaves little work.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct Node {
-    /// Supply plus inflow minus outflow. A negative excess is a deficit.
+    /// The flow that this node has yet to pass on: its supply plus inflow minus outflow. A negative
+    /// value is a deficit, meaning that the node still needs flow.
     pub(super) excess: i64,
     pub(super) potential: i64,
 }
@@ -23,7 +27,7 @@ pub(super) struct Arc {
     pub(super) capacity: u32,
     /// The cost of the next unit of flow.
     pub(super) cost: i64,
-    /// How much more each unit costs than the one before.
+    /// The amount by which `cost` rises with each unit of flow sent through this arc.
     pub(super) slope: i64,
 }
 
@@ -39,7 +43,8 @@ impl Network {
         self.nodes.len() - 1
     }
 
-    /// Adds an arc between two nodes, and accounts for its initial flow.
+    /// Adds an arc from node `tail` to node `head`, and moves `arc.flow` units of flow between
+    /// them.
     pub(super) fn add_arc(&mut self, tail: usize, head: usize, arc: Arc) {
         self.nodes[tail].excess -= i64::from(arc.flow);
         self.nodes[head].excess += i64::from(arc.flow);
@@ -50,8 +55,9 @@ impl Network {
         });
     }
 
-    /// Reverses every arc and exchanges excesses with deficits. Each arc keeps its reduced cost and
-    /// the optimal flows stay the same, but the solver searches from the opposite end.
+    /// Reverses the flow network, so that the solver searches from the opposite end. Every arc
+    /// changes direction, and supply and demand swap. Reduced costs and optimal flows are
+    /// unaffected.
     pub(super) fn reverse(&mut self) {
         for node in &mut self.nodes {
             (node.excess, node.potential) = (-node.excess, -node.potential);
@@ -61,8 +67,10 @@ impl Network {
         }
     }
 
-    /// Routes all excesses to deficits at minimum cost. If that is infeasible, the error marks the
-    /// nodes that the remaining excess can reach, which form one side of a minimum cut.
+    /// Routes flow from the nodes with a surplus to the nodes with a deficit, at minimum cost.
+    ///
+    /// If some surplus cannot be routed, the error has one flag per node, which is `true` if that
+    /// surplus can reach the node. The flagged nodes form one side of a minimum cut.
     pub(super) fn solve(&mut self) -> Result<(), Vec<bool>> {
         if self.nodes.iter().all(|node| node.excess == 0) {
             return Ok(());
@@ -76,12 +84,13 @@ impl Network {
     }
 }
 
-/// One direction of an arc. It caches the arc's state, so that searches read memory sequentially.
+/// An edge of the residual graph: the forward or backward direction of an arc. The edge holds a
+/// copy of its destination and cost, so that graph searches read memory sequentially.
 #[derive(Clone, Copy, Default)]
 struct Edge {
     head: u32,
     arc: u32,
-    /// The cost of the next unit, or [`INFINITE`] if the edge is saturated.
+    /// The cost of sending one more unit of flow, or [`INFINITE`] if the edge has no capacity left.
     cost: i64,
 }
 
@@ -93,15 +102,16 @@ struct Solver<'a> {
     /// The edges that leave node `n` are `edges[first_edge[n]..first_edge[n + 1]]`.
     first_edge: Vec<u32>,
     edges: Vec<Edge>,
-    /// The forward and the backward edge of each arc.
+    /// For each arc, the indexes in `edges` of its forward and backward residual edges.
     arc_edges: Vec<[u32; 2]>,
-    /// The nodes with an excess.
+    /// The nodes that still have surplus flow to send.
     sources: Vec<usize>,
-    /// The number of nodes with a deficit.
+    /// The number of nodes that still need to receive flow.
     deficits: usize,
     // Search state, kept here to reuse its memory.
     distances: Vec<i64>,
-    /// Nodes that a path must not enter: sources, dead ends and the path itself.
+    /// For each node, whether the search for an augmenting path must skip it. The search skips
+    /// source nodes, known dead ends and nodes already on the current path.
     closed: Vec<bool>,
     next_edge: Vec<u32>,
     pending: Vec<usize>,
@@ -156,7 +166,9 @@ impl<'a> Solver<'a> {
         self.edges[backward as usize] = edge(arc.tail, arc.flow > 0, arc.slope - arc.cost);
     }
 
-    /// Returns the head and the reduced cost of an edge, unless it is saturated.
+    /// Returns the destination node of `edge`, which leaves node `tail`, and the edge's reduced
+    /// cost (its cost adjusted by the node potentials). Returns `None` if the edge has no capacity
+    /// left.
     fn follow(&self, tail: usize, edge: u32) -> Option<(usize, i64)> {
         let Edge { head, cost, .. } = self.edges[edge as usize];
         let head = head as usize;
@@ -168,8 +180,9 @@ impl<'a> Solver<'a> {
         })
     }
 
-    /// Adds each node's distance from the sources to its potential (Dijkstra's algorithm), which
-    /// gives every reachable deficit a path of zero reduced cost.
+    /// Runs Dijkstra's algorithm from the nodes with surplus flow, and adds each node's distance to
+    /// its potential. Afterwards, every reachable node that needs flow has a path of zero reduced
+    /// cost. If no such node is reachable, the error flags the nodes that were reached.
     fn update_potentials(&mut self) -> Result<(), Vec<bool>> {
         self.distances.fill(INFINITE);
         self.sources
@@ -214,9 +227,11 @@ impl<'a> Solver<'a> {
         Ok(())
     }
 
-    /// Augments along edges of zero reduced cost in one depth-first sweep, which never returns to a
-    /// rejected edge. It finds at least one path and leaves those it misses to the next sweep. On
-    /// these networks, that scans less than half as many edges as Dinic's algorithm.
+    /// Sends flow along the cheapest augmenting paths, which are those of zero reduced cost.
+    ///
+    /// The paths come from a single depth-first search that never retries a rejected edge. The
+    /// search finds at least one path; any that it misses are left to the next call. On leader
+    /// assignment networks, this scans less than half as many edges as Dinic's algorithm.
     fn push_flow(&mut self) {
         self.closed.fill(false);
         for &source in &self.sources {
@@ -231,7 +246,8 @@ impl<'a> Solver<'a> {
         self.sources = sources;
     }
 
-    /// Sends one unit from `source` to a deficit. Returns whether there was a path.
+    /// Sends one unit of flow from `source` to a node that needs flow. Returns whether a path was
+    /// found.
     fn augment(&mut self, source: usize) -> bool {
         // `pending` holds the nodes of the path, each of which continues through its `next_edge`.
         self.pending.clear();

@@ -1,17 +1,20 @@
-//! Heuristics for weighted partitions and for a limited number of leader changes.
+//! Greedy heuristics that balance leaders by partition weight, or cap the number of leader changes.
 //!
-//! Both return the leaders, and whether the limit cut the result short.
+//! Both return the chosen leaders, and whether the cap caused some changes to be omitted.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::Problem;
 
-/// Weights are measurements. Differences below this percentage of the mean are treated as noise.
+/// The load difference to ignore as measurement noise, as a percentage of the mean load.
 const TOLERANCE_PERCENT: u128 = 2;
 
-/// Keeps at most `limit` of the leader changes in `optimum`: the mandatory ones first, then those
-/// between the brokers whose counts differ most.
+/// Reduces the ideal leader assignment, `optimum`, to at most `limit` leader changes. Returns the
+/// leaders, and whether any change was dropped.
+///
+/// Partitions whose current leader is not allowed to stay come first. Next come the changes between
+/// the brokers whose leader counts differ most.
 pub(super) fn truncate(
     problem: &Problem<'_>,
     optimum: Vec<usize>,
@@ -54,8 +57,12 @@ pub(super) fn truncate(
     (leaders, true)
 }
 
-/// Makes the mandatory changes, heaviest first, and then repeatedly relieves the busiest broker by
-/// the change that reduces the sum of squared loads most.
+/// Greedily evens out broker load, which is the total weight of the partitions that a broker leads.
+/// Returns the leaders, and whether the search stopped at `limit` leader changes.
+///
+/// Partitions whose current leader is not allowed to stay move first, heaviest first. Each later
+/// step takes from the busiest broker the partition whose move most reduces the sum of squared
+/// loads.
 pub(super) fn balance_weights(problem: &Problem<'_>, limit: usize) -> (Vec<usize>, bool) {
     let mut search = Search::new(problem, limit);
     let is_partial = search.run().is_err();
@@ -71,9 +78,9 @@ struct Search<'a> {
     led: Vec<Vec<usize>>,
     loads: Vec<u128>,
     moves_left: usize,
-    /// Partitions up to this weight are not worth a leader change.
+    /// The weight at or below which a partition is too light to justify a leader change.
     negligible_weight: u128,
-    /// Brokers whose loads differ by at most this count as balanced.
+    /// The largest load difference at which two brokers still count as balanced.
     negligible_gap: u128,
 }
 
@@ -138,7 +145,8 @@ impl<'a> Search<'a> {
             .expect("a partition has a candidate")
     }
 
-    /// Returns the benefit of moving a partition to its lightest candidate, if it is worthwhile.
+    /// Returns how much the balance improves if the least loaded eligible broker becomes the leader
+    /// of partition `item`. Returns `None` if there is no significant improvement.
     fn gain(&self, item: usize) -> Option<u128> {
         let weight = self.weight(item);
         let gap = self.loads[self.leaders[item]] - self.loads[self.lightest_candidate(item)];

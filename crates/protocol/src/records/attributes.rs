@@ -58,7 +58,8 @@ pub enum TimestampType {
     /// When the producer created each record.
     #[default]
     CreateTime,
-    /// When the leader appended the batch: the batch's largest timestamp holds for all its records.
+    /// The time at which the leader appended the batch. Every record takes the batch's max
+    /// timestamp.
     LogAppendTime,
 }
 

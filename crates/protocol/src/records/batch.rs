@@ -152,13 +152,14 @@ pub struct Stamp {
     pub base_offset: Option<Offset>,
     /// The leader's epoch.
     pub partition_leader_epoch: Option<LeaderEpoch>,
-    /// The timestamp type, with the largest record timestamp or the log append time in
-    /// milliseconds. This is the only field here that the batch's CRC covers.
+    /// The batch's timestamp type and max timestamp in milliseconds, which is the largest record
+    /// timestamp or the log append time. Unlike the other fields, changing this one changes the
+    /// CRC.
     pub max_timestamp: Option<(TimestampType, i64)>,
 }
 
 impl Stamp {
-    /// Sets the fields and returns whether the CRC must be recomputed.
+    /// Copies the fields that are `Some` into `header`. Returns whether the CRC must be recomputed.
     fn apply(&self, header: &mut BatchHeader) -> bool {
         header.base_offset = self.base_offset.unwrap_or(header.base_offset);
         header.partition_leader_epoch = self

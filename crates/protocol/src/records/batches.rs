@@ -27,7 +27,7 @@ pub struct Batches {
 }
 
 impl Batches {
-    /// The batches of a records field.
+    /// Creates an iterator over the record batches in `records`.
     pub fn new(records: Bytes) -> Self {
         Self {
             bytes: records,
@@ -127,8 +127,8 @@ impl Batch {
         }
     }
 
-    /// The last offset. The first offset of a compressed legacy message is known only after
-    /// decompression.
+    /// The offset of the batch's last record. Unlike the first offset, it is available without
+    /// decompression in every format.
     pub fn last_offset(&self) -> Offset {
         match self {
             Self::V2(batch) => batch.header().last_offset(),
@@ -176,9 +176,10 @@ impl Batch {
 
 /// A batch's magic and size.
 pub(super) struct Frame {
-    /// The magic byte; valid only if `whole` is `Some`.
+    /// The batch's magic byte. It is valid only if the batch size, `whole`, could be read.
     pub(super) magic: i8,
-    /// The batch's size in bytes, at least its header's; `None` if there are too few bytes to tell.
+    /// The batch's total size in bytes, which is never less than the header size. `None` if the
+    /// input is too short to determine it.
     pub(super) whole: Option<usize>,
 }
 

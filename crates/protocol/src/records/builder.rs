@@ -80,7 +80,7 @@ impl BatchOptions {
 /// A record to append to a batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NewRecord<'a> {
-    /// Milliseconds since the Unix epoch.
+    /// The record's timestamp, in milliseconds since the Unix epoch.
     pub timestamp: i64,
     /// The key.
     pub key: Option<&'a [u8]>,
@@ -97,7 +97,7 @@ pub struct NewRecord<'a> {
 #[derive(Clone, Debug)]
 pub struct BatchBuilder {
     options: BatchOptions,
-    /// Room for the header, then the records.
+    /// The batch being built: space reserved for the header, followed by the encoded records.
     buf: Vec<u8>,
     count: i32,
     /// The last record's offset minus the base offset; -1 before the first record.
@@ -140,7 +140,7 @@ impl BatchBuilder {
         self.count as usize
     }
 
-    /// The size in bytes with one more record, before compression.
+    /// Returns the uncompressed size in bytes that the batch would have after appending `record`.
     pub fn len_with(&self, record: &NewRecord<'_>) -> usize {
         let body = self.delta(self.next_offset()).map_or(usize::MAX, |delta| {
             let headers = HeadersIn::New(record.headers);

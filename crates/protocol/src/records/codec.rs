@@ -102,8 +102,8 @@ fn broken(reason: impl ToString) -> Fault {
     Fault::Broken(reason.to_string())
 }
 
-/// Decompresses all of `input`. `magic` is the format of the batch or message around it: what
-/// counts as a valid LZ4 header depends on it.
+/// Decompresses all of `input`. `magic` is the format version of the enclosing batch or message,
+/// which determines whether the LZ4 header checksum is verified.
 ///
 /// Memory: at most twice the limit while the output grows, and below 64 KiB for
 /// the codec itself (zstd's C code keeps about 160 KiB of tables of its own).
@@ -146,7 +146,7 @@ pub(super) fn decompress(
     }
 }
 
-/// Compresses `input` into a new buffer, after `head` bytes of zero that are left for a header.
+/// Compresses `input` into a new buffer that starts with `head` zero bytes, reserved for a header.
 pub(super) fn compress(codec: Codec, input: &[u8], head: usize) -> Result<Vec<u8>, BuildError> {
     let compression = codec.compression;
     #[cfg(not(feature = "compression"))]
@@ -187,7 +187,7 @@ fn grow(output: &mut Vec<u8>, more: usize, limit: usize) {
     }
 }
 
-/// A buffer with `head` bytes of zero and room for `len` more.
+/// Allocates a buffer with `head` zero bytes, reserved for a header, and capacity for `len` more.
 #[cfg(feature = "compression")]
 fn buffer(head: usize, len: usize) -> Vec<u8> {
     let mut out = Vec::with_capacity(head + len);

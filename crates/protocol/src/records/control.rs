@@ -94,7 +94,8 @@ impl ControlKey {
         Self { version: 0, kind }
     }
 
-    /// Reads the key of a control record. A later version may have more bytes.
+    /// Parses the key of a control record. Trailing bytes are allowed, since later versions may add
+    /// fields.
     pub fn parse(key: Option<&[u8]>) -> Result<Self, RecordsError> {
         let key = key.unwrap_or_default();
         let Some(&[a, b, c, d]) = key.first_chunk() else {

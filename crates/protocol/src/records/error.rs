@@ -16,7 +16,7 @@ use crate::wire::DecodeError;
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum RecordsError {
-    /// A batch's length field is less than its own header needs.
+    /// A batch's length field is too small to cover the batch header.
     #[error("batch at byte {at} has length {said}, below the minimum of {least}")]
     BatchLength {
         /// The byte position at which the batch starts.
@@ -113,13 +113,13 @@ pub enum RecordsError {
         /// Bytes after the last record.
         left: usize,
     },
-    /// A compressed message (magic 0 or 1) without a message inside.
+    /// A compressed wrapper message (magic 0 or 1) contains no inner messages.
     #[error("compressed message at offset {offset} holds no message")]
     NoInnerMessage {
         /// The compressed message's offset.
         offset: Offset,
     },
-    /// A message inside of a compressed message is compressed itself.
+    /// An inner message of a compressed wrapper message is itself compressed.
     #[error("message {index} inside of a compressed message is compressed itself")]
     NestedCompression {
         /// The zero-based index of the inner message.
@@ -140,14 +140,14 @@ pub enum RecordsError {
     InnerOffset {
         /// The compressed message's offset.
         outer: i64,
-        /// The relative offset of the last message inside.
+        /// The relative offset of the wrapper's last inner message.
         last: i64,
     },
     /// A control record without a key, or with one too short for a version and a type.
-    #[error("control record key has {0} bytes, not 4")]
+    #[error("control record key has {0} bytes, expected at least 4")]
     ControlKeyLength(usize),
     /// A control record's key has a version below 0.
-    #[error("control record key has version {0}")]
+    #[error("control record key has invalid version {0}")]
     ControlKeyVersion(i16),
 }
 
@@ -160,7 +160,7 @@ pub enum BuildError {
     Offset {
         /// The invalid offset.
         offset: Offset,
-        /// The last offset so far; one before the base offset in an empty batch.
+        /// The previous record's offset, or the base offset minus one if the batch is empty.
         previous: i64,
         /// The batch's base offset.
         base: Offset,

@@ -19,7 +19,7 @@ pub const NO_SEQUENCE: i32 = -1;
 pub struct BatchHeader {
     /// The offset that the offset deltas of the records count from.
     pub base_offset: Offset,
-    /// Bytes after this field: the batch's whole size less 12.
+    /// The number of bytes that follow this field, which is the batch's total size minus 12.
     pub batch_length: i32,
     /// The epoch of the leader that appended the batch; -1 if it has not been appended yet.
     pub partition_leader_epoch: LeaderEpoch,
@@ -27,9 +27,11 @@ pub struct BatchHeader {
     pub crc: u32,
     /// Compression and flags.
     pub attributes: Attributes,
-    /// The last offset less the base offset. Compaction keeps it when it removes the last record.
+    /// The last offset minus the base offset. It is unchanged if compaction removes the last
+    /// record.
     pub last_offset_delta: i32,
-    /// What the timestamp deltas count from: the first record's timestamp, or the delete horizon.
+    /// The base for the records' timestamp deltas: the first record's timestamp, or the delete
+    /// horizon if compaction has set one.
     pub base_timestamp: i64,
     /// The largest timestamp, or the append time.
     pub max_timestamp: i64,
@@ -103,7 +105,8 @@ impl BatchHeader {
         (self.timestamp_type() == TimestampType::LogAppendTime).then_some(self.max_timestamp)
     }
 
-    /// When tombstones and transaction markers may be removed, if compaction decided that already.
+    /// The time after which tombstones and transaction markers may be removed, or `None` if
+    /// compaction has not set it yet.
     pub fn delete_horizon(&self) -> Option<i64> {
         self.attributes
             .has_delete_horizon()

@@ -1,4 +1,5 @@
-//! Message sets: the formats 0 (before Kafka 0.10) and 1 (KIP-31, KIP-32), which are read only.
+//! Decoding of legacy message sets: format 0 (before Kafka 0.10) and format 1 (KIP-31, KIP-32).
+//! Encoding is not supported.
 
 use bytes::Bytes;
 
@@ -12,10 +13,11 @@ use crate::wire::{DecodeError, Reader};
 const PREFIX_LEN: usize = 12;
 /// The minimum v0 message size: CRC, magic, attributes, key length and value length.
 pub(super) const V0_MIN_LEN: usize = 14;
-/// The minimum v1 message size, which adds a timestamp.
+/// The minimum size of a v1 message in bytes: the v0 minimum plus an 8-byte timestamp.
 pub(super) const V1_MIN_LEN: usize = 22;
 
-/// A message of magic 0 or 1: one record, or several compressed in its value.
+/// A legacy message (magic 0 or 1): either a single record, or a wrapper whose value holds
+/// compressed inner messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LegacyBatch {
     bytes: Bytes,
@@ -69,7 +71,7 @@ impl LegacyBatch {
         self.magic
     }
 
-    /// The CRC-32 that the message carries, over everything after it.
+    /// The message's stored CRC-32, which covers all bytes after the CRC field.
     pub fn crc(&self) -> u32 {
         self.crc
     }
@@ -125,8 +127,9 @@ impl LegacyBatch {
         ))
     }
 
-    /// The base for inner offsets. They are absolute in format 0. In format 1 they are relative,
-    /// and the wrapper has the last message's offset.
+    /// Returns the value to add to the offsets of a compressed message's inner messages to make
+    /// them absolute. In format 0 they are already absolute. In format 1 they are relative, and the
+    /// wrapper holds the absolute offset of the last inner message.
     fn inner_base(&self, body: &Bytes) -> Result<i64, RecordsError> {
         let mut last = None;
         let mut reader = Reader::new(body);
@@ -269,7 +272,8 @@ fn prefix(reader: &mut Reader<'_>) -> Result<Option<(i64, usize)>, RecordsError>
     }
 }
 
-/// Checks the stored CRC `said` against `message`, whose leading CRC field covers the rest.
+/// Checks that the stored CRC, `said`, equals the CRC of the bytes after the CRC field of
+/// `message`.
 fn verify(offset: Offset, said: u32, message: &[u8]) -> Result<(), RecordsError> {
     let computed = crc32fast::hash(&message[4..]);
     if said == computed {

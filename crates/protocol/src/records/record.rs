@@ -56,7 +56,8 @@ impl Records {
         }
     }
 
-    /// The bytes of all records, decompressed. Keys, values and headers are parts of it.
+    /// The decompressed bytes of all records. Keys, values and headers are subslices of this
+    /// buffer.
     pub fn body(&self) -> &Bytes {
         &self.body
     }
@@ -131,12 +132,12 @@ impl<'a> Record<'a> {
         self.headers
     }
 
-    /// The key as a view, without a copy, that keeps the batch's bytes alive.
+    /// Returns the key without copying. The result shares the batch's buffer and keeps it alive.
     pub fn key_bytes(&self) -> Option<Bytes> {
         self.key.map(|key| share(self.body, key))
     }
 
-    /// The value as a view, without a copy, that keeps the batch's bytes alive.
+    /// Returns the value without copying. The result shares the batch's buffer and keeps it alive.
     pub fn value_bytes(&self) -> Option<Bytes> {
         self.value.map(|value| share(self.body, value))
     }

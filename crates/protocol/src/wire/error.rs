@@ -21,13 +21,14 @@ pub enum DecodeError {
         count: usize,
         /// The minimum encoded size of an element in bytes.
         element: usize,
-        /// The remaining input bytes, minus those needed by unread elements of enclosing arrays.
+        /// The input bytes available to this array: the rest of the frame, minus the minimum that
+        /// the unread elements of enclosing arrays need.
         left: usize,
     },
     /// A length or count is below -1, or is -1 where null is not allowed.
     #[error("length {0} is negative")]
     NegativeLength(i64),
-    /// Null where the field is not nullable in this version.
+    /// The named field is null, but is not nullable in this version.
     #[error("field {0} must not be null in this version")]
     Null(&'static str),
     /// A varint is too long or out of range.
@@ -42,9 +43,9 @@ pub enum DecodeError {
     /// The same tag occurs twice, or tags are not in ascending order.
     #[error("tag {tag} comes after tag {previous}")]
     TagOrder {
-        /// The tag out of order.
+        /// The tag that is duplicated or out of order.
         tag: u32,
-        /// The tag before it.
+        /// The tag of the preceding tagged field.
         previous: u32,
     },
     /// A known tagged field's size differs from its declared size.
@@ -87,7 +88,7 @@ pub enum EncodeError {
         /// The requested version.
         version: i16,
     },
-    /// Null in a version where the field is not nullable.
+    /// A field is null, but is not nullable in the requested version.
     #[error("field {field} must not be null in version {version}")]
     Null {
         /// The field, as `Struct.Field` with the schema's names.
@@ -105,16 +106,17 @@ pub enum EncodeError {
         /// The maximum length, in the same unit as `len`.
         limit: usize,
     },
-    /// The `elsewhere` list, which marks the records fields that are sent separately, does not have
-    /// exactly one entry per records field written.
+    /// The caller's `elsewhere` argument has the wrong length. It must have one entry for each
+    /// non-null records field in the message, saying whether that field's data is sent separately.
     #[error("expected {said} records fields, but the message has {fields}")]
     Elsewhere {
-        /// The number of records fields that the caller described.
+        /// The number of records fields that the caller expected the message to have.
         said: usize,
         /// The number of records fields written.
         fields: usize,
     },
-    /// An unknown tagged field carries a tag that is out of order or that this version knows.
-    #[error("tagged field {0} is out of order or known in this version")]
+    /// A raw (unknown) tagged field is out of order, or uses a tag that the schema defines in this
+    /// version.
+    #[error("unknown tagged field {0} is out of order or collides with a schema-defined tag")]
     Tag(u32),
 }

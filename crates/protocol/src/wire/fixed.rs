@@ -1,4 +1,4 @@
-//! Groups of fixed-size fields.
+//! Reading and writing adjacent fixed-size fields with a single bounds check.
 
 use crate::Uuid;
 
@@ -10,7 +10,7 @@ use crate::Uuid;
 pub struct Fixed<const N: usize>([u8; N]);
 
 impl<const N: usize> Fixed<N> {
-    /// All zeros, ready for the setters.
+    /// A zero-filled group of fields, to be filled in with the `set_*` methods.
     pub const ZERO: Self = Self([0; N]);
 
     #[inline(always)]
@@ -60,7 +60,7 @@ impl<const N: usize> Fixed<N> {
     }
 }
 
-/// Getters and setters of big-endian numbers.
+/// Generates a big-endian getter and setter on `Fixed` for each numeric type.
 macro_rules! numbers {
     ($($ty:ident $set:ident,)*) => {
         impl<const N: usize> Fixed<N> {$(

@@ -1,4 +1,4 @@
-//! Frames with gaps for zero-copy record transfer.
+//! Encoded frames that omit record data, so that the caller can send it straight from a file.
 
 use alloc::vec::Vec;
 
@@ -6,19 +6,20 @@ use super::segments::framed;
 use super::sink::Sink;
 use super::{EncodeError, Segments, Writer};
 
-/// An encoded message with gaps for external records, which are sent separately, such as from a
-/// file.
+/// An encoded message that omits record data. The caller fills each resulting gap while sending,
+/// such as by a zero-copy transfer from a log segment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Gapped {
     /// One entry per records field that is sent separately: the encoded data to send before those
     /// records (possibly empty), and the size of the records in bytes.
     pub gaps: Vec<(Segments, usize)>,
-    /// The possibly empty encoded data after the last records that are sent separately.
+    /// The rest of the encoded message, to send after all entries of `gaps`. It may be empty.
     pub last: Segments,
 }
 
 impl Gapped {
-    /// Collects the output of `write`, with an int32 length prefix.
+    /// Encodes a frame with an int32 length prefix by calling `write`. Omits the record data that
+    /// the caller sends separately, such as from a file.
     ///
     /// `elsewhere` has one entry per non-null records field, in wire order. `Some(len)` ignores the
     /// field's value and leaves a gap of `len` bytes; `None` encodes the value.
@@ -65,20 +66,21 @@ impl Gapped {
     }
 }
 
-/// Tracks, during encoding, where separately sent records belong in the message.
+/// Tracks where the encoder omits record data that the caller sends separately, such as from a
+/// file.
 #[derive(Debug, Default)]
 pub(super) struct Elsewhere<'m> {
     lens: &'m [Option<usize>],
-    /// The number of records fields written.
+    /// How many of the message's fields of type `records` have been written so far.
     fields: usize,
     gaps: Vec<Gap>,
 }
 
 #[derive(Debug)]
 struct Gap {
-    /// The position in the output buffer where the separately sent records belong.
+    /// The position in the output buffer at which the record data was omitted.
     position: usize,
-    /// The number of zero-copy buffers that precede the separately sent records.
+    /// How many byte arrays were added to the output by reference before the omitted record data.
     shared: usize,
     len: usize,
 }
@@ -91,7 +93,8 @@ impl<'m> Elsewhere<'m> {
         }
     }
 
-    /// Advances to the next records field and returns its size if it is sent separately.
+    /// Advances to the message's next records field. Returns the field's size if the caller sends
+    /// its data separately, such as from a file, or `None` if the data must be encoded.
     pub(super) fn next(&mut self) -> Option<usize> {
         let len = self.lens.get(self.fields).copied().flatten();
         self.fields += 1;

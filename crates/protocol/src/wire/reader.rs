@@ -9,15 +9,18 @@ mod arrays;
 
 /// Reads primitive types from the front of a frame.
 ///
-/// Byte arrays and long strings share the frame's buffer. Before an array allocates, it reserves
-/// its elements' minimum encoded size from the frame's unreserved bytes. Total allocation is
-/// therefore bounded by the frame length times the largest ratio of in-memory size to minimum
-/// encoded size. Generated code asserts at compile time that this ratio is at most 64.
+/// Byte arrays and long strings share the frame's buffer.
+///
+/// Allocation is bounded for untrusted input. An array is allocated only if the frame has enough
+/// bytes left for its elements, not counting bytes that enclosing arrays still need. Generated code
+/// asserts at compile time that an element's in-memory size is at most 64 times its minimum encoded
+/// size. Total allocation is therefore at most 64 times the frame length.
 #[derive(Debug)]
 pub struct Reader<'a> {
     frame: &'a Bytes,
     rest: &'a [u8],
-    /// The bytes of `rest` reserved for array elements that have not been read yet.
+    /// The minimum number of remaining input bytes needed by array elements that have been
+    /// allocated but not yet read.
     promised: usize,
 }
 
@@ -55,7 +58,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads neighbouring fields of fixed size.
+    /// Reads a group of adjacent fixed-size fields, `N` bytes in total, with one bounds check.
     #[inline(always)]
     pub fn fixed<const N: usize>(&mut self) -> Result<Fixed<N>, DecodeError> {
         Ok(Fixed::from_bytes(self.take()?))
@@ -177,7 +180,7 @@ impl<'a> Reader<'a> {
         Err(DecodeError::VarintTooLong(max_len))
     }
 
-    /// Reads `len` bytes as a view on the frame.
+    /// Reads `len` bytes without copying. The result shares the frame's buffer.
     #[inline(always)]
     pub fn bytes(&mut self, len: usize) -> Result<Bytes, DecodeError> {
         let start = self.position();
@@ -221,8 +224,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads a string's length: `None` for null. `compact` lengths are n+1 as a varint, others
-    /// int16.
+    /// Reads a string's length prefix, and returns `None` for a null string. The prefix is a varint
+    /// of the length plus one if `compact` is set, and an int16 otherwise.
     #[inline(always)]
     pub fn string_len(&mut self, compact: bool) -> Result<Option<usize>, DecodeError> {
         if compact {
@@ -232,8 +235,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads the length of a byte array or the count of an array: `None` for null.
-    /// `compact` ones are n+1 as a varint, others int32.
+    /// Reads the length prefix of a byte array or array, and returns `None` for null. The prefix is
+    /// a varint of the length plus one if `compact` is set, and an int32 otherwise.
     #[inline(always)]
     pub fn len(&mut self, compact: bool) -> Result<Option<usize>, DecodeError> {
         if compact {
@@ -278,7 +281,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads a byte array, or records, that is not null. `what` names the field in the error.
+    /// Reads a non-nullable `bytes` or `records` field. `what` names the field in the error.
     #[inline(always)]
     pub fn required_bytes(
         &mut self,
@@ -291,7 +294,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Reads a byte array, or records, that may be null.
+    /// Reads a nullable `bytes` or `records` field.
     #[inline(always)]
     pub fn nullable_bytes(
         &mut self,
@@ -305,7 +308,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Reads the length of a byte array or the count of an array that is not null.
+    /// Reads the length prefix of a non-nullable byte array or array.
     #[inline(always)]
     pub fn required_len(
         &mut self,
@@ -315,13 +318,14 @@ impl<'a> Reader<'a> {
         self.len(compact)?.ok_or(DecodeError::Null(what))
     }
 
-    /// Reads the marker before a struct that may be null: whether the struct follows.
+    /// Reads the presence byte of a nullable struct. Returns `false` if the struct is null.
     #[inline]
     pub fn marker(&mut self) -> Result<bool, DecodeError> {
         Ok(self.i8()? >= 0)
     }
 
-    /// Reads the marker before a tagged struct that may be null: whether the struct follows.
+    /// Reads the presence varint of a nullable struct in a tagged field. Returns `false` if the
+    /// struct is null.
     #[inline]
     pub fn tagged_marker(&mut self) -> Result<bool, DecodeError> {
         Ok(self.unsigned_varint()? > 0)

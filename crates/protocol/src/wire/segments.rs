@@ -18,7 +18,7 @@ pub struct Segments {
 }
 
 impl Segments {
-    /// Collects the output of `write`.
+    /// Encodes a message by calling `write`, and returns the resulting buffers.
     pub fn write<'m>(
         write: impl for<'w> FnOnce(Writer<'w, 'm>) -> Writer<'w, 'm>,
     ) -> Result<Self, EncodeError> {
@@ -27,7 +27,7 @@ impl Segments {
         Self::finish(&mut sink, at)
     }
 
-    /// Collects the output of `write`, with an int32 length prefix.
+    /// Encodes a frame with an int32 length prefix by calling `write`, and returns its buffers.
     pub fn write_framed<'m>(
         write: impl for<'w> FnOnce(Writer<'w, 'm>) -> Writer<'w, 'm>,
     ) -> Result<Self, EncodeError> {
@@ -47,7 +47,7 @@ impl Segments {
         })
     }
 
-    /// Collects the output of `write` into one buffer.
+    /// Encodes a message by calling `write`, and returns it as one contiguous buffer.
     #[inline(always)]
     pub(crate) fn write_joined<'m>(
         write: impl for<'w> FnOnce(Writer<'w, 'm>) -> Writer<'w, 'm>,
@@ -113,7 +113,7 @@ pub(super) fn framed<'m>(
     at
 }
 
-/// Merges `buf` and the shared buffers into one buffer.
+/// Returns a copy of `buf` with each byte array in `shares` inserted at its given position.
 #[inline(never)]
 fn joined(buf: &[u8], shares: &[(usize, &Bytes)]) -> Bytes {
     let shared: usize = shares.iter().map(|(_, bytes)| bytes.len()).sum();

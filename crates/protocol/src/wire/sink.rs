@@ -18,25 +18,25 @@ const EXPECT_MAX: usize = 1 << 20;
 /// The output buffer of a [`Writer`].
 ///
 /// Bytes go into `block`, a fixed-size staging buffer that is flushed to a heap buffer when full.
-/// Bounds checks compare against a constant, the heap buffer is never zeroed, and no sizing pass is
-/// needed.
+/// This makes writes cheap: bounds checks compare against a constant, the heap buffer is never
+/// zeroed, and the message size need not be computed in advance.
 #[derive(Debug)]
 pub struct Sink<'m> {
     pub(super) block: [u8; BLOCK],
     /// The heap buffer, which receives the encoded bytes when the staging buffer is flushed.
     buf: Vec<u8>,
     error: Option<EncodeError>,
-    /// The size from which byte arrays are referenced instead of copied into the output.
+    /// The zero-copy threshold: byte arrays of at least this size are referenced instead of copied.
     share_min: usize,
-    /// Byte arrays and records that are not copied, each with its position in the buffer.
+    /// The byte arrays that are referenced instead of copied, each with its position in the output.
     shares: Vec<(usize, &'m Bytes)>,
     /// The positions and sizes of records that are sent separately, such as from a file.
     elsewhere: Option<Box<Elsewhere<'m>>>,
 }
 
 impl<'m> Sink<'m> {
-    /// The size in bytes from which byte arrays are referenced instead of copied into the output.
-    /// Smaller ones are cheaper to copy.
+    /// The zero-copy threshold: byte arrays of at least this many bytes are referenced instead of
+    /// copied into the output. Smaller ones are cheaper to copy.
     pub const SHARE_MIN: usize = 1024;
 
     #[inline(always)]
@@ -51,8 +51,9 @@ impl<'m> Sink<'m> {
         }
     }
 
-    /// Creates a sink that omits records that are sent separately. `lens` has one entry per
-    /// non-null records field: the size to omit, or `None` to encode the field.
+    /// Creates a sink that leaves out record data, so that the caller can send it straight from a
+    /// file. `lens` has one entry per non-null records field: the size to omit, or `None` to encode
+    /// the field.
     pub(super) fn around(lens: &'m [Option<usize>]) -> Self {
         Self {
             elsewhere: Some(Box::new(Elsewhere::new(lens))),
@@ -91,7 +92,8 @@ impl<'m> Sink<'m> {
         self.buf.extend_from_slice(&self.block[..at]);
     }
 
-    /// Reserves heap capacity for the `at` bytes in the staging buffer and `len` more.
+    /// Preallocates the heap buffer for an estimated `len` further bytes of output, plus the `at`
+    /// bytes that are waiting in the staging buffer.
     pub(super) fn expect(&mut self, at: usize, len: usize) {
         let len = at + len.min(EXPECT_MAX);
         if len > BLOCK {
@@ -114,8 +116,9 @@ impl<'m> Sink<'m> {
         self.buf.len()
     }
 
-    /// Expands the one-byte placeholder at `start` to `gap` bytes and returns them, shifting later
-    /// output. The staging buffer must have been flushed.
+    /// Makes room for a multi-byte size varint at `start`, where only one byte was reserved, by
+    /// shifting the later output. Returns the `gap` bytes to write the varint into. The staging
+    /// buffer must have been flushed.
     pub(super) fn widen(&mut self, start: usize, gap: usize) -> &mut [u8] {
         let end = self.buf.len();
         self.buf.resize(end + gap - 1, 0);
@@ -129,7 +132,8 @@ impl<'m> Sink<'m> {
         len >= self.share_min
     }
 
-    /// Inserts `bytes` into the output without copying, after `at` bytes of the staging buffer.
+    /// Appends `bytes` to the output by reference, without copying. `at` is the current write
+    /// position in the staging buffer.
     #[inline(never)]
     pub(super) fn share(&mut self, at: usize, bytes: &'m Bytes) {
         if self.shares.len() == self.shares.capacity() {
@@ -145,14 +149,16 @@ impl<'m> Sink<'m> {
         self.elsewhere.is_some()
     }
 
-    /// Advances to the next records field and returns its size if it is sent separately.
+    /// Advances to the message's next records field. Returns the field's size if the caller sends
+    /// its data separately, such as from a file, or `None` if the data must be encoded.
     pub(super) fn next_elsewhere(&mut self) -> Option<usize> {
         // Tagged fields contain neither shared buffers nor gaps.
         let is_tagged = self.share_min == usize::MAX;
         self.elsewhere.as_mut().filter(|_| !is_tagged)?.next()
     }
 
-    /// Notes that `len` bytes of separately sent records follow `at` bytes of the staging buffer.
+    /// Marks the place where the caller will send `len` bytes of record data itself, such as from a
+    /// file. `at` is the current write position in the staging buffer.
     pub(super) fn leave(&mut self, at: usize, len: usize) {
         let (position, shared) = (self.buf.len() + at, self.shares.len());
         if let Some(elsewhere) = &mut self.elsewhere {
@@ -160,20 +166,22 @@ impl<'m> Sink<'m> {
         }
     }
 
-    /// Takes the positions and sizes of the records that are sent separately.
+    /// Removes and returns the positions and sizes of the record data that was left out of the
+    /// output for the caller to send from a file.
     pub(super) fn take_elsewhere(&mut self) -> Elsewhere<'m> {
         self.elsewhere
             .take()
             .map_or_else(Elsewhere::default, |it| *it)
     }
 
-    /// Sets the size from which byte arrays are not copied, and returns the previous size.
+    /// Sets the minimum size of byte arrays that are referenced instead of copied. Returns the
+    /// previous minimum.
     pub(super) fn set_share_min(&mut self, len: usize) -> usize {
         core::mem::replace(&mut self.share_min, len)
     }
 
-    /// The total output length, including zero-copy buffers, separately sent records and `at` bytes
-    /// in the staging buffer.
+    /// Returns the total message length in bytes, including referenced byte arrays and record data
+    /// that the caller sends separately. `at` is the number of bytes still in the staging buffer.
     pub(super) fn len(&self, at: usize) -> usize {
         let shared = self.shares.iter().map(|(_, bytes)| bytes.len());
         let elsewhere = self.elsewhere.as_ref().map_or(0, |it| it.len());
@@ -191,8 +199,9 @@ impl<'m> Sink<'m> {
         }
     }
 
-    /// Returns the encoded bytes, including `at` bytes from the staging buffer, and the zero-copy
-    /// buffers with their insertion positions.
+    /// Finishes encoding. Returns the encoded bytes, and the byte arrays that were referenced
+    /// instead of copied, each with its insertion position. `at` is the number of bytes still in
+    /// the staging buffer.
     #[inline(always)]
     pub(super) fn finish(&mut self, at: usize) -> (Bytes, Vec<(usize, &'m Bytes)>) {
         let bytes = if self.buf.is_empty() {

@@ -54,14 +54,16 @@ impl TaggedFields {
             .push(TaggedField { tag, data });
     }
 
-    /// Reads a tagged section in which every tag is unknown.
+    /// Reads the tagged fields of a struct whose schema defines none, keeping each as raw bytes.
     #[inline(always)]
     pub fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Self::read_known(reader, |_, _| Ok(false))
     }
 
-    /// Reads a tagged section. For a tag it recognizes, `known` must consume exactly the declared
-    /// size and return `true`.
+    /// Reads a struct's tagged fields and returns the unknown ones.
+    ///
+    /// `known` is called with each tag. If it recognizes the tag, it must read the whole value,
+    /// exactly its declared size, and return `true`.
     #[inline(always)]
     pub fn read_known<'a>(
         reader: &mut Reader<'a>,
@@ -118,8 +120,9 @@ impl TaggedFields {
         Ok(unknown)
     }
 
-    /// Records an encoding error if a tag is out of order or, according to `known`, is defined in
-    /// this version of the schema.
+    /// Validates these unknown tagged fields before encoding. Records an error in `writer` if a tag
+    /// is out of order or collides with a schema-defined tag. `known` returns whether the schema
+    /// defines a tag in the version being written.
     #[inline(always)]
     pub fn check(&self, known: impl Fn(u32) -> bool, writer: &mut Writer<'_, '_>) {
         if let Some(tag) = self.misplaced(known) {
@@ -147,7 +150,7 @@ impl TaggedFields {
         })
     }
 
-    /// Writes a section in which every tag is unknown.
+    /// Writes the field count and all fields, for a struct whose schema defines no tagged fields.
     #[inline(always)]
     pub fn write_section<'w, 'm>(&self, mut writer: Writer<'w, 'm>) -> Writer<'w, 'm> {
         if self.is_empty() {
@@ -159,8 +162,8 @@ impl TaggedFields {
         self.write_some(0..=u32::MAX, writer)
     }
 
-    /// Writes the fields whose tags are in `tags`, without the section count, to interleave them
-    /// with known fields.
+    /// Writes only the unknown fields whose tags are in `tags`, without a field count. This lets
+    /// the caller interleave unknown and schema-defined fields in tag order.
     #[inline(always)]
     pub fn write<'w, 'm>(
         &self,

@@ -12,8 +12,8 @@ const LEN_MAX: usize = i32::MAX as usize - 1;
 
 /// Writes primitive types, one after the other, into a [`Sink`].
 ///
-/// The writer is passed by value, which keeps its position in a register and avoids dependencies
-/// between stores.
+/// The writer is passed by value so that the compiler can keep the write position in a register. A
+/// write then need not wait for the previous one to store that position to memory.
 #[derive(Debug)]
 pub struct Writer<'w, 'm> {
     sink: &'w mut Sink<'m>,
@@ -22,7 +22,7 @@ pub struct Writer<'w, 'm> {
 }
 
 impl<'w, 'm> Writer<'w, 'm> {
-    /// A writer at the start of a sink.
+    /// Creates a writer that starts at the beginning of the output buffer `sink`.
     #[inline(always)]
     pub(super) fn new(sink: &'w mut Sink<'m>) -> Self {
         Self { sink, at: 0 }
@@ -57,8 +57,8 @@ impl<'w, 'm> Writer<'w, 'm> {
         self.at += N;
     }
 
-    /// Reserves an estimated capacity for `count` elements of the size written since `start`, to
-    /// avoid reallocation. The estimate is capped at 1 MiB.
+    /// Preallocates output space for `count` array elements, up to an estimate of 1 MiB. Each
+    /// element is assumed to be as large as the one just written, which began at position `start`.
     #[inline(never)]
     pub fn expect(&mut self, count: usize, start: usize) {
         let len = (self.position() - start).saturating_mul(count);
@@ -87,7 +87,7 @@ impl<'w, 'm> Writer<'w, 'm> {
         }
     }
 
-    /// Writes neighbouring fields of fixed size.
+    /// Writes a group of adjacent fixed-size fields, `N` bytes in total, with one bounds check.
     #[inline(always)]
     pub fn fixed<const N: usize>(&mut self, fields: Fixed<N>) {
         self.put(fields.into_bytes());
@@ -221,7 +221,8 @@ impl<'w, 'm> Writer<'w, 'm> {
         }
     }
 
-    /// Like [`Writer::bytes`], but writes only the length of records that are sent separately.
+    /// Writes a records field like [`Writer::bytes`]. If the caller sends the record data
+    /// separately, such as from a file, only the length prefix is written.
     #[inline(always)]
     pub fn records(&mut self, what: &'static str, compact: bool, value: &'m Bytes) {
         if self.sink.has_elsewhere() {
@@ -243,7 +244,8 @@ impl<'w, 'm> Writer<'w, 'm> {
         }
     }
 
-    /// Writes a tagged field: its tag, its size, and the output of `field`, which is always copied.
+    /// Writes a tagged field: the tag, the size, and the value that `field` writes. Byte arrays
+    /// within the value are always copied, however large.
     #[inline]
     pub fn tagged(mut self, tag: u32, field: impl FnOnce(Self) -> Self) -> Self {
         self.unsigned_varint(tag);
@@ -291,7 +293,7 @@ impl<'w, 'm> Writer<'w, 'm> {
         }
     }
 
-    /// Writes a null byte array or array.
+    /// Writes the length prefix that marks a byte array or array as null.
     #[inline]
     pub fn null(&mut self, compact: bool) {
         if compact {

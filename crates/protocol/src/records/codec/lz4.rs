@@ -22,11 +22,11 @@ const VERSION: u8 = 0x40;
 const BLOCK_CHECKSUM: u8 = 0x10;
 const CONTENT_SIZE: u8 = 0x08;
 const DICTIONARY: u8 = 0x01;
-/// Set in a block's length when its bytes are not compressed.
+/// The flag in an LZ4 block's length field that marks the block as uncompressed.
 const UNCOMPRESSED: u32 = 1 << 31;
 /// The maximum back-reference distance.
 const WINDOW_LEN: usize = 64 << 10;
-/// The maximum compression ratio: one length byte encodes at most 255 bytes.
+/// The maximum LZ4 compression ratio: each byte of a match length adds at most 255 output bytes.
 const MAX_RATIO: usize = 255;
 
 /// The LZ4 frame header that Apache Kafka writes: the magic, the flags (version 1, independent
@@ -37,8 +37,8 @@ const END_MARK: [u8; 4] = [0; 4];
 
 /// Decompresses one LZ4 frame. Trailing bytes are ignored, as in Apache Kafka.
 ///
-/// `any_header_checksum` is for messages of magic 0: Kafka computed their header checksum over too
-/// many bytes, so its readers never look at it (KAFKA-3160).
+/// `any_header_checksum` skips the header checksum verification, for messages of magic 0. Kafka
+/// computed that checksum over too many bytes, so its readers ignore it (KAFKA-3160).
 pub(super) fn decompress(
     input: &[u8],
     any_header_checksum: bool,

@@ -10,7 +10,8 @@ use zstd::zstd_safe::{CCtx, DCtx, compress_bound, get_error_name, get_frame_cont
 
 use super::{Fault, broken, buffer};
 
-/// A frame's declared size is trusted up to this multiple of its compressed size.
+/// Caps the initial output allocation at this multiple of the compressed size, in case a zstd frame
+/// declares a bogus uncompressed size.
 const MAX_TRUSTED_RATIO: usize = 64;
 /// The minimum output allocation in bytes.
 const MIN_CAPACITY: usize = 4 << 10;
@@ -27,11 +28,13 @@ std::thread_local! {
 
 /// Decompresses one or more zstd frames with the single-pass (non-streaming) decoder.
 ///
-/// A single pass uses the output as its window. A streaming decoder would allocate the window that
-/// a frame's header asks for, up to 128 MiB for a batch of a few bytes, and refusing large windows
-/// would refuse honest producers with a high `compression.zstd.level`. So the output is sized by a
-/// guess, and a guess that was too small is enlarged fourfold: all failed passes together cost a
-/// third of the last one.
+/// The single-pass decoder needs no separate window buffer. A streaming decoder would allocate the
+/// window size that the frame header declares, up to 128 MiB for a batch of a few bytes. Rejecting
+/// large windows is not an option, because a high `compression.zstd.level` produces them.
+///
+/// The output buffer must be allocated in advance, so its size is estimated. If it is too small,
+/// decompression restarts with four times the size. All failed attempts together cost a third of
+/// the final one.
 pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, Fault> {
     let most = input
         .len()

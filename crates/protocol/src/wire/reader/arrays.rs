@@ -8,8 +8,9 @@ use super::{Reader, truncated};
 use crate::wire::DecodeError;
 
 impl Reader<'_> {
-    /// Reads `count` elements of at least `least` bytes each. `read` fills in each default element
-    /// in place, which avoids moving large structs.
+    /// Reads an array of `count` elements, each with a minimum encoded size of `least` bytes. Each
+    /// element starts as `T::default()` and `read` fills it in place, which avoids moving large
+    /// structs.
     #[inline]
     pub fn array<T: Default>(
         &mut self,
@@ -31,8 +32,11 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Reserves `least` input bytes for each of `count` elements, so that the caller can safely
-    /// allocate them. `Reader::begin_element` releases one reservation.
+    /// Checks that the remaining input can hold `count` elements of at least `least` bytes each, so
+    /// that a bogus count cannot cause a huge allocation.
+    ///
+    /// Those bytes are then reserved, so that nested arrays cannot count them again.
+    /// `Reader::begin_element` releases one element's share.
     #[inline]
     pub(in crate::wire) fn begin_array(
         &mut self,
@@ -53,7 +57,9 @@ impl Reader<'_> {
         }
     }
 
-    /// Releases the `least` input bytes that `begin_array` reserved for the next array element.
+    /// Starts reading an array element. `begin_array` set aside `least` input bytes per element
+    /// when it validated the array's length; this makes the element's share available to its nested
+    /// arrays.
     #[inline]
     pub(in crate::wire) fn begin_element(&mut self, least: usize) {
         self.promised = self.promised.saturating_sub(least);
@@ -95,7 +101,8 @@ fn many_i32s(chunks: &[[u8; 4]]) -> Vec<i32> {
     values.collect()
 }
 
-/// Decodes the fewer than `N` integers left at the end of a frame, padding with zeros.
+/// Decodes `chunks` as big-endian integers and pads the result with zeros to length `N`. This is
+/// the slow path for an array too close to the end of the frame to read `N` integers at once.
 #[inline(never)]
 fn last_i32s<const N: usize>(chunks: &[[u8; 4]]) -> [i32; N] {
     let mut values = [0; N];
