@@ -3,8 +3,8 @@ use std::cell::Cell;
 const CLEAR_LINE_REST: &str = "\x1b[K";
 const CLEAR_BELOW: &str = "\x1b[J";
 
-/// A redrawable region at the bottom of a terminal. The cursor stays below it, so that the next
-/// redraw erases an echoed `^C`.
+/// A block of status lines at the bottom of a terminal that is redrawn in place. The cursor is left
+/// below the block, so the `^C` that the terminal echoes for Ctrl-C is erased by the next redraw.
 #[derive(Debug, Default)]
 pub(crate) struct Area {
     /// The number of lines drawn last time, which the next redraw overwrites.
@@ -23,8 +23,8 @@ impl Area {
         text
     }
 
-    /// Returns the terminal output that prints the permanent line `stays` and redraws `lines` below
-    /// it.
+    /// Returns the text and escape sequences that print the message `stays` and redraw the status
+    /// `lines` below it. Later redraws do not overwrite the message.
     pub(crate) fn above(&self, stays: &str, lines: &[String]) -> String {
         let mut text = self.top();
         text.extend([stays, CLEAR_LINE_REST, "\r\n"]);
@@ -32,7 +32,8 @@ impl Area {
         text + &self.anew(lines)
     }
 
-    /// Returns the escape sequence that moves the cursor to the first of the redrawable lines.
+    /// Returns the escape sequence that moves the cursor up to the first line of this terminal
+    /// area.
     fn top(&self) -> String {
         match self.drawn.get() {
             0 => "\r".to_owned(),

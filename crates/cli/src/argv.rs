@@ -4,10 +4,11 @@ use std::ffi::OsString;
 
 use clap::Command;
 
-/// Rewrites `-flag` as `--flag`, and `--topic -name` as `--topic=-name`.
+/// Rewrites arguments into spellings that clap accepts: `-flag` becomes `--flag`, and
+/// `--topic -name` becomes `--topic=-name`.
 ///
-/// A flag is never taken as a topic name. With clap's `allow_hyphen_values`, an empty shell
-/// variable in `--topic $TOPIC --dry-run` would swallow `--dry-run`.
+/// Unlike clap's `allow_hyphen_values`, this never takes a flag as a topic name. Otherwise,
+/// `--topic $TOPIC --dry-run` with an empty `$TOPIC` would parse `--dry-run` as the topic.
 pub(crate) fn normalize(root: &Command, args: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut args = args.into_iter().peekable();
     let mut normalized: Vec<_> = args.by_ref().take(2).collect();

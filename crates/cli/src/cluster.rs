@@ -55,8 +55,8 @@ pub(crate) mod testing {
 
     use super::*;
 
-    /// A cluster of these running brokers and partitions: (topic, partition, leader, replicas,
-    /// ISR).
+    /// Builds test metadata in which the brokers in `up` are live. Each entry of `partitions` is
+    /// (topic, partition, leader or -1, replicas, ISR).
     #[expect(clippy::type_complexity, reason = "tests read better with bare tuples")]
     pub(crate) fn cluster(up: &[i32], partitions: &[(&str, i32, i32, &[i32], &[i32])]) -> Cluster {
         let brokers = up.iter().map(|&id| {

@@ -36,8 +36,8 @@ impl Target {
         Self::load(args, out, true)
     }
 
-    /// Like [`Target::new`], but requires the command line to name the cluster: `KLAMM_*`
-    /// environment variables are ignored unless `--bootstrap-server` is given.
+    /// Like [`Target::new`], but never takes the cluster's address from the environment. `KLAMM_*`
+    /// variables are read only if `--bootstrap-server` already specifies the cluster.
     pub(crate) fn without_default_cluster(
         args: &ConnectionArgs,
         out: &Output,
@@ -114,7 +114,8 @@ impl Target {
         &self.client
     }
 
-    /// Like [`Target::client`], with these retry backoffs unless the properties file sets one.
+    /// Returns a client builder with the initial retry backoff `first` and the maximum backoff
+    /// `max`. Both arguments are ignored if the client properties file sets a retry backoff.
     pub(crate) fn client_with_backoff(&self, first: Duration, max: Duration) -> ClientBuilder {
         let mut client = self.client.clone();
         if !self.has_retry_backoff {
@@ -181,8 +182,8 @@ fn config_flag(args: &ConnectionArgs) -> Option<&Path> {
         .or(args.admin_config.as_deref())
 }
 
-/// Returns the bootstrap list, from a flag or the environment, that overrides the one in the
-/// properties file. `None` means that the file's list applies.
+/// Returns the bootstrap servers given by a flag or an environment variable. Returns `None` if the
+/// bootstrap servers in the client properties file should be used instead.
 fn bootstrap_override(
     args: &ConnectionArgs,
     properties: &Properties,

@@ -58,7 +58,8 @@ pub(crate) fn parse_interval(text: &str) -> Result<Duration, String> {
     Ok(interval)
 }
 
-/// Shows a duration as [`parse`] reads it, in its largest whole unit.
+/// Displays a duration in the syntax that [`parse`] accepts. Uses the largest unit that gives a
+/// whole number, such as `90s` or `2m`.
 pub(crate) struct Shown(pub(crate) Duration);
 
 impl fmt::Display for Shown {

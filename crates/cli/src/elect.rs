@@ -1,5 +1,7 @@
-//! `klamm elect`: validates arguments into a [`request`], builds a [`plan`] from metadata, and
-//! collects responses in a [`report`] for [`render`]. [`run()`] and [`election`] do the I/O.
+//! `klamm elect`: runs preferred or unclean leader elections.
+//!
+//! [`request`] validates the arguments, [`plan`] selects the partitions from metadata, [`report`]
+//! collects the results and [`render`] formats them. [`run()`] and [`election`] do the I/O.
 
 mod advice;
 mod args;

@@ -5,7 +5,8 @@ use std::process::ExitCode;
 pub(crate) enum Exit {
     /// Success.
     Done,
-    /// Something failed: a partition, a connection, a prompt that was declined.
+    /// The command failed. For example, a partition's election or a connection failed, or the user
+    /// declined the confirmation prompt.
     Failed,
     /// Invalid arguments or input files.
     Misuse,

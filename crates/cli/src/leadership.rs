@@ -78,7 +78,8 @@ pub(crate) fn restore(args: &RestoreArgs, out: &Output) -> Result<Exit, Problem>
     Session::new(Source::Reversed, Some(&args.file), &args.common, out)?.run_stored()
 }
 
-/// Restricts a snapshot to the topics given with `--topic`.
+/// Returns a copy of the cluster metadata with only the topics that match `--topic`. Fails if a
+/// name or pattern matches no topic.
 fn select(cluster: &Cluster, topics: &[TopicArg]) -> Result<Cluster, Problem> {
     if let Some(unmatched) = topics
         .iter()

@@ -18,8 +18,8 @@ use crate::escape::printable;
 /// The log queue's capacity: enough for the burst of leader changes when a large broker fails.
 const QUEUE_BYTES: usize = 16 << 20;
 
-/// How long an exiting process waits for the queued log lines to be written. Printing its final
-/// error has a separate timeout of the same length.
+/// How long an exiting process waits for standard error. The timeout applies once to flushing the
+/// queued log lines, and again to printing the final error message.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 static QUEUE: OnceLock<Arc<LogQueue>> = OnceLock::new();
@@ -125,7 +125,8 @@ impl LogQueue {
         }
     }
 
-    /// Waits for lines and writes them, followed by a report if any were dropped.
+    /// Blocks until log lines are queued, then writes them to `sink`. Appends a warning if any
+    /// lines were dropped.
     fn write_batch(&self, sink: &mut impl Write) {
         let state = self
             .changed

@@ -8,8 +8,9 @@ use crate::table::{Look, Style, printable, reflowed};
 
 /// Size of the standard output buffer.
 const BUFFER_BYTES: usize = 64 << 10;
-/// The smallest terminal, in columns and rows, on which progress is redrawn in place.
+/// The minimum terminal width for redrawing progress output in place.
 const MIN_COLUMNS: u16 = 40;
+/// The minimum terminal height for redrawing progress output in place.
 const MIN_ROWS: u16 = 10;
 
 /// Prints results to standard output and diagnostics to standard error.

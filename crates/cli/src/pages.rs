@@ -48,7 +48,7 @@ fn print(text: &str, out: &Output) -> Result<Exit, Problem> {
     }
 }
 
-/// A man page of section 1.
+/// A generated man page, in manual section 1 (user commands).
 struct Page {
     /// The man page's name: `klamm` or `klamm-<command>`.
     name: String,
@@ -93,7 +93,7 @@ fn write(dir: &Path, pages: &[Page]) -> Result<(), Problem> {
         std::fs::write(&path, text).map_err(|error| {
             Problem::failure(format!("{} cannot be written", path.display()))
                 .because(error.to_string())
-                .next("give --dir a directory that exists and that you may write to")
+                .next("set --dir to an existing, writable directory")
         })?;
     }
     Ok(())

@@ -91,8 +91,8 @@ async fn prepare(
     Ok((admin, quorum))
 }
 
-/// Observes the quorum until `is_ready` or until `--wait` expires, and returns the last observation.
-/// Connection failures are retried too, because the bootstrap server may be restarting.
+/// Polls DescribeQuorum until `is_ready` returns true or `--wait` expires, and returns the last
+/// result. Connection failures are retried too, because the bootstrap server may be restarting.
 async fn wait_until(
     args: &CommonArgs,
     out: &Output,
@@ -121,10 +121,11 @@ async fn wait_until(
     }
 }
 
-/// Describes the quorum until every caught-up replica has fetched again.
+/// Returns the quorum's state, after verifying that the caught-up replicas are still running. Polls
+/// DescribeQuorum until each of them has fetched again or no longer counts as caught up.
 ///
-/// A single response shows a replica as caught up for two seconds after it stopped, which is long
-/// enough for a script to stop the next voter.
+/// One response is not enough, because a stopped replica still counts as caught up for two seconds.
+/// A rolling restart script could stop a second voter in that time.
 async fn observe(admin: &Admin) -> Result<QuorumDescription, Problem> {
     let describe = async || {
         let quorum = admin.describe_quorum().await;

@@ -11,7 +11,8 @@ pub(super) struct Audit {
     pub(super) lost: u64,
     /// Extra copies of records, and records that the drill did not produce.
     pub(super) duplicated: u64,
-    /// Records stored after a record that was produced later.
+    /// The number of reordered records: those that follow a more recently produced record in the
+    /// log.
     pub(super) out_of_order: u64,
     /// Records that are in the log although they were not acknowledged.
     pub(super) unacked_written: u64,

@@ -135,7 +135,7 @@ async fn drill(
     })
 }
 
-/// The clients and metadata poller of a drill.
+/// The Kafka clients and the metadata poller for a failover drill on an embedded cluster.
 struct Setup {
     client: ClientBuilder,
     admin: Admin,
@@ -154,7 +154,8 @@ struct Failover {
     away: (Duration, Duration),
     /// Time from the fault until metadata showed a new leader for every affected partition.
     led_again: Duration,
-    /// Time from the repair until all replicas were in sync.
+    /// Time from restarting, resuming or reconnecting the failed broker until all replicas were in
+    /// sync.
     in_sync_again: Duration,
     /// Leader counts per broker: initially, and after the failover, restart and election.
     leaders: [BTreeMap<BrokerId, usize>; 4],
@@ -232,8 +233,8 @@ impl Setup {
         snapshot.leads(self.brokers.iter().copied())
     }
 
-    /// Moves the metadata poller off the broker that is about to fail. An isolated broker would
-    /// keep serving it stale metadata.
+    /// Reconnects the metadata poller to the brokers other than `victim`, the broker that is about
+    /// to fail. If `victim` were network-partitioned, it would keep returning stale metadata.
     async fn watch_survivors(
         &mut self,
         cluster: &EmbeddedCluster,
@@ -249,7 +250,8 @@ impl Setup {
         connected.map_err(|error| client_problem("failed to fetch metadata", &error))
     }
 
-    /// Runs the fault, repair and election under produce load.
+    /// Injects the broker fault, brings the broker back and runs a preferred leader election, while
+    /// a producer keeps sending records.
     async fn run_failover(
         &mut self,
         args: &DrillArgs,

@@ -34,20 +34,22 @@ use crate::table::plural;
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between checks that the producer is still running.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Produce latency above which a partition counts as affected even without a leader change.
+/// The produce latency above which the report counts a partition as affected by the failover, even
+/// if its leader did not change.
 const STALL: Duration = Duration::from_secs(1);
 
-/// The outcome of a drill that did not fail.
+/// How a failover drill ended, unless it returned an error: it completed, or a signal stopped it.
 enum Outcome {
     Completed(Box<DrillResult>),
-    /// Interrupted before the producer started.
+    /// A signal stopped the drill before the producer started.
     Cancelled(Interrupted),
-    /// Interrupted after the producer was stopped; cleanup is skipped.
+    /// A signal stopped the drill while it was awaiting the last acknowledgements or verifying the
+    /// records. The drill's topic is not deleted.
     Aborted(Interrupted),
 }
 
-/// Produces until `--duration` elapses or a signal arrives, then verifies the records. A signal
-/// after that aborts the drill.
+/// Runs the failover drill on an existing cluster. Produces until `--duration` elapses or a signal
+/// arrives, then verifies the records. A signal during verification aborts the drill.
 pub(super) async fn run(
     args: &DrillArgs,
     target: &Target,
@@ -81,7 +83,7 @@ pub(super) async fn run(
     }
 }
 
-/// The clients and topic of a drill.
+/// The Kafka clients and the test topic for a failover drill on an existing cluster.
 struct Setup {
     client: ClientBuilder,
     admin: Admin,
@@ -249,7 +251,8 @@ impl Setup {
         })
     }
 
-    /// Deletes the topic, except with `--keep-topic`, after an abort or if verification failed.
+    /// Deletes the drill's topic. The topic is kept if `--keep-topic` is set, the drill was
+    /// aborted, or record verification failed.
     async fn clean_up(
         &self,
         args: &DrillArgs,

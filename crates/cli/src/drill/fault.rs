@@ -18,7 +18,7 @@ pub(super) enum Fault {
 }
 
 impl Fault {
-    /// The value of `--fault`.
+    /// Returns the fault's name as written after `--fault`, such as `kill`.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Kill => "kill",
@@ -28,7 +28,8 @@ impl Fault {
         }
     }
 
-    /// Completes the sentence "the broker was ...".
+    /// Returns the verb that describes the fault in messages, such as "killed" in "broker 1 was
+    /// killed".
     pub(super) fn participle(self) -> &'static str {
         match self {
             Self::Kill | Self::Controller => "killed",
@@ -37,7 +38,8 @@ impl Fault {
         }
     }
 
-    /// The names of the fault and of its repair.
+    /// Returns the nouns that messages use for the fault and for the action that ends it, such as
+    /// `("kill", "restart")`.
     pub(super) fn nouns(self) -> (&'static str, &'static str) {
         match self {
             Self::Kill | Self::Controller => ("kill", "restart"),
@@ -57,7 +59,8 @@ impl Fault {
 pub(super) struct Outage {
     pub(super) fault: Fault,
     pub(super) broker: BrokerId,
-    /// The active controller, for [`Fault::Controller`].
+    /// The active controller that is killed together with the broker. Set only for
+    /// [`Fault::Controller`].
     pub(super) controller: Option<BrokerId>,
 }
 

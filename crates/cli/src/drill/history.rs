@@ -57,7 +57,8 @@ pub(super) fn changes(before: &Snapshot, now: &Snapshot) -> Vec<Change> {
 pub(super) struct History {
     /// When each broker came online (`true`) or went offline.
     pub(super) brokers: BTreeMap<BrokerId, Vec<(Duration, bool)>>,
-    /// Each partition's leader changes, starting with its first leader.
+    /// The leader changes as `(time, new leader)`, indexed by partition. Each list starts with the
+    /// partition's first leader. `None` means that the partition became leaderless.
     pub(super) partitions: Vec<Vec<(Duration, Option<BrokerId>)>>,
     count: usize,
 }
@@ -88,7 +89,8 @@ impl History {
         self.count += 1;
     }
 
-    /// Whether the history is full and drops further changes.
+    /// Whether `MAX_CHANGES` leader and broker changes have been recorded, so that later ones are
+    /// dropped.
     pub(super) fn is_truncated(&self) -> bool {
         self.count == MAX_CHANGES
     }

@@ -14,9 +14,11 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::errors::Problem;
 
-/// Interval between sends. Fractions of a record carry over to the next tick.
+/// The interval at which the producer sends records. If the target rate is not a whole number of
+/// records per interval, the remainder carries over to the next interval.
 const TICK: Duration = Duration::from_millis(5);
-/// Maximum records per drill, since every outcome stays in memory until the report.
+/// The maximum number of records that a drill produces. This bounds memory use, because each
+/// record's delivery result is kept until the final report.
 pub(super) const MAX_RECORDS: u64 = 5_000_000;
 /// The producer's `delivery.timeout.ms` and `max.block.ms`; exceeds the drill's other timeouts.
 const DELIVERY: Duration = Duration::from_secs(120);
@@ -94,8 +96,8 @@ impl Counts {
     }
 }
 
-/// The timing and outcome of a produced record. Its index in its partition's list is the sequence
-/// number that was sent as the record's value.
+/// The timing and delivery result of one produced record. These entries are kept in one list per
+/// partition, and entry `n` describes the record whose value is the sequence number `n`.
 #[derive(Clone, Debug)]
 pub(super) struct Sent {
     /// Send time, relative to the start of the drill.

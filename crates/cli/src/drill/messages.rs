@@ -11,7 +11,8 @@ use crate::table::plural;
 
 /// Maximum number of partitions listed in a line.
 const MAX_NAMED: usize = 10;
-/// Maximum number of partitions listed with individual durations, to fit 80 columns.
+/// The maximum number of partitions for which a progress message shows individual durations. More
+/// would not fit in 80 columns.
 const MAX_TIMED: usize = 4;
 
 /// Formats events, remembering when each outage began in order to report its duration.
@@ -115,8 +116,11 @@ pub(super) fn with_leader(again: &[(usize, Duration)]) -> Option<String> {
     Some(format!("{count} {has} a leader again{times}"))
 }
 
-/// Formats `(partition, duration)` pairs as the end of a message. Lists each duration if there are
-/// only a few and they differ, and otherwise their range. Returns `None` if `times` is empty.
+/// Formats `(partition, duration)` pairs as a suffix for a progress message. Returns `None` if
+/// `times` is empty.
+///
+/// A few differing durations are listed per partition, as in `0 after 5 ms, 1 after 9 ms`, where
+/// "after" is the `preposition`. Otherwise the range of durations precedes the partition list.
 pub(super) fn timed(preposition: &str, times: &[(usize, Duration)]) -> Option<String> {
     let spans = times.iter().map(|(_, span)| *span);
     let (least, most) = (

@@ -39,8 +39,8 @@ struct Scene<'a> {
     data: PageData<'a>,
     /// The brokers shown. A broker's position in the list determines its colour.
     brokers: Vec<BrokerId>,
-    /// The index and maximum produce latency of each partition shown. If there are more than
-    /// `MAX_PARTITIONS`, those with the highest latency are kept.
+    /// The partitions shown in the HTML report, as (partition index, maximum produce latency). Only
+    /// the `MAX_PARTITIONS` partitions with the highest latency are shown.
     partitions: Vec<(usize, Option<Duration>)>,
     end: Duration,
 }

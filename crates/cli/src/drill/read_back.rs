@@ -36,7 +36,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The consumed records.
 #[derive(Debug)]
 pub(super) struct ReadBack {
-    /// Each partition's sequence numbers in offset order; `None` if it was not read to the end.
+    /// The sequence numbers in the consumed record values, per partition and in offset order. An
+    /// entry is `None` if that partition could not be read to its end.
     pub(super) numbers: Vec<Option<Vec<u64>>>,
     /// The last error, if a partition could not be read.
     pub(super) last_error: Option<String>,
@@ -75,15 +76,18 @@ pub(super) async fn read_back(
 struct Reader {
     client: ClientBuilder,
     timeouts: ReadTimeouts,
-    /// The unread partitions, each with the minimum end offset that its acknowledgements imply.
+    /// The partitions still to be consumed. Each maps to the end offset that its log must reach to
+    /// contain all the records acknowledged to the producer.
     remaining: BTreeMap<TopicPartition, Offset>,
     numbers: Vec<Option<Vec<u64>>>,
 }
 
 impl Reader {
-    /// Retries with new consumers until every partition is read. A network-partitioned former
-    /// leader may serve a stale log, so a short log is accepted only after the timeout; its missing
-    /// records then count as lost.
+    /// Consumes every remaining partition, with a new consumer for each retry.
+    ///
+    /// A partition whose log is too short for its acknowledged records is retried, because a
+    /// network-partitioned former leader may be serving a stale log. After the retry timeout, the
+    /// log is read as it is and the missing records count as lost.
     async fn read_all(&mut self) -> Result<(), String> {
         let mut deadline = Instant::now() + self.timeouts.retry;
         while !self.remaining.is_empty() {
@@ -100,8 +104,9 @@ impl Reader {
         Ok(())
     }
 
-    /// Reads as many of the remaining partitions as possible with one consumer. Skips a log that is
-    /// too short to hold all its acknowledged records, unless `are_short_logs_read` is set.
+    /// Makes one attempt to consume the remaining partitions, with a new consumer. Unless
+    /// `are_short_logs_read` is set, skips each partition whose end offset shows that acknowledged
+    /// records are missing.
     async fn read_some(&mut self, are_short_logs_read: bool) -> Result<(), String> {
         let options = ConsumerOptions {
             offset_reset: OffsetReset::None,
@@ -146,9 +151,11 @@ impl Reader {
         }
     }
 
-    /// Returns the known end offsets, and an error if some are missing. A new leader's high
-    /// watermark in a Fetch response may trail acknowledged records, so this uses ListOffsets,
-    /// which fails until the high watermark has caught up (KIP-207).
+    /// Looks up the end offsets of the remaining partitions. Returns the offsets found, plus an
+    /// error message if any lookup did not succeed.
+    ///
+    /// This uses ListOffsets, which a new leader rejects until its high watermark has caught up
+    /// (KIP-207). A Fetch response could report a high watermark below acknowledged records.
     async fn ends(
         &self,
         consumer: &mut Consumer,

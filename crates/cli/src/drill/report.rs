@@ -26,13 +26,14 @@ pub(super) struct Report {
     pub(super) audit: Audit,
     /// Why partitions could not be read back.
     pub(super) unread: Option<String>,
-    /// The minimum, median and maximum of the affected partitions' worst produce latencies.
+    /// How long the partitions affected by the failover were unavailable (minimum, median and
+    /// maximum). Each partition's unavailability is measured as its highest produce latency.
     pub(super) unavailability: Option<Spread>,
     /// The minimum, median and maximum length of the intervals in which a partition had no leader.
     pub(super) leaderless: Option<Spread>,
     /// The number of partitions that the failover affected.
     pub(super) affected: usize,
-    /// Distinct delivery errors.
+    /// The producer's delivery error messages, without duplicates.
     pub(super) failures: Vec<String>,
     /// Leader counts per broker after each phase.
     pub(super) leaders: Vec<(&'static str, BTreeMap<BrokerId, usize>)>,
@@ -51,10 +52,12 @@ pub(super) enum ClusterKind {
         outage: Outage,
         /// Time from the fault until metadata showed a new leader for every affected partition.
         led_again: Duration,
-        /// Time from the repair until all replicas were in sync.
+        /// Time from restarting, resuming or reconnecting the failed broker until all replicas were
+        /// in sync.
         in_sync_again: Duration,
     },
-    /// An existing cluster that the operator disrupts.
+    /// An existing cluster, in which the operator causes failovers manually, such as by killing a
+    /// broker.
     External { topic: SmallString },
 }
 
@@ -76,7 +79,8 @@ pub(super) fn failures(sent: &[Vec<Sent>]) -> Vec<String> {
     failures
 }
 
-/// Summarizes the leaderless intervals. Open intervals are closed at `end`.
+/// Returns the minimum, median and maximum time for which partitions were leaderless. A partition
+/// that is still leaderless is counted up to the time `end`.
 pub(super) fn leaderless(history: &History, end: Duration) -> Option<Spread> {
     Spread::of(history.leaderless(end).map(|(_, gap)| gap).collect())
 }
@@ -94,7 +98,7 @@ impl Report {
         }
     }
 
-    /// The brokers that appear in any phase, sorted by id.
+    /// Returns the sorted ids of all brokers in the report's table of leader counts.
     pub(super) fn brokers(&self) -> Vec<BrokerId> {
         let ids = self.leaders.iter().flat_map(|(_, counts)| counts.keys());
         let mut ids: Vec<BrokerId> = ids.copied().collect();
@@ -122,7 +126,8 @@ impl Report {
         text
     }
 
-    /// The `(label, text)` rows above the leader table. Continuation rows have an empty label.
+    /// Returns the report's summary, such as record counts and unavailability, as `(label, text)`
+    /// rows. A row with an empty label continues the previous row.
     pub(super) fn lines(&self) -> Vec<(&'static str, String)> {
         let Audit {
             sent,

@@ -67,7 +67,9 @@ impl Snapshot {
         })
     }
 
-    /// Merges in the previous snapshot, so that a lagging broker cannot roll back a leader epoch.
+    /// Merges this metadata snapshot with the previous one, `before`. A partition keeps its
+    /// previous state if it is now missing or has a lower leader epoch, as happens when the
+    /// response comes from a lagging broker.
     pub(super) fn after(mut self, before: &Self) -> Self {
         for (led, known) in self.led.iter_mut().zip(&before.led) {
             if led.epoch < known.epoch {
@@ -79,7 +81,8 @@ impl Snapshot {
         self
     }
 
-    /// Removes a killed broker and its leaderships, even if it has not been fenced yet.
+    /// Removes the broker `killed` from the live brokers and marks the partitions that it led as
+    /// leaderless. Metadata responses still list a killed broker until it is fenced.
     pub(super) fn without(mut self, killed: BrokerId) -> Self {
         self.brokers.remove(&killed);
         for led in &mut self.led {

@@ -42,8 +42,8 @@ impl Spread {
     }
 }
 
-/// The maximum latency of the records in flight during an interval, not counting time before
-/// `from`.
+/// Returns the highest produce latency among the records in flight between `from` and `until`. For
+/// a record sent before `from`, the latency is measured starting at `from`.
 pub(super) fn longest_wait(sent: &[Sent], (from, until): (Duration, Duration)) -> Option<Duration> {
     let waits = sent
         .iter()

@@ -10,7 +10,8 @@ use crate::connect::client_problem;
 use crate::errors::Problem;
 use crate::table::plural;
 
-/// The replication factor if there are enough brokers, as for Kafka's internal topics.
+/// The replication factor of the drill's topic, unless the cluster has fewer brokers. It matches
+/// the default for Kafka's internal topics.
 const MAX_REPLICAS: usize = 3;
 /// The minimum replication factor: a failover needs a second replica.
 const MIN_REPLICAS: usize = 2;

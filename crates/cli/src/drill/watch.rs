@@ -17,7 +17,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time without a response after which the cluster is reported unreachable.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(3);
-/// Capacity of the event channel.
+/// The capacity of the channel that broadcasts `ClusterEvent`s to subscribers.
 const EVENT_CAPACITY: usize = 1_024;
 
 /// Polls broker and topic metadata until dropped.
@@ -38,7 +38,7 @@ pub(super) struct Latest {
     pub(super) last_error: Option<Arc<str>>,
 }
 
-/// A change detected by polling.
+/// A change in the cluster's metadata or reachability, detected by periodic Metadata requests.
 #[derive(Clone, Debug)]
 pub(super) enum ClusterEvent {
     Changed {
@@ -66,7 +66,8 @@ impl Watch {
         Self::with_state(client, topic, began, Arc::default()).await
     }
 
-    /// Continues polling with another client, keeping the history.
+    /// Restarts metadata polling with `client`. The leader and broker changes recorded so far are
+    /// kept.
     pub(super) async fn reconnect(
         &mut self,
         client: ClientBuilder,
@@ -103,29 +104,33 @@ impl Watch {
         &self.state
     }
 
-    /// Returns the current snapshot and a receiver of all later events.
+    /// Returns the latest metadata snapshot, and a receiver for the cluster events that follow it.
     pub(super) fn subscribe(&self) -> (Arc<Snapshot>, broadcast::Receiver<ClusterEvent>) {
         self.state.subscribe()
     }
 
-    /// Returns a copy of the recorded changes.
+    /// Returns a copy of the partition leader changes and broker liveness changes observed so far.
     pub(super) fn history(&self) -> History {
         self.state.history().clone()
     }
 
-    /// Treats a broker as offline until its restart, even while metadata still lists it.
+    /// Records that the drill killed broker `id` at time `at`. The broker is reported as offline
+    /// until it restarts, even while Metadata responses still list it.
     pub(super) fn killed(&self, id: BrokerId, at: Duration) {
         self.state.killed(id, at);
     }
 
-    /// Stops treating the killed broker as offline, because it is about to restart.
+    /// Undoes `killed` just before the killed broker restarts, so that Metadata responses again
+    /// determine whether that broker is online.
     pub(super) fn starts(&self) {
         self.state.now.send_modify(|now| now.killed = None);
     }
 
-    /// Waits up to `limit` for a snapshot that was requested after this call and satisfies
-    /// `predicate`. On timeout, the error holds the last polling error if the cluster is
-    /// unreachable.
+    /// Waits up to `limit` for cluster metadata that satisfies `predicate`. Only Metadata requests
+    /// sent after this call count.
+    ///
+    /// On timeout, returns `Err(Some(last_error))` if the cluster is unreachable, and otherwise
+    /// `Err(None)`.
     pub(super) async fn until(
         &self,
         limit: Duration,
@@ -176,7 +181,8 @@ impl Poller {
     }
 }
 
-/// The poller's results: current state, event channel and history.
+/// The state that the metadata polling task updates: the latest metadata, a channel that broadcasts
+/// each change, and the history of changes.
 #[derive(Debug)]
 pub(super) struct WatchState {
     now: watch::Sender<Latest>,

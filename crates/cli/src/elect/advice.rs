@@ -5,8 +5,9 @@ use crate::cluster::Cluster;
 use super::args::ElectionType;
 use super::outcome::{Failure, NOT_ASKED, OUTCOME_UNKNOWN};
 
-/// Advice for an ElectLeaders timeout. The controller quorum is the likely cause, because the
-/// server responded to the earlier requests, which did not need the quorum.
+/// The advice printed when ElectLeaders times out. It points to the controller quorum, because
+/// ElectLeaders is the command's first request that needs the quorum and the earlier requests
+/// succeeded.
 pub(crate) const CHECK_CONTROLLER: &str = "elections need the active \
     controller, which may be down or unreachable: check the controller quorum, or raise \
     --timeout if it is only slow";
@@ -99,7 +100,8 @@ pub(crate) fn advice_for_code(code: i16) -> &'static str {
     }
 }
 
-/// Returns advice for the operator about a failed election, even one that got no response.
+/// Returns advice for the operator about a partition's failed election. Covers Kafka error codes,
+/// requests that got no response, and requests that were never sent.
 pub(crate) fn advice(failure: &Failure) -> &'static str {
     match failure.code {
         Some(code) => advice_for_code(code),

@@ -26,7 +26,8 @@ use super::run::describe;
 /// How long to wait for the elections to appear in broker metadata.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Timeout of the final metadata request after a signal.
+/// The timeout for fetching the resulting leaders after a signal, such as Ctrl-C, has interrupted
+/// the election.
 const FINAL_METADATA_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Sends the ElectLeaders requests of one command and collects the per-partition results.
@@ -138,8 +139,10 @@ impl<'a> Election<'a> {
         }
     }
 
-    /// Records the results of a call that a signal cancelled. Partitions in the in-flight request
-    /// get an unknown outcome, and those left for later requests are marked as not requested.
+    /// Assigns an outcome to the partitions that had no result when a signal cancelled the
+    /// election. Partitions in the in-flight ElectLeaders request are marked as unknown, and the
+    /// others as not requested. `by_name` is false for a cluster-wide request, which covers all of
+    /// them.
     fn call_cancelled(&mut self, requested: &[TopicPartition], by_name: bool) {
         let mut pending: Vec<_> = requested
             .iter()
@@ -167,7 +170,9 @@ impl<'a> Election<'a> {
             .extend(decided.into_iter().map(|(tp, result)| (tp, result.into())));
     }
 
-    /// Records a top-level error and its effect on the requested partitions.
+    /// Handles the failure of a whole ElectLeaders call. Stores the error for the user. If the
+    /// elections may still have taken effect, marks the `requested` partitions that have no result
+    /// as timed out or unknown.
     fn call_failed(&mut self, cause: &ClientError, requested: &[TopicPartition]) {
         let failure = match cause {
             ClientError::Server { code, message, .. } if *code == ErrorCode::REQUEST_TIMED_OUT => {
@@ -220,7 +225,8 @@ impl<'a> Election<'a> {
         }
     }
 
-    /// After a partial run, marks the remaining planned partitions as not requested.
+    /// If a signal or an error stopped the election partway, gives each `planned` partition that
+    /// has no result the outcome "not requested".
     pub(super) fn mark_unrequested(&mut self, planned: &[TopicPartition]) {
         if !self.results.is_empty() && (self.interrupted.is_some() || self.problem.is_some()) {
             self.fail_remaining(planned, &Failure::not_requested());
@@ -261,7 +267,7 @@ impl<'a> Election<'a> {
                 Ok(Ok(after)) => after,
                 Ok(Err(error)) => {
                     let problem =
-                        client_problem("the leaders after the election are not known", &error);
+                        client_problem("failed to fetch metadata after the election", &error);
                     self.out.problem(&problem);
                     return None;
                 }
@@ -274,7 +280,8 @@ impl<'a> Election<'a> {
         }
     }
 
-    /// Whether no election was needed and `before` already shows the preferred leaders.
+    /// Whether every partition returned ELECTION_NOT_NEEDED and already had its preferred leader in
+    /// `before`, the metadata fetched before the election.
     fn changed_nothing(&self, before: &Cluster) -> bool {
         self.results.iter().all(|(tp, outcome)| {
             *outcome == Outcome::NotNeeded

@@ -25,7 +25,8 @@ struct Entry {
     partition: i32,
 }
 
-/// Accepts only a JSON object; a derived deserializer would also accept an array.
+/// A wrapper that deserializes `T` only from a JSON object. Serde's derived `Deserialize` for a
+/// struct would also accept a JSON array.
 struct Object<T>(T);
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {

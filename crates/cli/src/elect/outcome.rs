@@ -37,7 +37,8 @@ impl Outcome {
 pub(crate) struct Failure {
     /// Kafka's error code, or `None` without a response.
     pub(crate) code: Option<i16>,
-    /// Kafka's name of the code, or [`OUTCOME_UNKNOWN`] or [`NOT_ASKED`].
+    /// The name of the Kafka error code. Without a response, this is [`OUTCOME_UNKNOWN`] if the
+    /// request was sent and [`NOT_ASKED`] if it was not.
     pub(crate) name: String,
     /// The server's error message.
     pub(crate) message: Option<String>,
@@ -79,8 +80,8 @@ impl Failure {
         }
     }
 
-    /// Whether a dry run lacked the metadata to predict the result. The election itself may still
-    /// succeed.
+    /// Whether this failure is TOPIC_AUTHORIZATION_FAILED, which means that a dry run could not
+    /// describe the topic to predict the result. A real election may still succeed.
     pub(crate) fn prevents_forecast(&self) -> bool {
         self.code == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED.0)
     }

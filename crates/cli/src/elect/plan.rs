@@ -16,7 +16,8 @@ pub(crate) struct Forecast {
     pub(crate) leader: Option<BrokerId>,
 }
 
-/// Forecasts an election of one partition.
+/// Predicts from metadata the result of one partition's election. `partition` is `None` if the
+/// partition does not exist.
 pub(crate) fn forecast(
     election: ElectionType,
     cluster: &Cluster,
@@ -96,7 +97,8 @@ fn fallback_leader(cluster: &Cluster, partition: &PartitionDescription) -> Optio
         .or_else(|| last_known_leader(partition).filter(|&id| cluster.is_online(id, partition)))
 }
 
-/// The last known leader, which any election may choose once the ISR and ELR are empty.
+/// Returns the partition's last known leader if both the ISR and the ELR (eligible leader replicas)
+/// are empty. In that state, the controller may elect this replica in any type of election.
 fn last_known_leader(partition: &PartitionDescription) -> Option<BrokerId> {
     match (
         &partition.isr[..],
@@ -108,8 +110,8 @@ fn last_known_leader(partition: &PartitionDescription) -> Option<BrokerId> {
     }
 }
 
-/// Whether a replica can lead without losing records: online, and in the ISR, or in the ELR when
-/// the ISR is empty.
+/// Whether `replica` can become the leader without data loss. It must be online and in the ISR. If
+/// the ISR is empty, it must be in the ELR (eligible leader replicas) instead.
 fn is_valid(cluster: &Cluster, partition: &PartitionDescription, replica: BrokerId) -> bool {
     let eligible = if partition.isr.is_empty() {
         partition
@@ -134,8 +136,9 @@ pub(crate) fn candidates(election: ElectionType, cluster: &Cluster) -> Vec<Topic
         .collect()
 }
 
-/// The partitions that the request covers. For a cluster-wide election, these are the partitions
-/// that need one according to `cluster`, or none without metadata.
+/// Returns the partitions to elect leaders for. For a cluster-wide election, returns the partitions
+/// that need an election according to the metadata in `cluster`, or an empty list if `cluster` is
+/// `None`.
 pub(crate) fn resolve(
     request: &Request,
     cluster: Option<&Cluster>,

@@ -12,7 +12,8 @@ use super::advice::advice;
 use super::outcome::{Failure, NOT_ASKED, OUTCOME_UNKNOWN, Outcome};
 use super::report::{Counts, Report, Row};
 
-/// Maximum number of partitions listed under an error or before the prompt.
+/// The maximum number of partitions printed for each error, and in the preview before the
+/// confirmation prompt.
 const MAX_NAMED: usize = 10;
 
 /// Renders the report in `format`, for standard output.
@@ -190,8 +191,10 @@ fn group(rows: &[(&Row, &Failure)], look: Look) -> String {
     out
 }
 
-/// Returns a suffix for the summary that counts the failures without a server response, such as "
-/// (of these 2 not requested, 1 unknown)". It is empty if there are none.
+/// Formats how many of the failed elections were never requested or got no response, as a suffix
+/// for the summary line. Returns an empty string if there are none.
+///
+/// Example: `(of these 2 not requested, 1 unknown)`.
 fn without_response(report: &Report) -> String {
     let count = |name: &str| {
         let failures = report.rows.iter().filter_map(|row| row.outcome.failure());

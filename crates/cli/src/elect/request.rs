@@ -25,9 +25,10 @@ pub(crate) struct Request {
 /// The partitions to elect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Scope {
-    /// Every partition that the election type applies to.
+    /// Every partition in the cluster that needs an election of the requested type.
     All,
-    /// Partitions that the user listed by topic name and number. They are not known to exist.
+    /// Partitions that the user listed by topic name and partition number. Their existence has not
+    /// been checked.
     Listed(Vec<TopicPartition>),
     /// Partitions that must be looked up in metadata, as for a topic pattern or `--partition all`.
     Selected(Selection),
@@ -160,8 +161,9 @@ fn topics(topics: &[TopicArg], partition: Option<&PartitionSet>) -> Result<Scope
 }
 
 impl Selection {
-    /// Resolves the selection. Numbered partitions of a named topic are included even if they do
-    /// not exist, so that the cluster reports them. A pattern matches only existing partitions.
+    /// Returns the partitions that `--topic` and `--partition` select. A topic pattern matches only
+    /// existing partitions. A partition given by exact topic name and number is included even if it
+    /// does not exist, so that the server returns an error for it.
     pub(crate) fn select(&self, cluster: &Cluster) -> Vec<TopicPartition> {
         let meant = |tp: &&TopicPartition| {
             self.names(&tp.topic) && self.partitions.contains(tp.partition.0)

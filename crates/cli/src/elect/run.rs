@@ -57,7 +57,7 @@ fn read_list(path: Option<&Path>) -> Result<Vec<TopicPartition>, Problem> {
     file::parse(&name, &text)
 }
 
-/// Shows the forecast of an unclean election and prompts for confirmation.
+/// Prints the predicted result of an unclean election and prompts the user for confirmation.
 async fn confirm(
     request: &Request,
     forecast: Option<Report>,
@@ -226,8 +226,9 @@ async fn save_plan(admin: &Admin, planned: &[TopicPartition], path: &Path) -> Re
     journal.save(&plan)
 }
 
-/// Fetches the state before the election. The ELR needs a slower, paginated API, so it is fetched
-/// only when a forecast depends on it.
+/// Fetches cluster metadata before the election. Eligible leader replicas (ELR) need the slower,
+/// paginated DescribeTopicPartitions API. They are fetched only if the election's result is to be
+/// predicted (`forecast`) and some partition has an empty ISR.
 async fn describe_before(
     admin: &Admin,
     scope: &Scope,

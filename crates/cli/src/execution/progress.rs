@@ -1,4 +1,5 @@
-//! Shows on standard error the progress of leadership changes, which run in batches called waves.
+//! Prints the progress of leadership changes to standard error. The changes run in batches, called
+//! waves.
 
 use klamm_client::leadership::Event;
 

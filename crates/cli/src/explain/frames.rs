@@ -10,7 +10,8 @@ use super::input::Source;
 use super::run::{EarlyExit, Explain, api, no_bytes, no_version, version};
 
 impl Explain<'_> {
-    /// Decodes and prints a sequence of frames, or a single body.
+    /// Decodes and prints a sequence of size-prefixed Kafka requests or responses. With
+    /// `--body-only`, the input is instead one message body without a header.
     pub(super) fn frames(&self, source: Source) -> Result<Exit, EarlyExit> {
         let args = self.args;
         let options = self.options();
@@ -35,7 +36,8 @@ impl Explain<'_> {
         Ok(exit)
     }
 
-    /// Reads the whole input, and adds the size prefix for `--no-size`.
+    /// Reads the whole input as size-prefixed Kafka messages. With `--no-size`, the input lacks the
+    /// 4-byte size prefix, so this prepends one.
     pub(super) fn read_frames(&self, source: Source) -> Result<Bytes, Problem> {
         match source.read_all()? {
             bytes if bytes.is_empty() => Err(no_bytes()),
@@ -44,8 +46,8 @@ impl Explain<'_> {
         }
     }
 
-    /// Returns the direction in which to decode a body: a response with `--response`, and otherwise
-    /// a request.
+    /// Returns whether to decode a message body as a request (the default) or as a response
+    /// (`--response`).
     pub(super) fn body_direction(&self) -> Direction {
         if self.args.response {
             Direction::Response
@@ -54,8 +56,9 @@ impl Explain<'_> {
         }
     }
 
-    /// Returns the API and version selected by `--api` and `--version`. Responses and `--body-only`
-    /// input need them; full requests have them in their header, and yield `None`.
+    /// Returns the API key and version from `--api` and `--version`, which are needed to decode a
+    /// response or a body without a header. Returns `None` if the input consists of complete
+    /// requests, because their headers contain both values.
     pub(super) fn api_from_flags(&self) -> Result<Option<ApiVersion>, Problem> {
         let args = self.args;
         let Some(name) = &args.api else {
@@ -85,8 +88,9 @@ impl Explain<'_> {
         Ok(Some(api))
     }
 
-    /// Prints a decoded tree, labelled with its byte position `place` in the input, if given.
-    /// Malformed input is printed too, but yields a failure exit status.
+    /// Prints the tree of decoded fields of one message or record batch. `place`, if given, is its
+    /// byte position in the input and is printed as a label. Malformed input is printed too, but
+    /// yields a failure exit status.
     pub(super) fn show(&self, tree: &Tree, place: Option<usize>) -> Result<Exit, EarlyExit> {
         match self.args.output {
             Format::Json => self.out.results(&json::decoded(tree, place))?,

@@ -27,7 +27,7 @@ pub(super) struct Source {
     start: Cursor<Vec<u8>>,
     rest: Box<dyn Read + Send>,
     length: Option<u64>,
-    /// Whether the bytes are a capture that was built from a hex dump of packets.
+    /// Whether the input was a hex dump of network packets that has been converted to pcap format.
     pub(super) is_packets: bool,
 }
 

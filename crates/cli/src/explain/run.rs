@@ -22,7 +22,7 @@ pub(crate) fn run(args: &ExplainArgs, out: &Output) -> Result<Exit, Problem> {
     }
 }
 
-/// The reason for an early exit.
+/// Why `klamm explain` stopped before printing all of its output.
 pub(super) enum EarlyExit {
     /// Standard output was closed.
     Closed,

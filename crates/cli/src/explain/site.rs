@@ -11,10 +11,11 @@ use crate::input::{limited, text};
 /// The name of the manifest, which lists the generated files so that a later run can remove
 /// obsolete ones. Its presence also marks the directory as safe to overwrite.
 const MANIFEST: &str = ".klamm-site";
-/// The manifest's first line. One path per line follows.
+/// The first line of the manifest, the file that lists the generated HTML site's files. Each
+/// following line holds one path.
 const MANIFEST_HEADER: &str =
     "# klamm explain --site wrote these files; it replaces and removes them.\n";
-/// The size limit for the manifest.
+/// The size limit for reading the manifest, the file that lists the generated HTML site's files.
 const MAX_MANIFEST_BYTES: u64 = 1 << 20;
 
 /// Writes the site and returns the number of pages. Creates the directory if needed, refuses one
@@ -46,7 +47,8 @@ fn list<'a>(paths: impl Iterator<Item = &'a String>) -> String {
     MANIFEST_HEADER.to_owned() + &lines.collect::<String>()
 }
 
-/// Checks that the directory is empty or has a manifest, and returns the files in the manifest.
+/// Checks that the HTML site can safely be written to `folder`. The directory must be empty, or
+/// contain the manifest in which an earlier run listed its generated files. Returns those files.
 fn claim(folder: &Path) -> Result<BTreeSet<String>, Problem> {
     let name = folder.display();
     let trouble = |error: io::Error| {
@@ -75,14 +77,16 @@ fn claim(folder: &Path) -> Result<BTreeSet<String>, Problem> {
     Ok(BTreeSet::new())
 }
 
-/// Whether a manifest entry stays inside the site directory.
+/// Whether `line`, from the list of generated files, is a relative path that stays inside the
+/// output directory. Returns `false` for comments and empty lines.
 fn is_below(line: &str) -> bool {
     let is_plain = |part| matches!(part, Component::Normal(_));
     !line.is_empty() && !line.starts_with('#') && Path::new(line).components().all(is_plain)
 }
 
-/// Removes a file and any directories left empty. Keeps the file if a symbolic link puts its
-/// directory outside `folder`.
+/// Deletes the file at `path` within `folder`, and any parent directories that become empty. The
+/// file is not deleted if its directory resolves, through a symbolic link, to a location outside
+/// `folder`.
 fn remove(folder: &Path, path: &str) -> Result<(), Problem> {
     let file = folder.join(path);
     let parent = file.parent().unwrap_or(folder);

@@ -129,7 +129,8 @@ impl Explain<'_> {
         }
     }
 
-    /// The first log-only flag that is set.
+    /// Returns the name of the first flag in use that applies only to log files, such as
+    /// `--from-offset`.
     fn for_logs(&self) -> Option<&'static str> {
         self.given_for_logs().next()
     }
@@ -145,7 +146,8 @@ impl Explain<'_> {
     }
 }
 
-/// An input category and its `--as` values, for error messages.
+/// How error messages refer to packet captures: the name of this kind of input, and the `--as`
+/// values that select it.
 const CAPTURES: (&str, &str) = ("captures", "pcap or pcapng");
 const LOGS: (&str, &str) = ("logs", "log or snapshot");
 

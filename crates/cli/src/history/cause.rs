@@ -1,11 +1,15 @@
-//! Infers why a leader changed. The log does not store causes, but a controller writes the
-//! partition changes for a broker event directly before or after that event's record.
+//! Infers why a partition's leader changed, which the metadata log does not store.
+//!
+//! When a broker changes state, for example by being fenced, the controller writes the resulting
+//! partition changes directly before or after the broker's record. That adjacent record therefore
+//! reveals the cause.
 
 use klamm_metadata::{Cluster, LeaderRecoveryState, Partition, Record};
 use serde::{Serialize, Serializer};
 
-/// Values of `BrokerRegistrationChangeRecord.fenced`.
+/// The value of `BrokerRegistrationChangeRecord.fenced` that fences the broker.
 pub(super) const FENCE: i8 = 1;
+/// The value of `BrokerRegistrationChangeRecord.fenced` that unfences the broker.
 pub(super) const UNFENCE: i8 = -1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,7 +53,8 @@ impl Serialize for Cause {
     }
 }
 
-/// A record about a broker that can explain adjacent leader changes.
+/// A broker state change in the metadata log, such as fencing. It may be the cause of the leader
+/// changes directly before or after it in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct BrokerEvent {
     pub(super) broker: i32,
@@ -82,8 +87,11 @@ pub(super) struct Transition<'a> {
 }
 
 impl Transition<'_> {
-    /// Whether the new leader may lack committed records. The old ISR alone cannot decide this: one
-    /// record can add a replica to the ISR, complete a reassignment and elect that replica.
+    /// Whether the election was unclean, so that the new leader may lack committed records. The
+    /// leader must be in the RECOVERING state and come from outside the previous ISR and ELR.
+    ///
+    /// Checking only the previous ISR would misreport reassignments, where one metadata record can
+    /// both add a replica to the ISR and elect it.
     pub(super) fn is_unclean(&self) -> bool {
         self.after.leader().known().is_some_and(|leader| {
             self.after.recovery() == LeaderRecoveryState::Recovering
@@ -92,9 +100,11 @@ impl Transition<'_> {
         })
     }
 
-    /// Infers the cause from the brokers' current state and the `preceding` broker event. Returns
-    /// `None` if the old leader still appears healthy, so that only a later record can explain the
-    /// change.
+    /// Infers why the leader changed. Uses the broker registrations in `cluster` and `preceding`,
+    /// the broker state change logged just before the partition changes.
+    ///
+    /// Returns `None` if the old leader still appears healthy. The cause, such as its fencing, may
+    /// then follow later in the metadata log.
     pub(super) fn cause(&self, cluster: &Cluster, preceding: Option<BrokerEvent>) -> Option<Cause> {
         let Self { before, after } = self;
         let Some(old) = before.leader().known() else {
@@ -122,7 +132,8 @@ impl Transition<'_> {
         }
     }
 
-    /// Why a leaderless partition got a leader.
+    /// Infers why a leaderless partition regained a leader. `preceding` is the broker state change,
+    /// such as unfencing, logged just before the partition changes.
     fn recovery_cause(&self, preceding: Option<BrokerEvent>) -> Cause {
         let unfenced = BrokerEvent {
             broker: self.after.leader().0,

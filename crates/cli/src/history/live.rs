@@ -1,6 +1,7 @@
 //! Fetches the committed metadata log from the active controller.
 //!
-//! Every request has the default replica id, -1, so the quorum tracks no replica for this client.
+//! Requests use the default replica id, -1, so that the controller does not track this client as a
+//! quorum observer.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -168,9 +169,11 @@ impl Session {
         Ok(replay.finish())
     }
 
-    /// Finds the epoch of the snapshot at the log start offset by binary search, as no API returns
-    /// it. The controller redirects a fetch past that offset to a snapshot if and only if the
-    /// fetch's `last_fetched_epoch` is lower than the epoch sought.
+    /// Finds the epoch of the KRaft snapshot at the log start offset.
+    ///
+    /// No API returns this epoch, so this runs a binary search over the `last_fetched_epoch` of
+    /// Fetch requests for `log_start + 1`. The controller responds with a snapshot id exactly when
+    /// `last_fetched_epoch` is lower than the snapshot's epoch.
     async fn oldest_snapshot_epoch(&mut self, log_start: i64) -> Result<i32, FetchError> {
         let (mut low, mut high) = (0, self.epoch);
         while low < high {

@@ -1,4 +1,5 @@
-//! The history as an HTML page, drawn with the drill's timeline.
+//! Renders the leader changes of `klamm history` as an HTML page. Reuses the timeline drawing code
+//! of `klamm drill`.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +21,8 @@ use crate::errors::Problem;
 
 const TITLE: &str = "Leader history";
 
-/// Opens the file for `--html`, unless writing it would destroy other content, such as a plan.
+/// Opens the output file of `--html`. Refuses to overwrite a non-empty file that is not HTML, such
+/// as a saved leadership plan.
 pub(super) fn open(path: &Path) -> Result<PageFile, Problem> {
     let refusal = |cause: String| {
         Problem::misuse(format!("refusing to overwrite {}", path.display()))

@@ -45,8 +45,9 @@ pub(super) struct Change {
     pub(super) isr: Vec<i32>,
     pub(super) cause: Cause,
     pub(super) unclean: bool,
-    /// Whether earlier records left the cause undetermined. A controller can write the record that
-    /// fences or unregisters a broker after the resulting leader changes.
+    /// Whether the cause of this leader change may still appear later in the metadata log. A
+    /// controller can write the leader changes first, and then the broker fencing or unregistration
+    /// that caused them.
     #[serde(skip)]
     awaits_cause: bool,
 }
@@ -77,8 +78,9 @@ struct Entry {
 /// Rebuilds the cluster's metadata record by record, and collects the leader changes.
 pub(super) struct Replay<'a> {
     image: Image,
-    /// Receives only the transaction markers, to validate them. A loader applies a transaction in
-    /// one step, whereas inferring a cause needs the image before each record.
+    /// A metadata loader used only to validate the markers that begin, end and abort metadata
+    /// transactions. Other records bypass it, because it applies a whole transaction at once.
+    /// Inferring the cause of a leader change needs the metadata image before each record.
     markers: Loader,
     transaction: Vec<Entry>,
     collector: Collector<'a>,
@@ -112,7 +114,8 @@ impl<'a> Replay<'a> {
         self.collector.history.log.end_offset
     }
 
-    /// Replays the next batch, unless the initial image already covers it.
+    /// Replays the next record batch of the metadata log. Skips records that are already included
+    /// in the snapshot from which the replay started.
     pub(super) fn batch(&mut self, batch: &RecordBatch) -> Result<(), ReplayError> {
         let header = batch.header();
         let (expected, found) = (self.next_offset(), header.base_offset.0);
@@ -151,7 +154,8 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// Returns the history, without the records of an open transaction.
+    /// Returns the collected leader changes. Changes in an unfinished metadata transaction are
+    /// excluded.
     pub(super) fn finish(self) -> History {
         self.collector.history
     }
@@ -177,22 +181,27 @@ impl<'a> Replay<'a> {
     }
 }
 
-/// Turns metadata records into leader changes. Consecutive `PartitionChangeRecord`s form a "run",
-/// which the broker event before or after it may explain. Runs ignore batch boundaries, because a
-/// controller can split one operation over several batches or put several in one.
+/// Extracts leader changes and their causes from metadata records.
+///
+/// Consecutive `PartitionChangeRecord`s are treated as one group, called a run. A broker state
+/// change, such as fencing, directly before or after a run may be its cause. Batch boundaries are
+/// ignored, because a controller can split one operation over several batches or put several
+/// operations in one batch.
 struct Collector<'a> {
     filter: &'a Filter,
     history: History,
-    /// The broker event directly before the current sequence of partition change records.
+    /// The broker state change, such as fencing, logged directly before the consecutive
+    /// `PartitionChangeRecord`s that are being replayed.
     preceding: Option<BrokerEvent>,
-    /// The number of leader changes collected from the current sequence of partition change
-    /// records.
+    /// How many of the latest leader changes in `history` come from the consecutive
+    /// `PartitionChangeRecord`s that are being replayed.
     run_len: usize,
 }
 
 impl Collector<'_> {
-    /// Collects the leader changes that `entry` makes to `image`. Unknown topics and partitions are
-    /// ignored here; the caller gets the error when it applies the entry.
+    /// Records the leader changes that applying the metadata record `entry` to `image` would cause.
+    /// A record for an unknown topic or partition is ignored here, and fails later when the caller
+    /// applies it.
     fn observe(&mut self, image: &Image, entry: &Entry) -> Result<(), ApplyError> {
         if !matches!(entry.record, Record::PartitionChange(_)) {
             self.end_run(BrokerEvent::of(&entry.record));
@@ -228,7 +237,8 @@ impl Collector<'_> {
         Ok(())
     }
 
-    /// Adds a change if the partition is new or has a different leader.
+    /// Compares a partition's new state, `after`, with its state in `image`. Records a leader
+    /// change if the partition is new or its leader differs.
     fn compare(
         &mut self,
         image: &Image,
@@ -265,8 +275,11 @@ impl Collector<'_> {
         self.run_len += 1;
     }
 
-    /// Ends the current sequence of partition change records. Its unexplained leader changes are
-    /// attributed to the event `following` if that event took their previous leader offline.
+    /// Handles the end of a series of consecutive `PartitionChangeRecord`s. `following` is the
+    /// broker state change, if any, in the next record.
+    ///
+    /// If `following` takes a broker offline, it becomes the cause of each change in the series
+    /// that moved leadership off that broker and has no known cause yet.
     fn end_run(&mut self, following: Option<BrokerEvent>) {
         let run_len = mem::take(&mut self.run_len);
         if let Some(event) = following.filter(|event| event.cause != Cause::BrokerUnfenced) {

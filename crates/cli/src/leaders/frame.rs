@@ -114,8 +114,9 @@ impl<'a> Frame<'a> {
     }
 }
 
-/// Renders a screen that overwrites the previous one without flicker. If the report is too tall,
-/// rows are omitted, but the totals after its last empty line are kept.
+/// Renders `header` and `report` with escape sequences that redraw the terminal without flicker. If
+/// the report is taller than the terminal, table rows are omitted so that its last paragraph, the
+/// totals, stays visible.
 fn screen(header: &str, report: &str, width: usize, height: usize) -> String {
     let note;
     let mut lines: Vec<&str> = header.lines().chain([""]).chain(report.lines()).collect();

@@ -1,4 +1,5 @@
-//! The plan file of a command.
+//! Loads and saves the `--plan` file, which records the leadership changes of a command such as
+//! `klamm drain`.
 
 use std::path::Path;
 
@@ -34,8 +35,9 @@ impl<'a> Journal<'a> {
         self.file.plan()
     }
 
-    /// Prepares `plan` to supersede the plan in the file, if any. Fails if the stored plan must not
-    /// be overwritten. Does not write the file.
+    /// Prepares the new leadership plan `plan` to replace the one saved in the plan file, if any.
+    /// Fails if that would prevent `klamm restore` from undoing the saved plan. Does not write the
+    /// file.
     pub(crate) fn admit(&self, plan: &mut Plan, cluster: &Cluster) -> Result<(), Problem> {
         let refusal = |error: PlanError| {
             Problem::failure(format!("refusing to overwrite {}", self.path.display()))
@@ -54,8 +56,8 @@ impl<'a> Journal<'a> {
         })
     }
 
-    /// Saves the plan of a dry run. If it continues a plan whose execution has started, prints a
-    /// warning and leaves the file unchanged.
+    /// Saves the leadership plan that a dry run computed. If `plan` continues a saved plan whose
+    /// execution has already started, prints a warning instead of overwriting the file.
     pub(crate) fn save_draft(&mut self, plan: &Plan, out: &Output) -> Result<(), Problem> {
         let path = self.path.display();
         if plan.state() == State::Planned {

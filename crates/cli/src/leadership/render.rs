@@ -1,4 +1,5 @@
-//! The report of a plan command. `docs/leadership.md` specifies its JSON and plain forms.
+//! Renders the results of `drain`, `restore`, `transfer`, `balance` and `apply`.
+//! `docs/leadership.md` specifies the JSON and plain output formats.
 
 use std::collections::BTreeMap;
 
@@ -244,7 +245,8 @@ impl<'a> Report<'a> {
 }
 
 impl Counts {
-    /// Counts an outcome and returns its name.
+    /// Increments the counter for `outcome`, and returns the outcome's name in reports, such as
+    /// "skipped".
     fn add(&mut self, outcome: &Outcome) -> &'static str {
         let (count, name) = match outcome {
             Outcome::Changed => (&mut self.changed, "changed"),
@@ -282,7 +284,7 @@ impl Row<'_> {
 
 fn advice(outcome: &Outcome) -> &'static str {
     match outcome {
-        Outcome::Skipped(Obstacle::TopicDeleted) => "none, unless the topic should exist",
+        Outcome::Skipped(Obstacle::TopicDeleted) => "no action is needed, unless the topic was deleted by mistake",
         Outcome::Skipped(Obstacle::UnknownPartition) => "check the partition numbers in the plan",
         Outcome::Skipped(Obstacle::Reassigning) => {
             "repeat this command when the reassignment has finished"

@@ -1,4 +1,5 @@
-//! The steps that all plan commands share: connect, plan, confirm, save, execute, report.
+//! The workflow shared by `drain`, `restore`, `transfer`, `balance` and `apply`: connect, plan the
+//! leadership changes, prompt for confirmation, save the plan, execute it and print the results.
 
 use std::path::Path;
 use std::time::Duration;
@@ -26,11 +27,13 @@ const UNCHANGED: &str = "nothing was changed";
 /// Where a command's plan comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Source {
-    /// Computed from the cluster's current state, for `drain`, `transfer` and `balance`.
+    /// The leadership plan is computed from current metadata. Used by `drain`, `transfer` and
+    /// `balance`.
     New,
-    /// Read from the plan file, for `apply`.
+    /// The leadership plan is loaded from a file and executed. Used by `klamm apply`.
     Stored,
-    /// Read from the plan file and undone, for `restore`.
+    /// The leadership plan is loaded from a file and its changes are reverted. Used by
+    /// `klamm restore`.
     Reversed,
 }
 
@@ -59,7 +62,7 @@ impl<'a> Session<'a> {
     }
 
     pub(super) fn run_stored(self) -> Result<Exit, Problem> {
-        let journal = self.journal.as_ref().expect("the command requires a file");
+        let journal = self.journal.as_ref().expect("apply and restore require a plan file");
         let Some(plan) = journal.stored().cloned() else {
             return Err(
                 Problem::misuse(format!("plan {} does not exist", journal.path.display()))
@@ -69,7 +72,8 @@ impl<'a> Session<'a> {
         self.run(async |_, _, _| Ok(plan))
     }
 
-    /// Runs the command. `planner` receives the cluster and the stored plan, if there is one.
+    /// Connects to the cluster, calls `planner` to plan the leadership changes, and executes them.
+    /// `planner` receives the current metadata and the plan saved in the plan file, if any.
     pub(super) fn run(
         mut self,
         planner: impl AsyncFnOnce(&Admin, &Cluster, Option<&Plan>) -> Result<Plan, Problem>,
@@ -98,9 +102,9 @@ impl<'a> Session<'a> {
         })
     }
 
-    /// Validates the plan, prompts for confirmation and saves it, without changing the cluster.
-    /// Returns `None` if there is nothing to execute: in a dry run, or if the plan is already
-    /// restored.
+    /// Validates the leadership plan, prompts for confirmation and saves the plan, without changing
+    /// the cluster. Returns the plan's executor. Returns `None` for a dry run, or for
+    /// `klamm restore` on a plan that has already been reverted.
     async fn prepare<'b>(
         &mut self,
         admin: &'b Admin,

@@ -27,7 +27,7 @@ pub(super) enum Change {
     },
 }
 
-/// Why a voter change is not sent to the leader.
+/// Why the client-side safety check refuses to add or remove a voter.
 #[derive(Debug, Error)]
 pub(super) enum Refusal {
     #[error("the quorum is static: controller.quorum.voters defines its voters")]
@@ -199,7 +199,7 @@ impl Change {
         {
             admin.unregister_controller(id).await.map_err(|error| {
                 Problem::failure(format!(
-                    "controller {id} is not a voter now, but was not unregistered"
+                    "failed to unregister controller {id}, which is no longer a voter"
                 ))
                 .because(error.to_string())
             })?;

@@ -144,7 +144,8 @@ pub(super) struct ChangeReport {
     operation: &'static str,
     id: i32,
     dry_run: bool,
-    /// False if the voter set already reflected the change.
+    /// Whether the command changes the voter set. False if the controller had already been added or
+    /// removed.
     changed: bool,
     unregister: bool,
     voters: Vec<i32>,

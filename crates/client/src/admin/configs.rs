@@ -184,13 +184,14 @@ pub struct ConfigEntry {
     pub documentation: Option<SmallString>,
 }
 
-/// The value that one source defines for a key.
+/// The value of a configuration key in one configuration source, such as the topic's override or
+/// the broker's properties file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigSynonym {
-    /// The name under which this configuration source defines the setting, such as a broker-level
-    /// name for a topic setting.
+    /// The configuration key as it is named in `source`. For example, the topic key `retention.ms`
+    /// is `log.retention.ms` in a broker's configuration.
     pub name: SmallString,
-    /// The value in this source.
+    /// The value that `source` defines for the configuration key.
     pub value: Option<SmallString>,
     /// Where this value is defined.
     pub source: ConfigSource,

@@ -103,13 +103,13 @@ pub enum ElectLeadersError {
     /// One partition's election failed.
     #[error("{partition}: {error}")]
     Partition {
-        /// The partition.
+        /// The partition whose election failed.
         partition: TopicPartition,
         /// The error that the server returned.
         error: PartitionError,
     },
-    /// The partition is not in the result. With [`ElectionScope::All`], it needs no election or
-    /// does not exist.
+    /// The election returned no result for this partition. With [`ElectionScope::All`], this means
+    /// that the partition needs no election or does not exist.
     #[error("{0} is not in the result: it was not requested, needs no election, or does not exist")]
     NotInResult(TopicPartition),
     /// A whole request failed, for example with a timeout or a top-level error code.
@@ -183,11 +183,11 @@ impl ElectLeadersResult {
         self.outcome().await?.0.clone()
     }
 
-    /// Cancels the remaining requests, and returns the results received so far.
+    /// Cancels the remaining ElectLeaders requests, and returns the results received so far.
     ///
-    /// The request in flight may still take effect. Listed partitions are sent in order, one
-    /// request at a time, so it can contain only the first [`MAX_ELECTIONS_PER_REQUEST`] partitions
-    /// that are missing from the result.
+    /// The request in flight may still take effect. An explicit partition list is sent in order,
+    /// one request at a time. Among the listed partitions without a result, only the first
+    /// [`MAX_ELECTIONS_PER_REQUEST`] can therefore be in flight.
     pub fn stop(&self) -> BTreeMap<TopicPartition, Result<(), PartitionError>> {
         self.task.abort();
         self.decided.lock().clone()

@@ -18,8 +18,8 @@ use crate::api::ClientRequest;
 use crate::call::{Call, Effect, Verdict};
 use crate::client::Route;
 
-/// How long ago a healthy replica may last have been caught up: the default of
-/// `controller.quorum.fetch.timeout.ms`.
+/// The maximum time for which a replica may lag behind the leader and still count as caught up. It
+/// equals the default of `controller.quorum.fetch.timeout.ms`.
 const MAX_LAG_MS: i64 = 2_000;
 
 /// The controller quorum, as its leader reports it.
@@ -61,7 +61,8 @@ impl QuorumDescription {
         self.voters.iter().chain(&self.observers)
     }
 
-    /// Returns the leader's replica. A leader that is being removed is an observer.
+    /// Returns the replica state of the quorum leader. Observers are searched too, because a leader
+    /// that is being removed from the voter set is listed as an observer.
     pub fn leader_replica(&self) -> Option<&QuorumReplica> {
         self.replicas().find(|replica| replica.id == self.leader)
     }

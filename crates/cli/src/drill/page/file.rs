@@ -6,8 +6,11 @@ use std::path::{Path, PathBuf};
 
 use crate::errors::Problem;
 
-/// The output file, opened early so that a bad path does not waste a drill. Existing content is
-/// kept until the page is written; a newly created file is removed if no page is written.
+/// The output file of `--html`. It is opened up front, so that an unwritable path is reported
+/// before the drill runs.
+///
+/// An existing file keeps its content until the HTML report is written. A newly created file is
+/// deleted on drop if no report was written.
 #[derive(Debug)]
 pub(crate) struct PageFile {
     path: PathBuf,

@@ -13,7 +13,8 @@ use super::{Scene, seconds};
 const COLOURS: usize = 8;
 /// Minimum drawn width of an outage, in SVG units, so that short ones stay visible.
 const MIN_WIDTH: f64 = 2.0;
-/// Events closer than this, in SVG units, share a marker.
+/// The minimum distance between event markers on the timeline, in SVG units. Events that are closer
+/// together share one marker.
 const MARK: f64 = 60.0;
 /// The height of one broker's or partition's timeline bar, in SVG units.
 pub(crate) const LANE: f64 = 10.0;
@@ -178,7 +179,8 @@ fn load(scene: &Scene<'_>, html: &mut Html) {
     });
 }
 
-/// Formats 10^`decade` milliseconds.
+/// Formats the label for 10^`decade` milliseconds on the logarithmic latency axis. For example, 2
+/// gives "100 ms".
 fn power(decade: i32) -> String {
     match decade {
         ..0 => "0.1 ms".to_owned(),
@@ -195,7 +197,8 @@ fn scale(lines: &[(f64, String)], html: &mut Html) {
     }
 }
 
-/// Renders the event numbers and their vertical lines.
+/// Renders the timeline's event markers. Each is a vertical line, labelled with the event's number
+/// in the report's event table.
 fn marks(scene: &Scene<'_>, html: &mut Html) {
     let groups = groups(scene);
     row("marks", "", html, |html| {
@@ -218,8 +221,8 @@ fn marks(scene: &Scene<'_>, html: &mut Html) {
     });
 }
 
-/// Groups events that are close enough to share a marker. Returns each group's x coordinate and the
-/// numbers of its first and last events, counted from 1.
+/// Groups events that are so close on the timeline that they share one marker. Returns (x
+/// coordinate, first event number, last event number) for each group. Event numbers start at 1.
 fn groups(scene: &Scene<'_>) -> Vec<(f64, usize, usize)> {
     let mut groups: Vec<(f64, usize, usize)> = Vec::new();
     for (index, event) in scene.data.report.events.iter().enumerate() {

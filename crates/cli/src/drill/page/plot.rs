@@ -54,7 +54,7 @@ impl Buckets {
         most as f64 / self.bucket.as_secs_f64()
     }
 
-    /// The throughput as an area path, scaled to its peak.
+    /// Returns the SVG path of the throughput area chart. Peak throughput fills the plot's height.
     pub(super) fn throughput(&self) -> String {
         let most = self.acked.iter().max().copied().unwrap_or(0).max(1) as f64;
         let mut path = format!("M0 {HEIGHT}");
@@ -79,7 +79,8 @@ impl Buckets {
         Some((low, high.max(low + 1)))
     }
 
-    /// The median and maximum latency as line paths on a logarithmic scale.
+    /// Returns the SVG paths of the median and the maximum latency curves. The y axis is
+    /// logarithmic, from 10^`low` to 10^`high` ms.
     pub(super) fn latency(&self, (low, high): (i32, i32)) -> (String, String) {
         let y = |ms: f64| {
             let part = (ms.max(0.1).log10() - f64::from(low)) / f64::from(high - low);

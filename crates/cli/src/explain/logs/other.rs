@@ -78,7 +78,7 @@ impl Explain<'_> {
         let bytes = source.read_at_most(MAX_TEXT_BYTES).map_err(|error| {
             Problem::failure(format!("failed to read {name}"))
                 .because(error.to_string())
-                .next("read it with a pager")
+                .next("view the file with a pager such as less")
         })?;
         let text = String::from_utf8_lossy(&bytes);
         let shown = match self.args.output {

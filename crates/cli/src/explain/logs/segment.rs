@@ -9,8 +9,9 @@ use crate::explain::args::Format;
 use crate::explain::input::{Source, unreadable};
 use crate::explain::run::{EarlyExit, Explain};
 
-/// The maximum length of the data after the last batch. Kafka's segments are smaller than this,
-/// even when preallocated, so only an input such as `/dev/zero` exceeds it.
+/// The maximum number of trailing bytes to read after a segment's last record batch. A whole Kafka
+/// segment is smaller than this, even when preallocated, so the limit only stops input such as
+/// `/dev/zero`.
 const MAX_TAIL_BYTES: u64 = 2 << 30;
 /// The size of one read.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -156,7 +157,8 @@ impl Printer<'_> {
         self.write_if(TEXT_BYTES)
     }
 
-    /// Prints every field of a batch, unless `--type` is given and no record matches the filter.
+    /// Prints every field of a record batch. With `--type`, skips a batch in which no record
+    /// matches the filter.
     fn tree(&mut self, batch: &Batch, piece: Piece) -> Result<(), EarlyExit> {
         let options = self.explain.options();
         let before = self.counts.shown;

@@ -13,7 +13,8 @@ use super::form::{DecodeRequest, FormFields};
 
 /// The maximum number of concurrent uploads. Decoding one can briefly use a gigabyte.
 const MAX_CONCURRENT_UPLOADS: usize = 2;
-/// The timeout for receiving an upload, and separately for waiting in the queue.
+/// The timeout for receiving the body of an HTTP upload. A separate timeout of the same length
+/// limits how long an upload waits for other uploads to finish.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(30);
 
 const SITE: Site = Site { served: true };
@@ -30,7 +31,7 @@ pub(super) struct Server {
     /// The accepted values of the `Host` header.
     hosts: [String; 2],
     pages: BTreeMap<String, Page>,
-    /// Media type and content by path.
+    /// The static files to serve, as a map from URL path to (media type, content).
     assets: BTreeMap<&'static str, (&'static str, Bytes)>,
     decoding: Semaphore,
     show_secrets: bool,

@@ -16,11 +16,13 @@ use crate::retry::Deadline;
 use crate::types::{TopicPartition, by_topic};
 use crate::{Bootstrap, ClientError};
 
-/// The maximum number of metadata lookups while the controller rejects a cluster-wide election as
-/// too large. One may not suffice, because a broker's metadata can be stale.
+/// How many times a cluster-wide election that is rejected as too large falls back to an explicit
+/// partition list built from metadata. One attempt may miss partitions, because a broker's metadata
+/// can be stale.
 const MAX_LOOKUPS: usize = 3;
 
-/// The results so far, shared with the handle that can cancel the election.
+/// The per-partition election results received so far. They are shared with `ElectLeadersResult`,
+/// which returns them if the caller cancels the election.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Decided(Arc<Mutex<BTreeMap<TopicPartition, Result<(), PartitionError>>>>);
 
@@ -82,8 +84,9 @@ impl Run {
         }
     }
 
-    /// Requests a cluster-wide election. If it is too large, elects the partitions by name and then
-    /// repeats the cluster-wide request, in case the broker's metadata missed some.
+    /// Requests a cluster-wide election. If the controller rejects it as too large, falls back to
+    /// an explicit partition list built from metadata. The cluster-wide request is then repeated,
+    /// to cover any partitions that stale metadata left out of the list.
     async fn elect_all(&self) -> Result<(), Abort> {
         let mut outcome = self.request(None).await;
         for _ in 0..MAX_LOOKUPS {
@@ -98,7 +101,8 @@ impl Run {
         outcome
     }
 
-    /// Finds the partitions that need an election in metadata, and requests their elections.
+    /// Fetches metadata to find the partitions that need an election, and requests their elections.
+    /// `refusal` is the error with which the controller rejected the cluster-wide election.
     async fn elect_from_metadata(&self, refusal: ClientError) -> Result<(), Abort> {
         if let (Bootstrap::Controllers(_), ClientError::Server { server, .. }) =
             (&self.client.config().bootstrap, refusal)
@@ -227,7 +231,8 @@ enum Abort {
     Failed(ClientError),
 }
 
-/// Whether the error may mean that the election exceeds the controller's record limit.
+/// Whether the error is POLICY_VIOLATION, which the controller returns if an election would write
+/// too many metadata records in one operation.
 fn is_too_large(error: &ClientError) -> bool {
     error.code() == Some(ErrorCode::POLICY_VIOLATION)
 }
@@ -279,8 +284,8 @@ fn verdict(response: &ElectLeadersResponse) -> Verdict {
     }
 }
 
-/// Returns CLUSTER_AUTHORIZATION_FAILED if it is reported per partition, as in version 0, which has
-/// no top-level error code.
+/// Returns CLUSTER_AUTHORIZATION_FAILED if a partition has that error and there is no top-level
+/// error. ElectLeaders v0 reports the failure this way, because it has no top-level error code.
 fn partition_authorization_error(response: &ElectLeadersResponse) -> Option<ErrorCode> {
     if response.error_code != 0 {
         return None;
