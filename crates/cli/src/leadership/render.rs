@@ -284,7 +284,9 @@ impl Row<'_> {
 
 fn advice(outcome: &Outcome) -> &'static str {
     match outcome {
-        Outcome::Skipped(Obstacle::TopicDeleted) => "no action is needed, unless the topic was deleted by mistake",
+        Outcome::Skipped(Obstacle::TopicDeleted) => {
+            "no action is needed, unless the topic was deleted by mistake"
+        }
         Outcome::Skipped(Obstacle::UnknownPartition) => "check the partition numbers in the plan",
         Outcome::Skipped(Obstacle::Reassigning) => {
             "repeat this command when the reassignment has finished"

@@ -62,7 +62,10 @@ impl<'a> Session<'a> {
     }
 
     pub(super) fn run_stored(self) -> Result<Exit, Problem> {
-        let journal = self.journal.as_ref().expect("apply and restore require a plan file");
+        let journal = self
+            .journal
+            .as_ref()
+            .expect("apply and restore require a plan file");
         let Some(plan) = journal.stored().cloned() else {
             return Err(
                 Problem::misuse(format!("plan {} does not exist", journal.path.display()))

@@ -149,7 +149,9 @@ fn expired_text(error: &ProduceError) -> String {
     let after = seconds(*after);
     let last = match last {
         Some(last) => format!("; last error: {last}"),
-        None if *attempts == 0 => "; the partition is leaderless or its leader is too slow".to_owned(),
+        None if *attempts == 0 => {
+            "; the partition is leaderless or its leader is too slow".to_owned()
+        }
         None => String::new(),
     };
     let unknown = match outcome_unknown {

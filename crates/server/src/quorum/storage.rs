@@ -148,7 +148,11 @@ impl Storage for LogStorage {
             .download
             .as_mut()
             .expect("a snapshot download starts with the chunk at position 0");
-        assert_eq!(writer.len(), part.position, "snapshot chunks must arrive in order");
+        assert_eq!(
+            writer.len(),
+            part.position,
+            "snapshot chunks must arrive in order"
+        );
         Ok(writer.append(&part.bytes)?)
     }
 

@@ -140,7 +140,9 @@ impl Cluster {
             }
             // All logs start at 0, so a diverging follower always gets a diverging epoch.
             Fetched::AskOffsets => {
-                return Err(format!("{place}: follower {id} fetched out of range: {asked:?}"));
+                return Err(format!(
+                    "{place}: follower {id} fetched out of range: {asked:?}"
+                ));
             }
             // The next round retries the fetch if needed.
             Fetched::Stale
