@@ -3,8 +3,9 @@ use std::cell::Cell;
 const CLEAR_LINE_REST: &str = "\x1b[K";
 const CLEAR_BELOW: &str = "\x1b[J";
 
-/// A block of status lines at the bottom of a terminal that is redrawn in place. The cursor is left
-/// below the block, so the `^C` that the terminal echoes for Ctrl-C is erased by the next redraw.
+/// A block of status lines, redrawn in place at the bottom of a terminal.
+///
+/// The cursor stays below the block. If the terminal echoes `^C` there, the next redraw erases it.
 #[derive(Debug, Default)]
 pub(crate) struct Area {
     /// The number of lines drawn last time, which the next redraw overwrites.
@@ -23,8 +24,8 @@ impl Area {
         text
     }
 
-    /// Returns the text and escape sequences that print the message `stays` and redraw the status
-    /// `lines` below it. Later redraws do not overwrite the message.
+    /// Returns the terminal output that prints a permanent message above the status lines. `stays`
+    /// is the message, and `lines` are redrawn below it.
     pub(crate) fn above(&self, stays: &str, lines: &[String]) -> String {
         let mut text = self.top();
         text.extend([stays, CLEAR_LINE_REST, "\r\n"]);

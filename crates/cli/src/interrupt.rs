@@ -94,7 +94,7 @@ async fn hangup() {
 }
 
 /// Whether SIGHUP is ignored, as under `nohup`. Reads procfs, because `sigaction` needs unsafe
-/// code. Without procfs, assumes that it is ignored unless standard error is a terminal.
+/// code. Without procfs, assumes that SIGHUP is ignored unless standard error is a terminal.
 #[cfg(unix)]
 fn hangup_is_ignored() -> bool {
     use std::io::IsTerminal;

@@ -175,8 +175,8 @@ impl Write for &LogQueue {
     }
 }
 
-/// Formats the warning about dropped log lines. It bypasses the `tracing` subscriber, whose queue
-/// may be full and whose level may exclude warnings.
+/// Formats the warning about dropped log lines. The warning does not go through `tracing`, because
+/// a full log queue or the log level could drop it too.
 fn drop_report(dropped: u64) -> String {
     let mut time = String::new();
     let _ = SystemTime.format_time(&mut Writer::new(&mut time));

@@ -125,7 +125,7 @@ async fn wait_until(
 /// DescribeQuorum until each of them has fetched again or no longer counts as caught up.
 ///
 /// One response is not enough, because a stopped replica still counts as caught up for two seconds.
-/// A rolling restart script could stop a second voter in that time.
+/// Without this check, a rolling restart script could see a healthy quorum and stop a second voter.
 async fn observe(admin: &Admin) -> Result<QuorumDescription, Problem> {
     let describe = async || {
         let quorum = admin.describe_quorum().await;

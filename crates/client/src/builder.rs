@@ -58,8 +58,8 @@ impl ClientBuilder {
         Self::from_properties(&properties::load(path)?, None)
     }
 
-    /// Like [`ClientBuilder::from_file`], for parsed properties. `bootstrap` overrides their
-    /// bootstrap list.
+    /// Like [`ClientBuilder::from_file`], but takes properties that are already parsed. If
+    /// `bootstrap` is set, it overrides the bootstrap servers in `properties`.
     pub fn from_properties(
         properties: &Properties,
         bootstrap: Option<Bootstrap>,

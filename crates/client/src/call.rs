@@ -12,9 +12,9 @@ use crate::retry::{Backoff, Deadline, server_timeout_ms};
 pub(crate) enum Effect {
     /// The request is read-only, and safe to retry.
     Read,
-    /// Idempotent, and safe to retry.
+    /// The request is idempotent, and safe to retry.
     Repeatable,
-    /// Not idempotent: never retried once it may have reached the server.
+    /// The request is not idempotent. It is not retried if it may have reached the server.
     Once,
 }
 
@@ -209,8 +209,8 @@ impl Call {
     }
 }
 
-/// Sets `sent` to false in a network error from connection setup, because the call's own request
-/// has not been sent at that point.
+/// Marks a network error as having occurred before the request was sent. Used for errors during
+/// connection setup, when only handshake requests can have been sent.
 fn before_sending(error: ClientError) -> ClientError {
     match error {
         ClientError::Net(error) => ClientError::Net(NetError {

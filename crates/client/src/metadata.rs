@@ -20,7 +20,7 @@ pub(crate) const NAMES_CONTROLLER: VersionRange = VersionRange::new(1, i16::MAX)
 /// The cluster's nodes, as reported by one server.
 #[derive(Clone, Debug)]
 pub(crate) struct Cluster {
-    /// The reporting server.
+    /// The server that supplied this metadata.
     pub(crate) server: ServerAddress,
     /// The node to send controller requests to: the active controller, or the broker that a KRaft
     /// cluster reports as the controller in Metadata responses.
@@ -54,7 +54,8 @@ impl Cluster {
         Ok(Self::from_response(server, &response))
     }
 
-    /// Extracts the nodes from a response whose version is in [`NAMES_CONTROLLER`].
+    /// Extracts the brokers and the controller id from a Metadata response. The response must be
+    /// version 1 or later ([`NAMES_CONTROLLER`]).
     pub(crate) fn from_response(server: &ServerAddress, response: &MetadataResponse) -> Self {
         let nodes = response.brokers.iter();
         Self {

@@ -47,8 +47,8 @@ pub(crate) struct Pool {
     options: ConnectionOptions,
     request_timeout: Duration,
     backoff: Backoff,
-    /// Whether missing authentication could explain a closed connection: SASL is not configured, and
-    /// no server has yet responded to anything but ApiVersions.
+    /// Whether a closed connection may mean that the server requires SASL. True if the client has
+    /// no SASL settings and has so far received only ApiVersions responses.
     may_need_sasl: AtomicBool,
     peers: Mutex<HashMap<ServerAddress, Arc<Peer>>>,
     gates: Mutex<HashMap<ServerAddress, Arc<tokio::sync::Mutex<Gate>>>>,

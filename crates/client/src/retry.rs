@@ -48,11 +48,13 @@ pub(crate) struct Deadline {
 }
 
 impl Deadline {
-    /// The remaining time is divided by this number to get the margin that is subtracted from a
-    /// request's `timeout_ms`. The margin lets the response arrive before the client's deadline.
+    /// Sets the safety margin in a request's `timeout_ms`: the margin is the remaining time divided
+    /// by this number. The server then times out early enough for its response to arrive before the
+    /// client's deadline.
     const MARGIN_DIVISOR: u32 = 10;
     const MAX_MARGIN: Duration = Duration::from_secs(1);
-    /// Effectively infinite, but small enough to add to any instant.
+    /// The maximum timeout. It is effectively infinite, but can be added to an `Instant` without
+    /// overflow.
     const LONGEST: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
     pub(crate) fn after(timeout: Duration) -> Self {
@@ -94,7 +96,8 @@ impl Deadline {
         error
     }
 
-    /// Returns the earlier of this deadline and `timeout` from now, for one step of the call.
+    /// Returns the deadline for one step of a call. It is `timeout` from now, but no later than the
+    /// call's own deadline.
     pub(crate) fn within(&self, timeout: Duration) -> Instant {
         self.at.min(Instant::now() + timeout.min(Self::LONGEST))
     }

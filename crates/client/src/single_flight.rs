@@ -24,11 +24,13 @@ impl SingleFlight {
         }
     }
 
-    /// Returns whether the caller must send the request now, and if so marks it as in flight.
+    /// Returns true if the caller must send the request now, and marks the request as in flight.
     ///
-    /// If `wanted` is true, the request is due as soon as the backoff ends. Otherwise it is due at
-    /// its next periodic run. If it is not due yet, the caller's wake-up time `next` is capped at
-    /// the due time.
+    /// The request is normally due at its next periodic run. If `wanted` is true, it is due as soon
+    /// as the backoff ends.
+    ///
+    /// `next` is the caller's next wake-up time. It is moved earlier if the request becomes due
+    /// before then.
     pub(crate) fn starts(&mut self, wanted: bool, now: Instant, next: &mut Instant) -> bool {
         let at = if wanted { self.not_before } else { self.due };
         if self.is_running {
@@ -41,9 +43,11 @@ impl SingleFlight {
         self.is_running
     }
 
-    /// Records that the request has finished, and schedules the next periodic request after the
-    /// delay `due`. Pass true for `settled` if no retry is needed, which resets the backoff.
-    /// Otherwise the backoff grows.
+    /// Records that the request has finished. The next periodic request is scheduled `due` from
+    /// now.
+    ///
+    /// `settled` means that no retry is needed. If it is true, the backoff is reset; otherwise the
+    /// backoff grows.
     pub(crate) fn ended(&mut self, settled: bool, backoff: &Backoff, due: Duration) {
         let now = Instant::now();
         self.is_running = false;

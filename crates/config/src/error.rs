@@ -46,7 +46,7 @@ impl fmt::Display for Problem {
     }
 }
 
-/// A non-fatal finding about an entry.
+/// A warning about an entry in a properties file, such as an unknown key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Warning {
     /// The name of the properties file, for messages.

@@ -77,7 +77,7 @@ pub enum PropertiesErrorKind {
     /// A `\u` that is not followed by four hexadecimal digits.
     #[error("\\u must be followed by four hexadecimal digits (a backslash itself is written \\\\)")]
     UnicodeEscape,
-    /// Half of a UTF-16 surrogate pair.
+    /// A `\u` escape encodes half of a UTF-16 surrogate pair, and the other half is missing.
     #[error("\\u{0:04X} is half of a surrogate pair: write both halves, or the character itself")]
     LoneSurrogate(u16),
 }

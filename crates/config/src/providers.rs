@@ -12,7 +12,7 @@ use crate::table::split_joined_secret;
 const PROVIDERS: &str = "config.providers";
 const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
 
-/// Limit on the text substituted into one configuration.
+/// The maximum total number of bytes that config providers may substitute into one configuration.
 const MAX_SUBSTITUTED_BYTES: usize = 16 << 20;
 
 /// The config providers' access to the environment and the file system.
@@ -39,8 +39,8 @@ pub(crate) enum Resolution {
 }
 
 impl Properties {
-    /// Returns a copy with the references to the providers in `config.providers` resolved, and
-    /// without the provider declarations.
+    /// Resolves `${provider:...}` references, using the providers listed in `config.providers`.
+    /// Returns a resolved copy, which omits the keys that declare the providers.
     ///
     /// As in Kafka, substituted text is not resolved again, and a reference to an unlisted provider
     /// is literal text.
@@ -90,11 +90,12 @@ impl Properties {
         }
     }
 
-    /// Returns `message` with the possibly secret parts of the value of `key` replaced by
+    /// Redacts a `message` that may quote the value of `key`. Secret text is replaced with
     /// `[hidden]`.
     ///
-    /// The whole value counts as secret if a config provider supplied any of it. So does a secret
-    /// property that ended up inside the value, for example because of a missing line break.
+    /// If a config provider supplied any part of the value, the whole value is secret. A missing
+    /// line break can also join a secret property, such as a password, onto the value. That secret
+    /// is hidden too.
     ///
     /// Matching is word by word and ignores case, because a parser's error may quote only part of a
     /// value or change its case.

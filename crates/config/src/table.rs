@@ -131,9 +131,11 @@ pub fn is_secret(key: &str) -> bool {
     PARTS.iter().any(|part| key.contains(part)) || NAMES.iter().any(|name| key.ends_with(name))
 }
 
-/// Detects a secret property, such as `ssl.key.password=x`, that ended up inside `value` because of
-/// a stray backslash or a missing line break. Splits `value` at that property's `=` into the text
-/// that is safe to show and the secret.
+/// Checks whether a secret property, such as `ssl.key.password=x`, was accidentally joined onto
+/// `value`. A stray backslash or a missing line break can cause this.
+///
+/// If so, splits `value` at that property's `=`. The first part is safe to show, and the second is
+/// the secret.
 pub(crate) fn split_joined_secret(value: &str) -> Option<(&str, &str)> {
     let mut start = 0;
     for (at, _) in value.match_indices('=') {
@@ -228,7 +230,8 @@ impl KeyTable {
     }
 }
 
-/// Whether `list` covers `key`. A name ending in `.` is a prefix.
+/// Whether `key` matches an entry of `list`. An entry that ends in `.` matches every key with that
+/// prefix.
 fn matches(list: &[&str], key: &str) -> bool {
     list.iter().any(|name| match name.strip_suffix('.') {
         Some(_) => key.starts_with(name),

@@ -35,8 +35,8 @@ const USER_QUOTAS: &[(&str, Option<f64>)] = &[
 /// The IP quota keys.
 const IP_QUOTAS: &[(&str, Option<f64>)] = &[("connection_creation_rate", Some(i32::MAX as f64))];
 
-/// The maximum value of a quota of Kafka's type INT. The "too large" error message compares a
-/// quota's maximum with this value to name the quota's type as INT or LONG.
+/// The maximum value of a quota whose Kafka config type is INT. The "too large" error message uses
+/// it to tell INT quotas from LONG quotas.
 const INT_LIMIT: f64 = i32::MAX as f64;
 
 /// The tolerance when checking that a value is an integer.

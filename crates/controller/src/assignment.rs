@@ -15,8 +15,8 @@ const MAX_RECORDS: usize = 100_000;
 /// The maximum number of records per request without metadata transactions, as in Apache Kafka.
 const MAX_RECORDS_IN_ONE_BATCH: usize = 10_000;
 
-/// Fails with POLICY_VIOLATION if adding `more` metadata records to the `records` that a request
-/// has already generated would exceed the per-request limit.
+/// Enforces the limit on metadata records per request. The request has generated `records` records
+/// so far and needs `more`. Fails with POLICY_VIOLATION if the sum exceeds the limit.
 pub(crate) fn check_size(view: &View<'_>, records: usize, more: usize) -> Result<(), Refusal> {
     let limit = match view.metadata_version().allows_transactions() {
         true => MAX_RECORDS,
@@ -39,7 +39,7 @@ pub(crate) fn repeated<'a>(names: impl IntoIterator<Item = &'a str>) -> BTreeSet
 }
 
 /// Chooses the brokers for the replicas of new partitions. Fenced brokers may receive replicas.
-/// Brokers that are in controlled shutdown and not fenced yet may not.
+/// Unfenced brokers in controlled shutdown are excluded.
 pub(crate) fn placed(
     view: &View<'_>,
     partitions: usize,

@@ -133,8 +133,9 @@ impl<'a> WantedChange<'a> {
         (record != nothing).then_some(Change { record, election })
     }
 
-    /// Completes the reassignment once all added replicas and at least one target replica are in
-    /// sync. If the replication factor decreases, all target replicas must be in sync.
+    /// Completes the reassignment if the ISR allows it. Every added replica must be in the ISR, and
+    /// the final ISR must not be empty. If the replication factor decreases, every target replica
+    /// must be in the ISR.
     fn complete_reassignment(&mut self) {
         if self.removing.is_empty() && self.adding.is_empty() {
             return;

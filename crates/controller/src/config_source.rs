@@ -27,7 +27,8 @@ pub(crate) enum ConfigSource {
 }
 
 impl ConfigSource {
-    /// The code in DescribeConfigs and CreateTopics.
+    /// Returns the numeric code of this config source in DescribeConfigs and CreateTopics
+    /// responses.
     pub(crate) fn to_wire(self) -> i8 {
         self as i8
     }
@@ -59,9 +60,9 @@ impl<'a> View<'a> {
             .map(|value| &**value)
     }
 
-    /// Returns the source and value that a topic or group inherits when it does not set `key`
-    /// itself. The callback `of_node` reads a broker config from one source, and is called for each
-    /// broker-level synonym of `key`.
+    /// Returns the inherited value of `key` and its source, for a topic or group that does not set
+    /// `key`. The value comes from the key's broker-level synonyms, or else from its default.
+    /// `of_node` looks up one broker config in one source.
     pub(crate) fn inherited(
         &self,
         key: &ConfigKey,

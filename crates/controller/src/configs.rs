@@ -166,8 +166,8 @@ impl<'a> ConfigChanges<'a> {
     }
 
     /// Returns the records of all config changes. A change of `min.insync.replicas` also clears the
-    /// affected ELRs, because their members are only guaranteed to have every committed record
-    /// under the old value.
+    /// affected ELRs. The guarantee that ELR members have every committed record depends on the old
+    /// min ISR.
     pub(crate) fn into_records(self) -> Vec<Record> {
         let mut records = self.records;
         if !self.view.image().features().elr_enabled() {
@@ -354,8 +354,8 @@ fn invalid(text: impl Into<String>) -> Refusal {
     Refusal::new(ErrorCode::INVALID_REQUEST, text)
 }
 
-/// A resource's dynamic configs. Except for broker resources, keys unknown to this release are
-/// skipped, although they remain in the metadata.
+/// Iterates over a resource's dynamic configs. Keys unknown to this release are skipped, but stay
+/// in the metadata. For a broker resource, no keys are skipped.
 pub(crate) fn supported<'a>(
     view: View<'a>,
     resource: &ConfigResource,

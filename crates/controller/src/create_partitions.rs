@@ -26,7 +26,8 @@ pub struct CreatePartitions<'a> {
 }
 
 impl CreatePartitions<'_> {
-    /// Validates each topic independently. The resulting records are applied atomically.
+    /// Adds the requested partitions. Each topic is validated independently, and the records for
+    /// all valid topics are applied atomically.
     pub fn decide(
         &self,
         view: &View<'_>,

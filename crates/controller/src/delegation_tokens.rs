@@ -95,14 +95,14 @@ impl std::fmt::Debug for DelegationTokenConfig {
 pub struct TokenRequester<'a> {
     /// The client's principal, such as `User:alice`.
     pub principal: &'a str,
-    /// Whether the client may send token requests, which requires that it authenticated by means
-    /// other than a delegation token.
+    /// Whether the client may send delegation token requests. The client must be authenticated, and
+    /// not with a delegation token.
     pub is_allowed: bool,
     /// The current time in Unix milliseconds.
     pub now_ms: i64,
 }
 
-/// Renews a token, for its owner or one of its renewers.
+/// Renews a delegation token. The requester must be the token's owner or one of its renewers.
 pub fn renew_delegation_token(
     view: &View<'_>,
     request: &RenewDelegationTokenRequest,
@@ -134,7 +134,8 @@ pub fn renew_delegation_token(
     }
 }
 
-/// Expires a token immediately or after the requested period, for its owner or a renewer.
+/// Expires a delegation token, immediately or after the requested period. The requester must be the
+/// token's owner or one of its renewers.
 pub fn expire_delegation_token(
     view: &View<'_>,
     request: &ExpireDelegationTokenRequest,

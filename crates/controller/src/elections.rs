@@ -9,12 +9,13 @@ mod tests;
 /// The policy that determines which replicas may be elected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ElectionKind {
-    /// Keeps the partition online with an up-to-date replica, retaining the current leader if
-    /// possible.
+    /// The normal election. Keeps the current leader if possible, and otherwise elects an
+    /// up-to-date replica.
     Online,
     /// Like `Online`, but tries the preferred replica first.
     Preferred,
-    /// Like `Online`, but falls back to any live replica, which may lose records.
+    /// Like `Online`, but elects any live replica if no up-to-date replica is available. This may
+    /// lose records.
     Unclean,
     /// Like `Online`, but never elects a replica that may have lost records. Used while an
     /// up-to-date replica may still return.
@@ -46,8 +47,8 @@ impl How {
     }
 }
 
-/// The input of a leader election: the partition's state with the triggering change, such as an ISR
-/// shrink, already applied.
+/// The partition state on which a leader election is based. It already includes the change that
+/// triggered the election, such as an ISR shrink.
 #[derive(Clone, Copy, Debug)]
 pub struct Candidates<'a> {
     /// The replicas in the order of the assignment: the preferred leader first.

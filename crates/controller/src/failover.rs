@@ -18,7 +18,8 @@ enum Event {
     Unfenced(BrokerId),
     /// The broker leaves the ISR and cannot be elected, but keeps its data.
     Removed(BrokerId),
-    /// Like `Removed`, but the broker may have lost data, so it also leaves the ELR.
+    /// The broker shut down uncleanly and may have lost data. It leaves both the ISR and the ELR,
+    /// and cannot be elected.
     UncleanShutdown(BrokerId),
 }
 

@@ -23,7 +23,8 @@ pub struct IncrementalAlterConfigs<'a> {
     pub forwarded: bool,
     /// Whether the client may alter the configs of the given resource.
     pub may_alter: &'a dyn Fn(ResourceType, &str) -> bool,
-    /// Whether the client has CLUSTER_ACTION, which changing logger levels requires.
+    /// Whether the client has the CLUSTER_ACTION permission, which is required to change logger
+    /// levels.
     pub may_act: bool,
 }
 

@@ -12,9 +12,10 @@ use crate::Now;
 #[cfg(test)]
 mod tests;
 
-/// Brokers that were fenced early, on connection loss instead of session expiry. Such a broker may
-/// be alive and hold the only complete copy of a partition, so unclean elections are deferred until
-/// its session would have expired or it is unfenced.
+/// Tracks the brokers that were fenced on connection loss, before their sessions expired.
+///
+/// Such a broker may still be alive and hold the only complete copy of a partition. Unclean
+/// elections therefore wait until the broker is unfenced or its session would have expired.
 #[derive(Clone, Debug, Default)]
 pub struct Lost {
     /// The brokers that were fenced before their sessions expired, each with its session's expiry
@@ -23,9 +24,11 @@ pub struct Lost {
 }
 
 impl Lost {
-    /// Creates the tracker for a newly active controller that may fence brokers before their
-    /// sessions expire. The controller cannot know why its predecessor fenced a broker, so it
-    /// assumes that every fenced broker has a valid session until `session_end`.
+    /// Creates a newly active controller's list of brokers that were fenced before their sessions
+    /// expired.
+    ///
+    /// The new controller cannot know why its predecessor fenced a broker. It therefore lists every
+    /// fenced broker, with a session that lasts until `session_end`.
     pub fn new(cluster: &Cluster, session_end: Now) -> Self {
         let mut lost = Self::default();
         for broker in cluster.brokers().filter(|broker| broker.fenced) {

@@ -102,8 +102,10 @@ fn alter<R>(
 }
 
 /// Builds the partition change that starts a reassignment. The new replica list is `target`
-/// followed by the replicas being removed. The adding replicas are those in `target` that the
-/// partition did not have before any ongoing reassignment.
+/// followed by the replicas being removed.
+///
+/// A replica in `target` counts as added unless it is an original replica. If another reassignment
+/// is in progress, the original replicas are those from before that reassignment.
 fn begun<'a>(
     view: &View<'_>,
     topic: &Topic,
@@ -132,8 +134,9 @@ fn begun<'a>(
     WantedChange::new(place, partition, rules).assignment(replicas, removing, adding)
 }
 
-/// Cancels a reassignment by reverting to the original replicas. If only added replicas are in
-/// sync, this may lose records, so it fails unless the topic allows unclean elections.
+/// Cancels a reassignment by reverting to the original replicas. If the ISR contains only added
+/// replicas, reverting may lose records. In that case the topic must allow unclean elections, or
+/// the cancellation fails.
 fn cancelled<'a>(
     view: &View<'_>,
     topic: &Topic,

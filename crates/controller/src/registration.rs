@@ -39,9 +39,9 @@ pub struct Registration<'a> {
 pub enum EarlierRun {
     /// The previous incarnation is fenced and has no connection.
     Gone,
-    /// The broker's previous incarnation is not known to be connected, but may still be running. An
-    /// open connection with the same broker id could belong to the new incarnation, because a
-    /// broker fetches metadata before it registers.
+    /// The controller cannot tell whether the broker's previous incarnation is still running. An
+    /// open connection with this broker id proves nothing: the new incarnation also connects, to
+    /// fetch metadata before it registers.
     Unknown,
     /// The previous incarnation is still connected.
     Connected,
@@ -52,8 +52,8 @@ pub enum EarlierRun {
 pub struct Registered {
     /// The response.
     pub response: BrokerRegistrationResponse,
-    /// The time until which unclean elections for the broker's partitions must be deferred, because
-    /// the restarted broker may still have their data. The caller passes it to
+    /// The time until which unclean elections must wait for this broker. The restarted broker may
+    /// still have its partitions' data. The caller passes this time to
     /// [`Lost::add`](crate::Lost::add).
     ///
     /// This is the session expiry time of the broker's previous incarnation. It is `None` if there
@@ -187,9 +187,11 @@ impl Registration<'_> {
         self.check_features(view)
     }
 
-    /// Whether the broker's previous incarnation may still be running. If its connection state is
-    /// unknown, the log directories decide. A running broker locks its directories, so if the new
-    /// incarnation reports one of the same directory ids, the previous one has exited.
+    /// Whether the broker's previous incarnation may still be running.
+    ///
+    /// If the connection state is unknown, this compares log directory ids. A running broker locks
+    /// its directories. If the new incarnation reports one of the same directories, the previous
+    /// one must have exited.
     fn may_be_alive(&self, earlier: &Broker) -> bool {
         let mut named = self.request.log_dirs.iter();
         match self.earlier {

@@ -40,9 +40,9 @@ struct Session {
 }
 
 impl Sessions {
-    /// Creates the broker sessions for a newly active controller, whose last log offset is
-    /// `begun_at`. Each unfenced broker gets a session that starts at `now`. A fenced broker has no
-    /// session until it contacts the controller.
+    /// Creates the broker sessions for a newly active controller. `begun_at` is the last offset in
+    /// its metadata log. Each unfenced broker gets a session that starts at `now`. A fenced broker
+    /// has no session until it contacts the controller.
     pub fn new(timeout: Duration, cluster: &Cluster, begun_at: Offset, now: Now) -> Self {
         let mut sessions = Self {
             timeout,
@@ -91,9 +91,9 @@ impl Sessions {
         }
     }
 
-    /// Records the metadata log offset at which controlled shutdown finished moving partition
-    /// leadership off broker `id`. That broker may stop only after every active broker has reached
-    /// the offset. Only the first call for a session has an effect.
+    /// Records that controlled shutdown has moved all partition leadership off broker `id`, as of
+    /// metadata log offset `offset`. The broker may stop only after every active broker has reached
+    /// that offset. Only the first call for a session has an effect.
     pub fn handed_over(&mut self, id: BrokerId, offset: Offset) {
         if let Some(session) = self.brokers.get_mut(&id) {
             session.shutdown_offset.get_or_insert(offset);
@@ -122,8 +122,8 @@ impl Sessions {
         self.end(broker).filter(|end| now <= *end)
     }
 
-    /// The time since this broker incarnation's session was started or last renewed; `None` if it
-    /// has no session.
+    /// Returns the time since the broker last started or renewed its session. Returns `None` if
+    /// there is no session for its current broker epoch.
     pub fn unheard_for(&self, broker: &Broker, now: Now) -> Option<Duration> {
         let session = self.brokers.get(&broker.id)?;
         let is_its = session.epoch == broker.epoch;
@@ -146,7 +146,8 @@ impl Sessions {
         ends.min().map(|end| end.after(Duration::from_nanos(1)))
     }
 
-    /// Whether a controlled shutdown is complete: every active broker has seen the new leaders.
+    /// Whether a broker in controlled shutdown may stop. It may once every active broker has
+    /// replayed the records that moved its partition leadership away.
     pub(crate) fn may_stop(&self, broker: &Broker, cluster: &Cluster) -> bool {
         let session = self.brokers.get(&broker.id);
         let Some(offset) = session.and_then(|session| session.shutdown_offset) else {

@@ -174,7 +174,8 @@ impl UpdateFeatures<'_> {
     }
 }
 
-/// Describes the feature level's `metadata.version` dependency, if it is unmet.
+/// If `metadata_version` is too low for this feature level, returns the required `metadata.version`
+/// as text for an error message.
 fn missing_version(feature: Feature, level: i16, metadata_version: i16) -> Option<String> {
     let name = MetadataVersion::FEATURE;
     let least = MetadataVersion::MINIMUM;

@@ -94,15 +94,15 @@ impl<'a> View<'a> {
         })
     }
 
-    /// Returns a view that defers unclean elections for the partitions of the brokers in `lost`,
-    /// which were fenced before their sessions expired.
+    /// Returns a view that defers unclean elections while the brokers in `lost` may still return
+    /// with their data. `lost` holds the brokers that were fenced before their sessions expired.
     pub fn awaiting(self, lost: &'a Lost) -> Self {
         let lost = Some(lost);
         Self { lost, ..self }
     }
 
-    /// Returns a view for the leader elections that run while `broker` is being unfenced. That
-    /// broker is back, so unclean elections are no longer deferred until its return.
+    /// Returns a view for the leader elections that run while `broker` is being unfenced. In this
+    /// view, unclean elections do not wait for `broker`, because it has already returned.
     pub(crate) fn with_unfencing(self, broker: BrokerId) -> Self {
         let coming = Some(broker);
         Self { coming, ..self }
@@ -115,9 +115,9 @@ impl<'a> View<'a> {
         Self { leaving, ..self }
     }
 
-    /// Whether an unclean election for `partition` must be deferred, because a broker may soon
-    /// return with the only complete copy of the data. This applies to a broker that is shutting
-    /// down or restarting, or that was fenced before its session expired.
+    /// Whether an unclean election for `partition` must wait for a broker that may have the only
+    /// complete copy of the data. The controller waits only for brokers that may return soon: those
+    /// shutting down, restarting, or fenced before their sessions expired.
     pub(crate) fn awaits(&self, partition: &Partition) -> bool {
         let cluster = self.image.cluster();
         let mut has_all = partition.isr().iter().chain(partition.elr().iter());
@@ -129,8 +129,8 @@ impl<'a> View<'a> {
     }
 
     /// Chooses the kind of leader election for a change that the controller initiates. An unclean
-    /// election is allowed only if the topic enables it, and no broker that may hold all of the
-    /// partition's data is expected back soon (see `awaits`).
+    /// election is allowed only if the topic enables it. Even then, it is deferred if a broker may
+    /// soon return with all of the partition's data (see `awaits`).
     pub(crate) fn automatic(&self, topic: &Topic, partition: &Partition) -> ElectionKind {
         match self.allows_unclean_elections(topic) {
             _ if self.awaits(partition) => ElectionKind::CleanOnly,
@@ -198,8 +198,9 @@ impl<'a> View<'a> {
             .is_some_and(|(broker, id)| broker.has_online_dir(id))
     }
 
-    /// The log directory id to record for a new replica. Unless the broker has exactly one
-    /// directory, this is a placeholder until the broker reports its choice.
+    /// Returns the log directory id to record for a new replica on `broker`. If the broker has
+    /// exactly one directory, returns that directory's id. Otherwise returns a placeholder id,
+    /// which stays until the broker reports its choice.
     pub fn default_dir(&self, broker: BrokerId) -> Uuid {
         match self
             .image

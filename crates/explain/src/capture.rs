@@ -88,12 +88,14 @@ pub struct Capture {
     rest: Connections,
 }
 
-/// Connection state, separate from the file reader so that packets can borrow the reader's buffer.
+/// The state of all TCP connections in a capture. It is separate from the file reader, so that it
+/// can be mutated while a packet borrows the reader's buffer.
 #[derive(Debug)]
 struct Connections {
     port: Option<u16>,
     connections: Vec<Connection>,
-    /// The index in `connections` of the latest connection for each sorted pair of addresses.
+    /// Maps a sorted pair of socket addresses to the latest connection between them, as an index
+    /// into `connections`.
     latest: BTreeMap<(SocketAddr, SocketAddr), usize>,
     /// The addresses and connection index of the previous TCP segment, cached to avoid a lookup.
     last: Option<((SocketAddr, SocketAddr), usize)>,
@@ -124,17 +126,18 @@ impl Capture {
         self.take(bytes, &mut sink)
     }
 
-    /// Parses the next chunk of the capture file; the non-generic body of `push`. Generic code
-    /// would be compiled with the calling crate's optimisation level instead of this crate's, and
-    /// this is the hot path.
+    /// Parses the next chunk of the capture file.
+    ///
+    /// This hot path is split out of `push` to keep it non-generic. Generic code would be compiled
+    /// at the calling crate's optimisation level instead of this crate's.
     fn take(&mut self, bytes: &[u8], sink: &mut dyn FnMut(Event)) -> Result<(), FileError> {
         let rest = &mut self.rest;
         self.file
             .push(bytes, &mut |packet| rest.packet(&packet, sink))
     }
 
-    /// Flushes buffered data and returns the summary. Set `is_whole` if the entire file was pushed,
-    /// to check it for truncation.
+    /// Processes any buffered data and returns the capture's summary. Set `is_whole` if the entire
+    /// file was pushed; a truncated file is then reported as an error.
     pub fn finish(
         self,
         is_whole: bool,

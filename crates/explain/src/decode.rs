@@ -207,8 +207,9 @@ fn lacks_size(bytes: &Bytes, response_to: Option<ApiVersion>, options: &Options)
     is_valid && tree.is_sound()
 }
 
-/// An iterator that decodes consecutive frames and yields each tree with its byte position. It
-/// recognises raw SASL tokens, and adds the size prefix to a single request that lacks one.
+/// An iterator that decodes consecutive frames. It yields each frame's field tree and byte
+/// position, and recognises raw SASL tokens. If the input is a single request without a size
+/// prefix, the prefix is added.
 #[derive(Clone, Debug)]
 pub struct Stream {
     frames: Frames,
@@ -222,7 +223,8 @@ pub struct Stream {
 }
 
 impl Stream {
-    /// Decodes `bytes` as requests, or as responses of the API and version in `answered`.
+    /// Creates a decoder for the frames in `bytes`. If `answered` is set, the frames are responses
+    /// of that API and version. Otherwise they are requests.
     pub fn new(bytes: Bytes, answered: Option<ApiVersion>, options: &Options) -> Self {
         let (bytes, notice) = match (lacks_size(&bytes, answered, options), answered) {
             (false, _) => (bytes, None),
@@ -304,8 +306,8 @@ pub struct StreamFrame {
     pub bytes: Bytes,
 }
 
-/// Splits a stream into frames. A frame with a negative or excessive size extends to the end of the
-/// stream.
+/// An iterator that splits a byte stream into frames. If a size prefix is negative or too large,
+/// the rest of the stream is returned as one frame.
 #[derive(Clone, Debug)]
 pub struct Frames {
     stream: Bytes,

@@ -89,7 +89,8 @@ pub enum Value {
     Text(SmallString),
     /// A byte array, without its length prefix.
     Bytes(Bytes),
-    /// Records or an embedded message, decoded in the node's children.
+    /// Bytes that contain record batches or an embedded message. The node's children hold the
+    /// decoded content.
     Opened(Bytes),
     /// The declared element count of an array.
     Count(usize),
@@ -97,8 +98,8 @@ pub enum Value {
     Hidden(usize),
 }
 
-/// Identifies a message, struct or field, to look up its documentation text. Names refer to
-/// schemas, or to formats without one, such as `RecordBatch`.
+/// The key for looking up the documentation of a message, struct or field. A message name is either
+/// a schema name or the name of a format that has no schema, such as `RecordBatch`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
     /// A whole message, identified by name.
@@ -189,7 +190,8 @@ impl Node {
     }
 }
 
-/// Decompressed data, whose offsets start at 0.
+/// A decompressed payload and its decoded fields. Byte offsets in these fields count from the start
+/// of the decompressed data.
 #[derive(Clone, Debug)]
 pub struct Region {
     /// A label that says where the bytes came from, such as `decompressed with zstd`.

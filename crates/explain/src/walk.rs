@@ -92,11 +92,11 @@ pub(crate) struct Walk {
     /// The API and version of the request embedded in an Envelope. The decoder reads them from an
     /// Envelope request; for an Envelope response, the caller must supply them.
     inner: Option<ApiVersion>,
-    /// The schema name and version of the top-level message, for input that identifies its own type
-    /// or version in a prefix, such as a metadata record.
+    /// The schema name and version of the top-level message. Set only if the input starts with its
+    /// own type or version, as a metadata record does.
     message: Option<(&'static str, i16)>,
-    /// Whether errors are suppressed. Set inside a truncated batch, where they would only repeat
-    /// that it is truncated.
+    /// Whether decoding errors are suppressed. This is set inside a truncated batch, because
+    /// further errors would only report the same truncation.
     quiet: bool,
     problems: Vec<Problem>,
 }
@@ -148,8 +148,8 @@ impl Walk {
         self.inner = inner;
     }
 
-    /// Returns the schema name and version of the top-level message, for input that identifies its
-    /// own type or version in a prefix, such as a metadata record.
+    /// Returns the schema name and version of the top-level message. They are known only if the
+    /// input starts with its own type or version, as a metadata record does.
     pub(crate) fn message_found(&self) -> Option<(&'static str, i16)> {
         self.message
     }
@@ -315,8 +315,9 @@ impl Walk {
         result
     }
 
-    /// Whether undecoded bytes must be masked as possible secrets. This applies to every record of
-    /// the metadata log too, because that log stores credentials and passwords.
+    /// Whether undecoded bytes must be masked as possible secrets. They are masked in messages
+    /// marked as sensitive. They are also masked in all metadata log records, because that log
+    /// stores credentials and passwords.
     fn hides_unread(&self) -> bool {
         let may_hold = self.sensitive || self.contents == Contents::Metadata;
         may_hold && !self.options.show_secrets

@@ -108,7 +108,8 @@ fn uniform(subscribers: &[Subscriber<'_>], topics: &BTreeMap<Uuid, i32>) -> Vec<
     balancer.assigned
 }
 
-/// An assignment in progress. Members are indexes into `subscribers`.
+/// The working state of the uniform assignor. Each member is identified by its index in
+/// `subscribers`.
 struct Balancer<'a> {
     subscribers: &'a [Subscriber<'a>],
     assigned: Vec<Partitions>,
@@ -132,9 +133,11 @@ impl Balancer<'_> {
         has_moved
     }
 
-    /// Picks a recipient and a partition to move to it from the member `donor`. The recipient is
-    /// the least loaded member that subscribes to one of the donor's assigned topics and has at
-    /// least two partitions fewer than the donor.
+    /// Finds a partition to move away from the member `donor`. Returns the recipient and the
+    /// partition.
+    ///
+    /// The recipient must subscribe to the partition's topic and have at least two partitions fewer
+    /// than the donor. The least loaded such member is chosen.
     fn find_move(&self, donor: usize) -> Option<(usize, Partition)> {
         let offered = &self.assigned[donor];
         let mut recipients = self

@@ -49,7 +49,8 @@ pub trait TopicAuthorizer: fmt::Debug + Send + Sync {
     fn is_visible(&self, topic: &str) -> bool;
 }
 
-/// A request to a group coordinator. The broker splits requests that name several groups.
+/// A request to a group coordinator. If a client's request covers several groups, the broker splits
+/// it into one `Request` per group.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Request {
@@ -130,7 +131,8 @@ responses! {
 }
 
 impl Request {
-    /// The id of the group, which selects the coordinator. Empty for ListGroups.
+    /// Returns the request's group id, or an empty string for ListGroups. The id determines which
+    /// coordinator handles the request.
     pub fn group_id(&self) -> &str {
         match self {
             Self::JoinGroup(request) => &request.group_id,
@@ -147,8 +149,8 @@ impl Request {
         }
     }
 
-    /// Rejects the empty group id. For old clients, Kafka still accepts it in the requests that
-    /// commit, fetch, describe and delete.
+    /// Fails if the group id is empty. As in Kafka, OffsetCommit, OffsetFetch, DescribeGroups and
+    /// DeleteGroups still accept an empty id, for compatibility with old clients.
     pub fn validate_group_id(&self) -> Result<(), ErrorCode> {
         match self {
             Self::ConsumerGroupHeartbeat(request) if request.group_id.trim().is_empty() => {

@@ -64,7 +64,8 @@ pub(crate) struct ClassicGroup {
     pub(crate) protocol: Option<SmallString>,
     pub(crate) leader: SmallString,
     pub(crate) members: Members<Member>,
-    /// The ids returned with MEMBER_ID_REQUIRED, and the deadlines for joining with them.
+    /// The member ids that the coordinator issued in MEMBER_ID_REQUIRED responses. Each maps to the
+    /// deadline by which the client must join with that id.
     pub(crate) pending: BTreeMap<SmallString, Duration>,
 }
 
@@ -132,8 +133,8 @@ impl ClassicGroup {
         scope.write(Key::Group(CLASSIC_GROUP), RECORD_VERSION, &value);
     }
 
-    /// Writes the group's tombstone and fails its members' waiting requests. A deleted group has
-    /// members only if it is being upgraded to a consumer group.
+    /// Deletes the classic group by writing its tombstone. If the group still has members, their
+    /// pending requests fail. That happens only during an upgrade to a consumer group.
     pub(crate) fn delete(&mut self, scope: &mut Scope<'_>) {
         for (id, member) in self.members.iter_mut() {
             member.fail_requests(id, ErrorCode::REBALANCE_IN_PROGRESS, scope);

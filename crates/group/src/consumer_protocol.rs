@@ -17,8 +17,8 @@ pub(crate) fn decode<M: Message>(bytes: &Bytes) -> Option<M> {
     decode_up_to(bytes, M::VERSIONS.max)
 }
 
-/// Decodes only the topics of a subscription. Some clients declare a version whose other fields
-/// they do not write.
+/// Decodes only the topic list of a subscription. The other fields are skipped because some clients
+/// omit fields that their declared version requires.
 pub(crate) fn decode_topics(bytes: &Bytes) -> Option<Vec<SmallString>> {
     Some(decode_up_to::<ConsumerProtocolSubscription>(bytes, 0)?.topics)
 }

@@ -12,10 +12,12 @@ use crate::consumer::{self, Assignment, ConsumerGroup, classic_metadata};
 use crate::consumer_protocol;
 use crate::scope::Scope;
 
-/// The id of a member that exists only in the record of a downgraded group.
+/// The id of a dummy member that is stored when a consumer group is downgraded to a classic group.
+/// The member exists only in the group's record.
 ///
-/// A classic group's record cannot express that a rebalance is due. If the coordinator fails before
-/// the rebalance completes, its successor expires this member and so starts the rebalance again.
+/// The downgraded group must rebalance, but the record has no field to say so. If the coordinator
+/// fails before the rebalance completes, the next coordinator loads the dummy member. Its session
+/// then expires, which restarts the rebalance.
 pub(crate) const PLACEHOLDER: &str = "downgrade-placeholder";
 
 /// Builds a consumer group in which the classic members keep their generation and partitions.
@@ -81,8 +83,9 @@ fn assigned_partitions(encoded: &Bytes, scope: &Scope<'_>) -> Result<Partitions,
     Ok(consumer_protocol::resolve(topics, scope.image))
 }
 
-/// Converts a consumer group to a classic group without the `leaving` members, if all the other
-/// members use the classic protocol. A dummy member, [`PLACEHOLDER`], replaces the leaving ones.
+/// Converts a consumer group to a classic group when the `leaving` members leave. All remaining
+/// members must use the classic protocol; otherwise this returns `None`. A dummy member,
+/// [`PLACEHOLDER`], replaces the leaving members.
 pub(crate) fn downgrade(
     group: &ConsumerGroup,
     leaving: &BTreeSet<SmallString>,

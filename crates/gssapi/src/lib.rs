@@ -17,7 +17,7 @@ pub enum Error {
     /// The named library is missing or too old.
     #[error("failed to load {0}: install MIT Kerberos (libgssapi-krb5-2 or krb5-libs)")]
     Library(&'static str),
-    /// A call failed, with the library's description.
+    /// A GSS-API call failed. Holds the library's error message.
     #[error("{0}")]
     Failed(String),
 }
@@ -32,7 +32,7 @@ pub enum CredentialSource {
     Keytab(String),
 }
 
-/// A security context with one service.
+/// A client's GSS-API security context for authenticating to one Kerberos service.
 pub struct Context {
     api: &'static Api,
     // Invariant: each handle is null, or a live object of its kind that only this value owns.

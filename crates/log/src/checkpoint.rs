@@ -7,8 +7,8 @@ use crate::storage::Dir;
 const MAX_LEN: usize = 512 * 1024 * 1024;
 const VERSION: &str = "0";
 
-/// Reads a checkpoint file. A missing file has no entries, and neither has a zero-length file,
-/// which Apache Kafka creates before its first checkpoint.
+/// Reads the entries of a checkpoint file. Returns no entries if the file is missing or empty.
+/// Apache Kafka creates an empty file before its first checkpoint.
 pub(crate) fn read<T>(
     dir: &dyn Dir,
     name: &str,

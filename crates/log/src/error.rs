@@ -37,7 +37,7 @@ pub enum LogError {
         offset: Offset,
         /// The defect in the batch.
         damage: Damage,
-        /// The evidence that rules out a torn write.
+        /// The evidence that the batch is corrupt and was not just partly written before a crash.
         after: After,
     },
     /// The log is empty although it previously contained batches.

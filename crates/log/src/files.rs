@@ -146,14 +146,14 @@ impl Clock {
     }
 }
 
-/// One log's access to the open file cache. Dropping it evicts the log's files, because they may
-/// have been deleted.
+/// A handle through which one log opens its files in the shared file cache. Dropping the handle
+/// evicts the log's files from the cache, because they may have been deleted.
 #[derive(Debug)]
 pub(crate) struct LogFiles {
     pub(crate) dir: Arc<dyn Dir>,
     open: Arc<OpenFiles>,
     log: u64,
-    /// A suffix, such as `.cleaned`, appended to the name of every file not listed in `pending`.
+    /// A suffix for the file names, such as `.cleaned`. Files listed in `pending` do not get it.
     suffix: &'static str,
     /// The files whose names still end in [`PENDING`].
     pending: Vec<(Offset, Kind)>,

@@ -10,9 +10,11 @@ use crate::storage::File;
 
 /// A sparse index entry. Keys and values both increase monotonically.
 ///
-/// In an offset index, `key` is a relative offset and `value` is the position of a batch that
-/// starts at or before it. In a time index, `key` is a timestamp and `value` is the relative last
-/// offset of the first batch with that maximum timestamp; no earlier batch has a larger one.
+/// In an offset index, `key` is a relative offset. `value` is the byte position of a batch that
+/// starts at or before that offset.
+///
+/// In a time index, `key` is the largest timestamp so far. `value` identifies the first batch with
+/// that timestamp: it is the batch's last offset, relative to the segment's base offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) key: i64,
@@ -135,8 +137,8 @@ impl Index {
         Ok(())
     }
 
-    /// Like [`Index::replace`], but durable only after [`Index::sync`]. Skips the write if the file
-    /// is already correct.
+    /// Overwrites the index file with the buffered entries, unless it already holds exactly those.
+    /// Unlike with [`Index::replace`], the file is durable only after [`Index::sync`].
     pub(crate) fn rewrite(&mut self, files: &LogFiles) -> io::Result<()> {
         let bytes = self.pending_bytes();
         let is_right = self.is_in_file(files, &bytes)?;
@@ -187,8 +189,8 @@ impl Index {
         Ok(())
     }
 
-    /// Returns the last entry that matches a predicate. Matching entries must form a prefix of the
-    /// index.
+    /// Returns the last entry for which `holds` is true. All such entries must come before all
+    /// other entries.
     pub(crate) fn last_where(
         &self,
         files: &LogFiles,

@@ -5,15 +5,16 @@
 pub struct LogOptions {
     /// `segment.bytes`: the segment rolls before it would exceed this size.
     pub segment_bytes: u32,
-    /// `segment.ms`: the segment rolls when a batch is this much newer than its first batch.
+    /// `segment.ms`: a segment rolls when a new batch is this many milliseconds newer than the
+    /// segment's first batch.
     pub segment_ms: Option<i64>,
     /// `index.interval.bytes`: the approximate number of bytes between index entries.
     pub index_interval_bytes: u32,
     /// `segment.index.bytes`: the maximum index size.
     pub index_bytes: u32,
     /// Whether an offset gap counts as corruption. True for the metadata log and for topics that
-    /// were never compacted. See [`Log::open`](crate::Log::open) for the corruption that goes
-    /// undetected otherwise.
+    /// were never compacted. If false, recovery can miss a corrupt base offset; see
+    /// [`Log::open`](crate::Log::open).
     pub contiguous: bool,
     /// Whether to refuse to open an empty log if `leader-epoch-checkpoint` shows that it had
     /// batches. A partition replica can fetch them again, but a metadata quorum voter must retain

@@ -113,8 +113,8 @@ impl PartitionDirs {
         Ok(created)
     }
 
-    /// Durably renames a partition directory and returns its new name. `unique` must differ for
-    /// each renamed directory.
+    /// Durably renames a partition directory to mark it as deleted or stray, and returns the new
+    /// name. `unique` becomes part of that name, so it must differ for each renamed directory.
     pub fn set_aside(
         &self,
         partition: &PartitionDir,

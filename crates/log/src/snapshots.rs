@@ -136,7 +136,8 @@ impl Snapshots {
     }
 }
 
-/// A snapshot that is being written. One that is dropped before it is finished is removed.
+/// A writer for a new snapshot. Dropping the writer without calling `finish` deletes the partial
+/// file.
 #[derive(Debug)]
 pub struct SnapshotWriter {
     dir: Arc<dyn Dir>,
@@ -234,8 +235,8 @@ impl Snapshot {
         Ok(bytes.into())
     }
 
-    /// Reads and verifies complete batches from a batch boundary: up to `max_bytes`, but at least
-    /// one batch. The result is empty at the end.
+    /// Reads and verifies complete batches starting at `position`, which must be a batch boundary.
+    /// Returns up to `max_bytes`, but at least one batch. Returns no bytes at the end of the file.
     pub fn batches(&self, position: u64, max_bytes: usize) -> Result<Bytes, LogError> {
         let mut scanner = self.scanner(position);
         loop {

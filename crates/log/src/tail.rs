@@ -28,12 +28,14 @@ use crate::storage::File;
 const SECTOR_LEN: u64 = 512;
 /// The size of the base offset, a batch's first field.
 const BASE_OFFSET_LEN: u64 = 8;
-/// The size of the base offset and length fields, which cannot both be zero.
+/// The combined size of a batch's base offset and length fields. In a valid batch, these bytes are
+/// never all zero.
 const FRAME_LEN: u64 = 12;
 
-/// Returns evidence, if any, that an invalid batch is not a torn write.
+/// Looks for evidence that an invalid batch is corruption rather than a torn write.
 ///
-/// The batch is at position `bad` of a file of `len` bytes, where the offset `next` is expected.
+/// `bad` is the batch's byte position, `len` is the file size, and `next` is the batch's expected
+/// base offset.
 pub(crate) fn not_torn(
     file: &Arc<dyn File>,
     bad: u64,

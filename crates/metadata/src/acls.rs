@@ -38,7 +38,7 @@ macro_rules! codes {
                 }
             }
 
-            /// The code on the wire.
+            /// Returns the numeric code that represents this value in the Kafka protocol.
             pub fn to_wire(self) -> i8 {
                 self as i8
             }
@@ -77,8 +77,8 @@ codes! {
 codes! {
     /// An operation on a resource.
     Operation {
-        /// A wildcard with which an ACL allows or denies every operation. A request is always
-        /// authorized for a specific operation instead.
+        /// A wildcard that makes an ACL apply to every operation. It appears only in ACLs: an
+        /// authorization check always asks about a specific operation.
         All = 2,
         /// Read from a resource, such as fetching from a topic.
         Read = 3,
@@ -92,7 +92,7 @@ codes! {
         Alter = 7,
         /// Read a resource's metadata.
         Describe = 8,
-        /// Inter-broker requests.
+        /// Send inter-broker requests.
         ClusterAction = 9,
         /// Read configs.
         DescribeConfigs = 10,
@@ -206,8 +206,8 @@ impl Acls {
         allowed || !has_resource_acl && config.allow_everyone_if_no_acl_found
     }
 
-    /// Whether a client may write to some topic, existing or not, which entitles it to a producer
-    /// id (KIP-679).
+    /// Whether the client may write to at least one topic. The topic need not exist. Such a client
+    /// may obtain a producer id (KIP-679).
     pub fn allow_write_to_any_topic(
         &self,
         principal: &str,
@@ -397,7 +397,8 @@ fn is_in_range(network: &str, len: &str, client: IpAddr) -> bool {
     len <= bits && (network ^ client).checked_shr(bits - len).unwrap_or(0) == 0
 }
 
-/// The length in bytes of the common prefix, ending on a character boundary.
+/// Returns the length in bytes of the longest common prefix of `a` and `b`. The prefix contains
+/// only whole characters.
 fn shared_prefix(a: &str, b: &str) -> usize {
     let pairs = a.char_indices().zip(b.chars());
     let differs = pairs.into_iter().find(|((_, a), b)| a != b);

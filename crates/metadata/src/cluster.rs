@@ -78,8 +78,8 @@ impl Broker {
     /// Whether the broker has group and transaction coordinators. Only early klamm releases lack
     /// them.
     ///
-    /// Such a broker is recognized by registering the ELR feature without `group.version`. Apache
-    /// Kafka registers both features since 4.0, and neither before.
+    /// Those releases list the ELR feature in their registration, but not `group.version`. Apache
+    /// Kafka never does that: it lists both features since 4.0, and neither before.
     pub fn has_coordinators(&self) -> bool {
         let names = |feature: Feature| self.features.contains_key(feature.name);
         names(Feature::GROUP_VERSION) || !names(Feature::ELIGIBLE_LEADER_REPLICAS_VERSION)

@@ -57,7 +57,7 @@ impl ConfigType {
         self == Self::Password
     }
 
-    /// The code in DescribeConfigs.
+    /// Returns the numeric code of this type in DescribeConfigs responses.
     pub fn to_wire(self) -> i8 {
         self as i8
     }
@@ -213,12 +213,13 @@ const fn row(
     }
 }
 
-/// A synonym that needs no unit conversion.
+/// Creates a `Synonym` for the broker config `name`, whose value is inherited without unit
+/// conversion.
 const fn of(name: &'static str) -> Synonym {
     Synonym { name, factor: 1 }
 }
 
-/// Validates the value that `new` returns for each config key in `table`, in order.
+/// Validates the configs in `table`, in order. `new` looks up a config's proposed value by name.
 fn check_each<'a>(
     table: &'static [ConfigKey],
     new: impl Fn(&str) -> Option<&'a str>,
@@ -231,8 +232,9 @@ fn check_each<'a>(
     Ok(())
 }
 
-/// Resolves a config from the resource's `own` value, then the broker configs in `node`, then the
-/// default. Invalid values are skipped, because broker configs are stored without validation.
+/// Returns a config's effective value. Tries the resource's override `own`, then the broker configs
+/// that `node` looks up, then the default. Invalid values are skipped, because broker configs are
+/// stored without validation.
 fn effective<'a>(
     key: &'static ConfigKey,
     own: Option<&str>,

@@ -23,7 +23,7 @@ pub struct ConfigResourceKind(pub i8);
 impl ConfigResourceKind {
     /// A topic.
     pub const TOPIC: Self = Self(2);
-    /// A broker or controller, or all of them.
+    /// The resource type for the configs of one broker or controller, and for cluster defaults.
     pub const BROKER: Self = Self(4);
     /// A node's loggers.
     pub const BROKER_LOGGER: Self = Self(8);
@@ -105,8 +105,9 @@ impl Configs {
         of_node.or_else(|| self.lookup(ConfigResourceKind::BROKER, "", key))
     }
 
-    /// The topic's dynamic value, falling back to the same key on the node and then in the cluster
-    /// default. On `None`, the static configuration or Kafka's default applies.
+    /// Looks up the dynamic value of `key` for a topic. Tries the topic, then the node, then the
+    /// cluster default. If the result is `None`, the static configuration or Kafka's default
+    /// applies.
     pub fn topic_value(&self, topic: &str, node: BrokerId, key: &str) -> Option<&str> {
         let of_topic = self.lookup(ConfigResourceKind::TOPIC, topic, key);
         of_topic.or_else(|| self.node_value(node, key))

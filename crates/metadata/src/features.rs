@@ -11,7 +11,7 @@ use crate::{ApplyError, MetadataVersion, Record};
 pub struct Feature {
     /// The feature name, such as `group.version`.
     pub name: &'static str,
-    /// For each level, the first `metadata.version` at which it is the default.
+    /// The `metadata.version` at which each feature level becomes the default, indexed by level.
     defaults: &'static [i16],
 }
 

@@ -11,8 +11,9 @@ pub struct Loader {
     image: Image,
     /// The records of the transaction that is open.
     open: Option<Vec<Record>>,
-    /// Whether a "Bootstrap records" transaction is open, nested in another metadata transaction.
-    /// Earlier klamm releases nested them when the bootstrap records exceeded one batch.
+    /// Whether a transaction named "Bootstrap records" is open inside another metadata transaction.
+    /// Earlier klamm releases wrote such a nested transaction if the bootstrap records did not fit
+    /// in one batch.
     in_nested_bootstrap: bool,
 }
 

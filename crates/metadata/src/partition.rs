@@ -97,7 +97,8 @@ impl Partition {
         &self.isr
     }
 
-    /// The eligible leader replicas (KIP-966): not in sync, yet they have every committed record.
+    /// The eligible leader replicas (KIP-966). These replicas are outside the ISR but have every
+    /// committed record.
     pub fn elr(&self) -> &Replicas {
         self.rare.as_ref().map_or(&NONE, |rare| &rare.elr)
     }
@@ -173,7 +174,8 @@ impl Partition {
         }
     }
 
-    /// The replicas, ISR and ELR members and the leader, with duplicates.
+    /// Iterates over the broker ids in the replica list, the ISR and the ELR, followed by the
+    /// leader. An id may appear more than once.
     pub(crate) fn members(&self) -> impl Iterator<Item = BrokerId> {
         let lists = [&self.replicas, &self.isr, self.elr()];
         lists

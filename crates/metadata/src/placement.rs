@@ -63,7 +63,7 @@ pub struct Placer<R> {
     racks: Vec<Rack>,
     brokers: usize,
     unfenced: usize,
-    /// The index in `racks` at which the search for the next partition's first replica starts.
+    /// The rack to try first for the next partition's first replica, as an index into `racks`.
     start: usize,
     /// How many partitions were placed since the last shuffle.
     round: usize,
@@ -179,8 +179,8 @@ impl Rack {
     }
 }
 
-/// A rotation over brokers, in which a round is the placement of one partition. A round yields each
-/// broker at most once, and starts one broker later than the previous round.
+/// Selects brokers in round-robin order. Each partition is placed in its own round. A round yields
+/// each broker at most once, and starts one broker later than the previous round.
 #[derive(Clone, Debug, Default)]
 struct RoundRobin {
     brokers: Vec<BrokerId>,

@@ -7,7 +7,8 @@ use klamm_protocol::data::metadata::client_quota_record::EntityData;
 
 use crate::Record;
 
-/// A quota entity: a name per entity type, where `None` is that type's default entity.
+/// The entity that a client quota applies to. Maps each entity type, such as `user`, to a name.
+/// `None` stands for the default entity of that type.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct QuotaEntity(pub BTreeMap<Box<str>, Option<Box<str>>>);
 
@@ -18,7 +19,7 @@ pub struct ClientQuotas {
 }
 
 impl ClientQuotas {
-    /// The quotas of an entity by key.
+    /// Iterates over an entity's quotas as `(quota key, value)` pairs.
     pub fn of(&self, entity: &QuotaEntity) -> impl Iterator<Item = (&str, f64)> {
         let quotas = self.entities.get(entity);
         quotas

@@ -28,7 +28,7 @@ pub enum RecordError {
     UnknownVersion {
         /// The record's name.
         name: &'static str,
-        /// The version in the frame.
+        /// The unknown version that the record declares.
         version: u32,
     },
     /// The frame or body cannot be read.

@@ -81,8 +81,8 @@ impl MetadataVersion {
         self <= Self::LATEST_PRODUCTION
     }
 
-    /// Whether the record format changed between the two versions, so a downgrade may lose
-    /// metadata.
+    /// Whether the metadata record format differs between this version and `other`. If it does, a
+    /// downgrade between the two may lose metadata.
     pub fn metadata_changed_since(self, other: Self) -> bool {
         let (low, high) = (self.min(other), self.max(other));
         (low.0 + 1..=high.0).any(|level| Self(level).row().is_some_and(|(_, changed)| *changed))

@@ -6,7 +6,8 @@ use tokio::net::TcpStream;
 
 use crate::Transport;
 
-/// An encrypted stream, and the user that the client's certificate maps to, if any.
+/// The result of a server-side TLS handshake: the encrypted stream and an optional user name. The
+/// name comes from the client's certificate.
 type Accepted = (Box<dyn Transport + Sync>, Option<String>);
 
 /// Performs the TLS handshake on an accepted socket. The caller must apply a timeout, and flush the

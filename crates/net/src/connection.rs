@@ -115,7 +115,8 @@ impl Connection {
 
     /// Sends a request and waits for its response until `deadline`.
     ///
-    /// `throttle` extracts the response's throttle time, during which nothing is sent (KIP-219).
+    /// `throttle` extracts the throttle time from the response. The connection sends no further
+    /// requests until that time has passed (KIP-219).
     pub async fn call<R: Request>(
         &self,
         version: i16,
@@ -308,8 +309,9 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Reads and writes concurrently, to avoid a deadlock with a server that stops reading until its
-/// responses are consumed.
+/// Runs the connection's I/O until it closes. Reads and writes run concurrently. Otherwise the
+/// connection could deadlock, because a server may stop reading requests until the client reads its
+/// responses.
 async fn drive(
     stream: Box<dyn Transport>,
     shared: Arc<Shared>,

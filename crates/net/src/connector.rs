@@ -35,8 +35,8 @@ pub trait Connector: Send + Sync + 'static {
         server: &'a ServerAddress,
     ) -> Pin<Box<dyn Future<Output = Result<Box<dyn Transport>, Cause>> + Send + 'a>>;
 
-    /// The security settings of the streams. A connector that wraps a
-    /// [`SecureConnector`](crate::SecureConnector) must forward this method.
+    /// The TLS and SASL settings that this connector applies, if any. A connector that wraps a
+    /// [`SecureConnector`](crate::SecureConnector) must delegate this method to it.
     fn security(&self) -> Option<&ClientSecurity> {
         None
     }
@@ -55,8 +55,9 @@ impl Connector for Arc<dyn Connector> {
     }
 }
 
-/// Connects over TCP with keepalive, without TLS. A host's addresses are tried in the resolver's
-/// order, except that addresses that failed to respond to this process are tried last.
+/// Connects over TCP with keepalive, without TLS. The connector tries a host's addresses in the
+/// resolver's order. Addresses on which this process has had a connection failure are moved to the
+/// end.
 #[derive(Clone, Copy, Debug)]
 pub struct TcpConnector {
     /// The connect timeout per address, Kafka's `socket.connection.setup.timeout.ms`.

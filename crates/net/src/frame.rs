@@ -28,8 +28,8 @@ pub enum FrameError {
         length: i32,
         /// The limit, in bytes.
         limit: usize,
-        /// The non-Kafka protocol, such as HTTP or TLS, that the four length bytes resemble, if
-        /// any.
+        /// The protocol that the peer appears to use instead of Kafka's, such as HTTP or TLS. It is
+        /// guessed from the four bytes of the length prefix.
         looks_like: Option<OtherProtocol>,
     },
     /// The stream ended within a frame.
@@ -155,8 +155,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         Ok(frame)
     }
 
-    /// Returns the length of the next frame and its first `count` bytes, or all of a shorter frame,
-    /// without consuming it. Returns `None` if the stream ends between frames.
+    /// Looks at the next frame without consuming it. Returns the frame's length and up to `count`
+    /// of its first bytes. Returns `None` if the stream ends between frames.
     pub async fn peek(&mut self, count: usize) -> Result<Option<(usize, &[u8])>, FrameError> {
         loop {
             let len = self.frame_len()?;

@@ -25,12 +25,13 @@ pub(crate) struct Problem<'a> {
     candidates: Vec<usize>,
 }
 
-/// A partition that needs a leader chosen. Its topic and current leader are stored as indexes.
+/// A partition for which the solver must choose a leader. `topic` is the topic's index in the
+/// cluster. `leader` is the current leader's index in `Problem::brokers`.
 struct Item {
     topic: usize,
     leader: usize,
-    /// The non-empty range of [`Problem::candidates`] that lists this partition's possible leaders,
-    /// in replica assignment order.
+    /// This partition's possible leaders, as a range of indexes into [`Problem::candidates`]. The
+    /// range is never empty, and lists the brokers in replica assignment order.
     candidates: Range<usize>,
     weight: u64,
 }
@@ -43,9 +44,9 @@ pub(crate) struct Solution {
 }
 
 impl<'a> Problem<'a> {
-    /// Builds the leader assignment problem for `cluster`. `list_candidates` fills in a partition's
-    /// possible leaders. A partition that has none, or is being reassigned, keeps its current
-    /// leader and still counts towards that broker's load.
+    /// Builds the leader assignment problem for `cluster`. The `list_candidates` callback lists a
+    /// partition's possible leaders. A partition keeps its current leader if that list is empty or
+    /// a reassignment is in progress. Such a partition still counts towards its leader's load.
     pub(crate) fn new(
         cluster: &'a Cluster,
         list_candidates: impl Fn(&Partition, &mut Vec<BrokerId>),
@@ -110,8 +111,8 @@ impl<'a> Problem<'a> {
         &self.candidates[self.items[item].candidates.clone()]
     }
 
-    /// Whether partition `item` needs a new leader, because its current one is not allowed to lead
-    /// it.
+    /// Whether partition `item` must get a new leader. That is the case if the current leader is
+    /// not among the allowed candidates.
     fn must_move(&self, item: usize) -> bool {
         !self.candidates(item).contains(&self.items[item].leader)
     }

@@ -97,9 +97,9 @@ pub fn check_health(cluster: &Cluster, quorum: Option<&Quorum>) -> Vec<Finding> 
     findings
 }
 
-/// Lists the availability problems that stopping `nodes` would leave, most severe first. Only
-/// partitions with a replica on `nodes` are checked. The controller quorum is checked only if
-/// `nodes` includes a voter.
+/// Checks whether `nodes` can be stopped safely. Returns the availability problems that the cluster
+/// would then have, most severe first. Only partitions with a replica on `nodes` are checked. The
+/// controller quorum is checked only if `nodes` includes a voter.
 pub fn check_stop(
     cluster: &Cluster,
     quorum: Option<&Quorum>,
@@ -192,7 +192,7 @@ fn broker_down(id: BrokerId) -> Finding {
 }
 
 impl FindingKind {
-    /// Returns the stable name that reports use.
+    /// Returns a stable identifier for use in reports, such as `under_min_isr`.
     pub fn name(self) -> &'static str {
         match self {
             Self::NoQuorum => "no_quorum",

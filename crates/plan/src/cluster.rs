@@ -44,7 +44,8 @@ pub struct Partition {
     pub isr: Vec<BrokerId>,
     /// Whether a reassignment is in progress.
     pub reassigning: bool,
-    /// The load on the leader, in any unit, for [`Goal::Weight`](crate::Goal::Weight).
+    /// The load that this partition puts on its leader, in any unit.
+    /// [`Goal::Weight`](crate::Goal::Weight) balances this load.
     pub weight: u64,
 }
 

@@ -43,8 +43,8 @@ pub enum PlanError {
         /// The id of the connected cluster.
         actual: String,
     },
-    /// The plan file holds a plan for another operation whose changes have not been reverted.
-    /// Overwriting that plan would lose the original replica orders.
+    /// The file already holds a plan for a different operation, and that plan has not been
+    /// reverted. Overwriting it would lose the original replica orders.
     #[error("the file holds an unrestored plan ({0}); restore it first, or choose another file")]
     Unrestored(Operation),
     /// A stored plan cannot be resumed, because another plan or tool has reordered a partition's

@@ -62,7 +62,8 @@ pub enum State {
 pub struct Move {
     /// The topic name.
     pub topic: SmallString,
-    /// The topic id, which distinguishes a recreated topic.
+    /// The topic id. It is used to detect that the topic was deleted and recreated with the same
+    /// name.
     pub topic_id: Option<Uuid>,
     /// The partition index.
     pub partition: i32,
@@ -78,12 +79,12 @@ pub struct Move {
     /// Whether the partition is known to have reached the `target` replica order. The flag is
     /// cleared when this plan starts to change the order again.
     ///
-    /// While the flag is set, any other order must come from another plan or tool. That includes
-    /// `original`: if this plan drains broker 1 and turns `[1, 2]` into `[2, 1]`, a later drain of
-    /// broker 2 sets `[1, 2]` again.
+    /// If the flag is set and the partition has a different order, another plan or tool changed it.
+    /// This holds even if the order equals `original`. For example, this plan drains broker 1 and
+    /// turns `[1, 2]` into `[2, 1]`. A later drain of broker 2 then sets `[1, 2]` again.
     pub(crate) applied: bool,
-    /// Whether this change has been reverted. If so, later restores skip the partition, even if its
-    /// replica order equals `target` again.
+    /// Whether this move has been reverted to the original replica order. Restoring the plan again
+    /// skips the partition, even if something else has since set its order to `target`.
     pub(crate) restored: bool,
 }
 
@@ -181,9 +182,10 @@ impl Plan {
     /// `previous`. It keeps its own target orders, because a broker may have failed in the
     /// meantime. `previous` is ignored if it has nothing to restore.
     ///
-    /// Fails if `previous` is an unrestored plan for another operation. Also fails if a third plan
-    /// or tool has since reordered one of its partitions. The merged plan would then hold changes
-    /// from both before and after the third plan, so neither could be restored first.
+    /// Fails if `previous` is for a different operation and has not been restored. Also fails if a
+    /// third plan or tool has since reordered a partition of `previous`. Plans must be restored in
+    /// reverse order. A merged plan would have changes from both before and after the third plan,
+    /// so no valid order would exist.
     pub fn supersede(&mut self, previous: &Self, cluster: &Cluster) -> Result<(), PlanError> {
         if previous.state == State::Restored || previous.operation == Operation::Elect {
             return Ok(());
@@ -373,15 +375,16 @@ impl Move {
         }
     }
 
-    /// Makes a replica the preferred and the actual leader. The others keep their relative order.
+    /// Changes this move so that `leader` becomes the first replica and is elected. The other
+    /// replicas keep their relative order.
     pub(crate) fn led_by(mut self, leader: BrokerId) -> Self {
         self.target.sort_by_key(|&id| id != leader);
         self.elect = true;
         self
     }
 
-    /// Iterates over the replica orders that this plan expects the partition to have: the original
-    /// order, the target, and the targets of earlier executions.
+    /// Iterates over every replica order that the partition can have without outside changes. These
+    /// are the original order, the target order, and the targets of this plan's earlier executions.
     pub(crate) fn orders(&self) -> impl Iterator<Item = &Vec<BrokerId>> {
         [&self.original, &self.target]
             .into_iter()
@@ -446,7 +449,7 @@ impl Move {
 }
 
 impl Operation {
-    /// Returns the stable name that plan files and reports use.
+    /// Returns a stable identifier for use in plan files and reports, such as `drain`.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Drain(_) => "drain",
@@ -467,7 +470,7 @@ impl fmt::Display for Operation {
 }
 
 impl Obstacle {
-    /// Returns the stable name that reports use.
+    /// Returns a stable identifier for use in reports, such as `not_in_sync`.
     pub fn name(self) -> &'static str {
         match self {
             Self::TopicDeleted => "topic_deleted",

@@ -39,8 +39,8 @@ pub struct BalanceOptions {
     pub preferred_racks: Vec<String>,
 }
 
-/// Plans to drain `brokers`: they move to the end of every replica list, and the partitions that
-/// they lead are spread evenly over the other brokers.
+/// Creates a plan that moves all leadership off `brokers`. The plan puts these brokers last in
+/// every replica list, and spreads their leaderships evenly over the other brokers.
 ///
 /// All other partitions keep their leader. Brokers in `avoided`, and brokers that appear to be
 /// drained already, take over only as a last resort. The plan also lists partitions that cannot

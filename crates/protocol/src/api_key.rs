@@ -4,7 +4,7 @@ use core::fmt;
 
 use crate::VersionRange;
 
-/// An API key. Unknown keys are preserved.
+/// A Kafka API key. It can also hold a key that this release does not know.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ApiKey(pub i16);
 
@@ -96,7 +96,7 @@ impl ApiKey {
 }
 
 impl fmt::Display for ApiKey {
-    /// `ElectLeaders (43)`, or `API 999` for a key without a name.
+    /// Formats the key like `ElectLeaders (43)`, or like `API 999` if the key is unknown.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.name() {
             Some(name) => write!(f, "{name} ({})", self.0),

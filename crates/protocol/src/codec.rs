@@ -35,7 +35,7 @@ pub struct Codec {
     pub name: &'static str,
     /// The kind of message.
     pub kind: MessageKind,
-    /// The API's key; for metadata and coordinator records the record type.
+    /// The API key. For a metadata or coordinator record, this is the record type instead.
     pub api_key: Option<i16>,
     /// The versions that can be encoded and decoded.
     pub versions: VersionRange,

@@ -58,7 +58,8 @@ impl ErrorCode {
 }
 
 impl fmt::Display for ErrorCode {
-    /// `ELECTION_NOT_NEEDED (84)`, or `error 999` for a code without a name.
+    /// Formats the code like `ELECTION_NOT_NEEDED (84)`, or like `error 999` if the code is
+    /// unknown.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.name() {
             Some(name) => write!(f, "{name} ({})", self.0),

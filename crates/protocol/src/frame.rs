@@ -54,8 +54,8 @@ pub fn encode_response<R: Request>(
 /// Like [`encode_response`], but leaves gaps for records that are sent separately, such as from a
 /// file.
 ///
-/// `elsewhere` has one entry per non-null records field, in wire order. `Some(len)` ignores the
-/// field's value and leaves a gap of `len` bytes; `None` encodes the value.
+/// `elsewhere` has one entry for each non-null field of type `records`, in wire order. `Some(len)`
+/// ignores the field's value and leaves a gap of `len` bytes. `None` encodes the value normally.
 pub fn encode_response_around<R: Request>(
     correlation_id: i32,
     version: i16,

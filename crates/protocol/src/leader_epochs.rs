@@ -47,9 +47,11 @@ impl LeaderEpochs {
         Some(self.entries[after.checked_sub(1)?].epoch)
     }
 
-    /// Returns the largest epoch at or below `epoch` and its end offset, for OffsetForLeaderEpoch
-    /// and follower truncation. An epoch older than the first entry ends at that entry's start
-    /// offset. Returns `None` for a negative epoch or one newer than the latest entry.
+    /// Looks up where a leader epoch ends, for OffsetForLeaderEpoch and follower truncation.
+    /// Returns the largest cached epoch that does not exceed `epoch`, with its end offset.
+    ///
+    /// If `epoch` is older than all cached epochs, its end offset is the start of the first cached
+    /// epoch. Returns `None` if `epoch` is negative or newer than all cached epochs.
     pub fn end_of(&self, epoch: LeaderEpoch, log_end: Offset) -> Option<EpochEnd> {
         let is_there = |last: &EpochEntry| 0 <= epoch.0 && epoch <= last.epoch;
         let last = self.last().filter(is_there)?;
@@ -65,8 +67,9 @@ impl LeaderEpochs {
         })
     }
 
-    /// Records an epoch's start offset and returns whether the cache changed. Conflicting entries
-    /// describe truncated records and are dropped.
+    /// Records that `epoch` starts at offset `start`, and returns whether the cache changed.
+    /// Existing entries that conflict with the new one are removed, because their records must have
+    /// been truncated.
     pub fn assign(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {
         if epoch.0 < 0 || start.0 < 0 {
             return false;

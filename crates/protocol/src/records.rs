@@ -1,7 +1,8 @@
 //! Record batches and the older message sets.
 //!
-//! [`Batches`] walks over the batches of a records field, [`Batch::records`] decompresses one, and
-//! [`Records`] reads its records as views. [`BatchBuilder`] writes a batch.
+//! [`Batches`] iterates over the batches in a `records` field. [`Batch::records`] decompresses one
+//! batch, and [`Records`] reads that batch's records without copying. [`BatchBuilder`] writes a
+//! batch.
 //!
 //! ```
 //! use klamm_protocol::records::{

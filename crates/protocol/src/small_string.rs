@@ -60,8 +60,8 @@ impl Inline {
 }
 
 impl SmallString {
-    /// The maximum inline length in bytes, chosen so that both this type and an `Option` of it take
-    /// five words.
+    /// The longest string, in bytes, that is stored without a heap allocation. With this limit,
+    /// `SmallString` and `Option<SmallString>` each occupy five machine words.
     pub const INLINE_MAX: usize = 38;
 
     /// The empty string.

@@ -126,7 +126,8 @@ fn value<M: Message>(message: &M, version: i16) -> Bytes {
     encode(message, version).expect("KRaft control records are encodable in their versions")
 }
 
-/// Decodes a value using the version in its first field, clamped to the supported range.
+/// Decodes a control record's value, whose first field holds its version. An unsupported version is
+/// decoded as the nearest supported one.
 fn value_of<M: Message>(value: &Bytes) -> Result<M, DecodeError> {
     let version = value
         .first_chunk()

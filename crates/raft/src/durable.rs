@@ -62,7 +62,8 @@ pub enum Effect {
     Incident(Incident),
 }
 
-/// A [`Raft`] that cannot send a message before the state it depends on is durable.
+/// A wrapper around [`Raft`] that enforces write-before-send. It releases a message only after the
+/// state that the message depends on is durable.
 ///
 /// It dereferences only to `&Raft`, so [`DurableRaft::poll`] is the only source of messages.
 #[derive(Debug)]

@@ -29,8 +29,9 @@ impl ElectionState {
         }
     }
 
-    /// Converts to the file format that `version` requires. Format 0 also lists the voters and has
-    /// no directory id.
+    /// Converts this state to the content of the `quorum-state` file. The format depends on
+    /// `kraft.version`. Format 0 lists the voters, and omits the directory id of the voted-for
+    /// candidate.
     pub fn to_data(self, version: KRaftVersion, voters: &VoterSet) -> QuorumStateData {
         let dynamic = version.has_dynamic_voters();
         let directory = self.voted.map(ReplicaKey::directory_or_zero);

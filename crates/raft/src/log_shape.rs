@@ -36,8 +36,9 @@ pub(crate) enum Position {
 }
 
 impl LogShape {
-    /// Creates an empty log, to be populated in order with [`LogShape::append`] and
-    /// [`LogShape::add_snapshot`]. Everything added before startup is assumed durable.
+    /// Creates the summary of an empty log that starts at `start`. The caller then describes the
+    /// on-disk log, in order, with [`LogShape::append`] and [`LogShape::add_snapshot`]. Everything
+    /// added before Raft starts is assumed to be durable.
     pub fn new(start: Offset) -> Self {
         Self {
             start,

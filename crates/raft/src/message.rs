@@ -67,7 +67,7 @@ impl Request {
     }
 }
 
-/// The response to a [`Request`] of the same name.
+/// A KRaft response. Each variant corresponds to the [`Request`] variant with the same name.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Response {
     /// A Vote response.

@@ -112,7 +112,7 @@ pub struct SnapshotPart {
     pub bytes: Bytes,
 }
 
-/// An error registering a snapshot or trimming the log to one.
+/// An error from registering a snapshot, or from deleting the log prefix that a snapshot covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum SnapshotError {
     /// The snapshot includes uncommitted records.
@@ -133,8 +133,8 @@ pub struct Leadership {
     pub epoch: LeaderEpoch,
     /// The epoch's leader, if known.
     pub leader: Option<BrokerId>,
-    /// The epoch start offset, if this node is the leader. Once the high watermark exceeds it, the
-    /// node has seen all committed records.
+    /// The first offset of this epoch, or `None` if this node is not the leader. Once the high
+    /// watermark passes this offset, the new leader has seen all committed records.
     pub start: Option<Offset>,
 }
 
@@ -154,7 +154,8 @@ pub enum Incident {
         /// The leader reported by the peer.
         said: Option<BrokerId>,
     },
-    /// Following the leader would truncate committed records, so the node refuses.
+    /// The leader's log diverges from the local log below the high watermark. This node refuses to
+    /// truncate, because that would remove committed records.
     #[error(
         "the log of leader {leader} (epoch {epoch}) diverges from the local log at {to:?}, below \
          the high watermark {high_watermark}: a voter has lost committed records"

@@ -66,7 +66,8 @@ impl Peers {
         };
     }
 
-    /// Clears elapsed backoffs, and starts a backoff for each timed-out request.
+    /// Processes the expired per-node timers. A node whose retry backoff has ended can be contacted
+    /// again. A node whose request has timed out enters retry backoff.
     pub(crate) fn expire(&mut self, now: Now, backoff: Duration) {
         self.states.retain(|_, peer| match peer {
             Peer::BackingOff { until } => !now.is_past(*until),

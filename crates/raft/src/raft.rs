@@ -69,8 +69,8 @@ pub struct Raft {
     elections: u32,
     /// Whether auto-join is pending: this node has yet to add itself to the voter set.
     is_joining: bool,
-    /// The endpoint of an unresponsive leader, and the time until which this node, as an observer,
-    /// sends its Fetch requests to other servers instead.
+    /// The endpoint of an unresponsive leader that this observer is avoiding, and a deadline. Until
+    /// the deadline, the observer sends its Fetch requests to other controllers.
     avoided: Option<(Endpoint, Duration)>,
     random: Random,
     outputs: VecDeque<Output>,
@@ -94,9 +94,9 @@ pub struct Start {
     pub election: Option<ElectionState>,
     /// The offsets, epochs and snapshots of the on-disk log, all of which must already be durable.
     pub log: LogShape,
-    /// The control records from the latest snapshot and the log after it, in order, with their
-    /// offsets. Records from a snapshot use the snapshot's end offset minus one as their offset,
-    /// which is -1 for the bootstrap snapshot.
+    /// The control records in the latest snapshot and the log after it. They are in log order, each
+    /// with its offset. A record from the snapshot gets the last offset that the snapshot covers.
+    /// For the bootstrap snapshot, that offset is -1.
     pub control: Vec<(Offset, ControlRecord)>,
     /// `controller.quorum.voters`, used until the log contains a voter set.
     pub static_voters: VoterSet,
@@ -187,7 +187,8 @@ impl Raft {
         self.advance(now);
     }
 
-    /// Marks an append and all earlier ones as durable, except for records truncated since.
+    /// Reports that `append` and all earlier appends are durable. Records that were truncated in
+    /// the meantime are ignored.
     pub fn flushed(&mut self, append: AppendId, now: Now) {
         self.log.flushed_append(append);
         self.update_local_end_offset();
@@ -213,7 +214,8 @@ impl Raft {
         self.outputs.pop_front()
     }
 
-    /// When to call [`Raft::tick`], on the clock of [`Now::elapsed`].
+    /// The time at which the caller must next call [`Raft::tick`]. It uses the same monotonic clock
+    /// as [`Now::elapsed`].
     pub fn deadline(&self) -> Option<Duration> {
         self.next_deadline()
     }
@@ -256,8 +258,8 @@ impl Raft {
         self.is_following() && matches!(&self.role, Role::Follower(role) if role.is_caught_up)
     }
 
-    /// The voter that has this node's id but another directory id, if any. Either this node's disk
-    /// was replaced, or two nodes have the same id.
+    /// Returns the voter that has this node's id but a different directory id, if any. Such a voter
+    /// means that this node's disk was replaced, or that two nodes have the same id.
     pub fn conflicting_voter(&self) -> Option<ReplicaKey> {
         let voter = self.voters().voter(self.settings.id)?;
         (!self.is_voter()).then_some(voter.key)

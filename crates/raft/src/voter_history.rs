@@ -6,8 +6,8 @@ use crate::{ControlRecord, KRaftVersion, VoterSet};
 
 /// The voters and the level of `kraft.version` at every offset of the log.
 ///
-/// A replica uses the latest set in its log, committed or not (KIP-853); truncation brings back the
-/// one before.
+/// A replica uses the latest voter set in its log, even if that set is uncommitted (KIP-853). If
+/// truncation removes the set, the previous set applies again.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct VoterHistory {
     static_voters: VoterSet,
@@ -36,8 +36,8 @@ impl VoterHistory {
         self.sets.last().map(|(offset, _)| *offset)
     }
 
-    /// Returns the last committed voter set, followed by the uncommitted ones at or after
-    /// `high_watermark`. Any of them can become the current set if the log is truncated.
+    /// Returns every voter set that is current or could become current after a log truncation.
+    /// These are the last set before `high_watermark` and all later, uncommitted sets.
     pub(crate) fn possible(&self, high_watermark: Offset) -> impl Iterator<Item = &VoterSet> {
         let committed = self
             .sets
@@ -72,8 +72,8 @@ impl VoterHistory {
         }
     }
 
-    /// Drops the voter sets and `kraft.version` levels recorded before offset `start`, except the
-    /// latest of each, which is still in effect at `start`.
+    /// Drops the history before offset `start`. Keeps the voter set and the `kraft.version` level
+    /// that are in effect at `start`.
     pub(crate) fn trim(&mut self, start: Offset) {
         let past = self.sets.partition_point(|(offset, _)| *offset < start);
         self.sets.drain(..past.saturating_sub(1));

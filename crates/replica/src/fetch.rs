@@ -184,10 +184,12 @@ impl Replica {
         Ok(())
     }
 
-    /// Updates a follower's lag tracking for a Fetch, received at time `at`, that the caller did
-    /// not pass to [`Replica::fetch`] because neither the request nor this replica had changed. The
-    /// caller may defer this call until just before the next append, because a follower at the log
-    /// end offset never counts as lagging.
+    /// Records that a follower repeated its last Fetch at time `at`, for lag tracking. Call this
+    /// for a Fetch that skipped [`Replica::fetch`] because neither the request nor the replica had
+    /// changed.
+    ///
+    /// The call can wait until just before the next append. Until then the follower is at the log
+    /// end offset, so it cannot count as lagging.
     pub fn asked_again(&mut self, follower: BrokerId, at: Duration) {
         let end = self.log.end();
         if let Role::Leader(leader) = &mut self.role
@@ -215,9 +217,9 @@ impl Replica {
         Ok(self.log.end_of(epoch))
     }
 
-    /// Returns the latest offset, for ListOffsets. Followers pass no isolation level. Consumers are
-    /// rejected until the high watermark reaches the start of the leader's epoch, so that they
-    /// never see the offset decrease.
+    /// Returns the latest offset for a ListOffsets request. `isolation` is `None` for a follower. A
+    /// new leader rejects consumers until the high watermark reaches the start of its epoch. This
+    /// ensures that consumers never see the latest offset decrease.
     pub fn latest_offset(
         &self,
         isolation: Option<Isolation>,

@@ -228,9 +228,9 @@ impl Replica {
         self.apply_replicated(&replication, &mut Vec::new())
     }
 
-    /// Like [`Replica::replicated`], but also adds to `aborted` each transaction that these batches
-    /// abort. Returns an error if a transaction marker cannot be decoded. All other batches are
-    /// still applied in that case.
+    /// Like [`Replica::replicated`], but also collects the aborted transactions of these batches in
+    /// `aborted`. If a transaction marker cannot be decoded, the other batches are still applied
+    /// and an error is returned.
     pub fn apply_replicated(
         &mut self,
         replication: &Replication,

@@ -59,8 +59,8 @@ impl ProposedIsr {
 pub struct IsrMember {
     /// The broker id.
     pub broker: BrokerId,
-    /// The broker epoch from the member's last fetch. `None` (-1 on the wire) if the member has not
-    /// fetched, and for the local broker, whose epoch the caller supplies.
+    /// The broker epoch from the member's last fetch, or `None` (-1 on the wire) if the member has
+    /// not fetched. It is also `None` for the local broker, because the caller fills in that epoch.
     pub epoch: Option<BrokerEpoch>,
 }
 

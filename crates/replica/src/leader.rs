@@ -13,7 +13,7 @@ use crate::{
     WaiterId,
 };
 
-/// Leader state.
+/// The state that a replica keeps while it is the partition leader.
 #[derive(Debug)]
 pub(crate) struct Leader {
     /// The start offset of the leader epoch.
@@ -76,8 +76,9 @@ impl Leader {
     }
 
     /// Computes the offset that the high watermark may advance to. Returns `None` while the ISR is
-    /// below min ISR, regardless of acks (KIP-966). A replica that leaves the ISR during that time
-    /// therefore has all committed records and stays electable.
+    /// smaller than `min.insync.replicas`, whatever `acks` the producers use (KIP-966). Nothing is
+    /// committed during that time. A replica that leaves the ISR then still has all committed
+    /// records, so it remains eligible for election.
     pub(crate) fn committed_to(
         &self,
         log: &LogState,

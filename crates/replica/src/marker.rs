@@ -60,8 +60,8 @@ impl TransactionMarker {
             .expect("one small control record fits in a control batch")
     }
 
-    /// Decodes a control batch. Returns `None` if compaction has removed its record, or if it holds
-    /// another type of control record, such as KRaft's.
+    /// Decodes the transaction marker in a control batch. Returns `None` if compaction has emptied
+    /// the batch. Also returns `None` for other control records, such as KRaft's.
     pub(crate) fn from_batch(batch: &RecordBatch) -> Result<Option<Self>, RecordsError> {
         let Some(producer) = ProducerId::of(batch.header()) else {
             return Ok(None);

@@ -15,14 +15,16 @@ pub enum Output {
         /// The first offset of the new leader epoch.
         start: Offset,
     },
-    /// Truncate the log to this offset. If the offset is inside a batch and the log ends earlier as
-    /// a result, call [`Replica::truncated`](crate::Replica::truncated).
+    /// The caller must truncate the log to this offset. If the offset is inside a batch, the log
+    /// may end up shorter than requested. The caller must then report the actual end with
+    /// [`Replica::truncated`](crate::Replica::truncated).
     Truncate(Offset),
     /// Delete all records and restart the log at this offset.
     Restart(Offset),
-    /// The producer state is ahead of the log. Rebuild it from the latest snapshot at or before the
-    /// log end offset and the records after it, and call
-    /// [`Replica::set_producers`](crate::Replica::set_producers) as the next input.
+    /// The caller must rebuild the producer state, because it includes records that are no longer
+    /// in the log. Load the latest snapshot at or before the log end offset, and replay the
+    /// remaining records. Then call [`Replica::set_producers`](crate::Replica::set_producers)
+    /// before any other input.
     RebuildProducers,
     /// Delete the records before this offset. The deletion may be deferred.
     DeleteBefore(Offset),

@@ -81,8 +81,9 @@ impl Producers {
         self.known.get(&id)
     }
 
-    /// The first offset of the earliest transaction that is open or whose marker is not yet below
-    /// the high watermark. `read_committed` consumers stop here.
+    /// The first unstable offset, at which `read_committed` consumers stop. It is the start of the
+    /// earliest undecided transaction. A transaction is undecided until its commit or abort marker
+    /// is below the high watermark.
     pub fn first_unstable(&self) -> Option<Offset> {
         let first = [self.ongoing.keys().next(), self.undecided.keys().next()];
         first.into_iter().flatten().min().copied()
@@ -167,7 +168,8 @@ impl Producers {
         self.undecided.retain(|_, marker| *marker >= offset);
     }
 
-    /// Applies a new log start offset, dropping completed transactions whose markers precede it.
+    /// Records that the log start offset has advanced to `offset`. Forgets each completed
+    /// transaction whose marker is before that offset.
     pub(crate) fn log_start(&mut self, offset: Offset) {
         self.undecided.retain(|_, marker| *marker >= offset);
         self.end = self.end.max(offset);

@@ -37,10 +37,11 @@ impl Progress {
         self.caught_up_at = since;
     }
 
-    /// Records a follower's fetch and updates its last caught-up time. Under continuous writes, a
-    /// follower may never reach the current log end offset. So if it has reached the offset at
-    /// which the leader's log ended during its previous fetch, it counts as caught up at the time
-    /// of that previous fetch.
+    /// Records a follower's fetch and updates its last caught-up time.
+    ///
+    /// Under continuous writes, a follower may never reach the current log end offset. The leader
+    /// therefore remembers its log end offset at each fetch. If the next fetch reaches that offset,
+    /// the follower counts as caught up as of the earlier fetch.
     pub(crate) fn fetched(&mut self, follower: FollowerLog, log_end: Offset, now: Duration) {
         let caught_up = if follower.end >= log_end {
             Some(now)

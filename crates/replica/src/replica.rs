@@ -45,8 +45,8 @@ pub struct Replica {
     pub(crate) leader_epoch: LeaderEpoch,
     pub(crate) partition_epoch: PartitionEpoch,
     pub(crate) outputs: VecDeque<Output>,
-    /// The id of the latest ISR proposal. It survives role changes, so that a late response cannot
-    /// match a proposal of a later leader epoch.
+    /// The id of the latest ISR proposal. This counter is not reset on a role change. A late
+    /// AlterPartition response therefore cannot match a proposal from a newer leader epoch.
     pub(crate) last_proposal: ProposalId,
 }
 
@@ -166,8 +166,9 @@ impl Replica {
         self.verifications.expire(now_ms, expiration_ms);
     }
 
-    /// Applies the partition's state from the metadata log and returns whether it did. State older
-    /// than an AlterPartition response already received is ignored.
+    /// Applies the partition's state from the metadata log. Returns false if the state was ignored,
+    /// because it is stale or the replica is offline. The state is stale if an AlterPartition
+    /// response has already delivered a newer one.
     pub fn update(&mut self, partition: &Partition, now: Duration, brokers: &dyn Brokers) -> bool {
         let is_stale = partition.partition_epoch() < self.partition_epoch
             || partition.leader_epoch() < self.leader_epoch;
@@ -295,9 +296,9 @@ impl Replica {
         }
     }
 
-    /// Runs the leader's periodic lag check, which proposes removing lagging followers from the
-    /// ISR. Also recomputes the high watermark, which may have been waiting for a follower that was
-    /// about to join the ISR but is now lagging.
+    /// Runs the leader's periodic lag check, and proposes removing lagging followers from the ISR.
+    /// Also recomputes the high watermark. A follower that is about to join the ISR holds the high
+    /// watermark back, but no longer does once it lags.
     pub fn tick(&mut self, now: Duration, brokers: &dyn Brokers) {
         let Role::Leader(leader) = &mut self.role else {
             return;

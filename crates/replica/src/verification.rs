@@ -23,7 +23,7 @@ pub struct VerificationGuard {
     serial: u64,
 }
 
-/// A leader's verifications in progress, by producer.
+/// The transaction verifications (KIP-890) that a partition leader has in progress, by producer id.
 #[derive(Debug, Default)]
 pub(crate) struct Verifications {
     pending: BTreeMap<ProducerId, Verification>,
@@ -109,8 +109,9 @@ impl Replica {
         Ok(Some(pending.guard))
     }
 
-    /// Checks that a transactional batch either continues a transaction that is open in this
-    /// partition, or carries a still valid guard from `begin_verification`.
+    /// Checks that a transactional batch passed transaction verification. The batch must have a
+    /// valid guard from `begin_verification`, unless its transaction is already open in this
+    /// partition.
     pub(crate) fn check_verified(
         &self,
         header: &BatchHeader,

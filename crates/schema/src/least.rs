@@ -5,7 +5,8 @@ use crate::{Schema, Struct, Type};
 impl Schema {
     /// The minimum encoded size of `value` across all versions in which it occurs.
     ///
-    /// Decoders use it to bound array allocations by the remaining input.
+    /// A decoder uses this size to compute how many array elements the remaining input can hold.
+    /// That number limits the array's allocation.
     pub(crate) fn least_size(&self, value: &Struct) -> usize {
         let versions = self.valid_versions.intersect(value.versions);
         versions

@@ -25,7 +25,8 @@ pub enum Kind {
 /// One schema file.
 #[derive(Clone, Debug)]
 pub struct Schema {
-    /// The API's key; for metadata and coordinator records the record type.
+    /// The API key. In the schema of a metadata or coordinator record, this is the record type
+    /// instead.
     pub api_key: Option<i16>,
     /// The kind of message.
     pub kind: Kind,
@@ -77,8 +78,8 @@ pub struct Field {
     /// The field's own `flexibleVersions`: the versions in which its length has the compact
     /// encoding. If `None`, the message's flexible versions apply.
     pub flexible_versions: Option<Versions>,
-    /// Whether a non-default value is silently dropped when encoding a version that lacks the
-    /// field. If not, encoding fails.
+    /// Whether the encoder may silently drop this field in a version that lacks it. If false,
+    /// encoding a non-default value in such a version fails.
     pub ignorable: bool,
     /// The field's default value.
     pub default: Default,

@@ -19,8 +19,9 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// Reads credentials by calling `lookup` with the given names of the key ID, the secret and the
-    /// session token. Returns `None` if the key ID or the secret is missing.
+    /// Reads credentials from a key-value source, such as the environment. The first argument names
+    /// the entries that hold the key ID, the secret and the session token. `lookup` returns an
+    /// entry's value. Returns `None` if the key ID or the secret is missing.
     fn read<'a>(
         [key_id, secret, token]: [&str; 3],
         lookup: impl Fn(&str) -> Option<&'a str>,

@@ -126,9 +126,9 @@ impl ClientSecurity {
     }
 }
 
-/// Fails if a setting that was read contains a config provider reference, such as `${file:...}`,
-/// that could not be resolved. The reference was then used as a literal value, so any other error
-/// about that setting would be misleading.
+/// Fails if a setting in use has an unresolved config provider reference, such as `${file:...}`.
+/// This error takes priority over other errors about the setting. Those would be misleading,
+/// because they treat the reference as a literal value.
 pub(crate) fn check_resolved(
     properties: &Properties,
     options: &Options,

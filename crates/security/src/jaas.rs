@@ -28,7 +28,8 @@ impl LoginModule {
         Invalid::new(self.origin, message)
     }
 
-    /// Runs `read` on the module's options, and attributes its error to the JAAS configuration.
+    /// Calls `read` with the login module's options. If `read` fails, the error is rewritten to
+    /// name the JAAS setting and the option.
     pub(crate) fn read<'a, T>(
         &'a self,
         read: impl FnOnce(&'a Options) -> Result<T, Invalid>,

@@ -1,4 +1,5 @@
-//! Key-value settings that record which keys were read, so that the others can be reported.
+//! A key-value map of settings. It tracks which keys were read, so that unused keys can be
+//! reported.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

@@ -55,7 +55,7 @@ pub trait SaslExchange: Send {
 trait Mechanism: Send + Sync {
     fn start(&self, host: &str) -> Result<Box<dyn SaslExchange>, SecurityError>;
 
-    /// The settings to check when the server rejects the credentials.
+    /// The troubleshooting advice for the error message when the server rejects the credentials.
     fn advice(&self) -> &'static str {
         "check the username and password in sasl.jaas.config"
     }

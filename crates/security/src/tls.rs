@@ -1,6 +1,6 @@
-//! TLS, implemented with OpenSSL. Like Kafka, OpenSSL accepts X.509 v1 certificates, certificates
-//! that have the host name only in the common name, and self-signed CA certificates used as the
-//! leaf.
+//! TLS, implemented with OpenSSL. Like Kafka, OpenSSL accepts X.509 v1 certificates. It also
+//! accepts a host name that appears only in the common name, and a self-signed CA certificate as
+//! the leaf certificate.
 
 mod client;
 mod context;

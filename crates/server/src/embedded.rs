@@ -32,7 +32,8 @@ pub use builder::EmbeddedClusterBuilder;
 pub use error::EmbeddedError;
 pub use topics::CreateTopicError;
 
-/// The node ID of the first controller; the others follow it. Broker IDs start at 1.
+/// The node ID of the first controller. Further controllers get consecutive IDs. Broker IDs start
+/// at 1.
 const CONTROLLER: BrokerId = BrokerId(100);
 
 /// Controllers and brokers that run in this process, on 127.0.0.1 by default.
@@ -127,7 +128,8 @@ struct Broker {
 }
 
 impl EmbeddedCluster {
-    /// The node ID of the first controller; the others follow it. Broker IDs start at 1.
+    /// The node ID of the first controller. Further controllers get consecutive IDs. Broker IDs
+    /// start at 1.
     pub const CONTROLLER: BrokerId = CONTROLLER;
 
     /// Returns a builder. The default is three brokers on free ports, in a temporary directory.
@@ -223,7 +225,7 @@ impl EmbeddedCluster {
         .await
     }
 
-    /// Stops all nodes, the brokers first, and removes a temporary directory.
+    /// Stops the brokers and then the controllers. Deletes the data directory if it is temporary.
     pub async fn stop(mut self) -> Result<(), EmbeddedError> {
         // Controlled shutdown needs a working network.
         self.links.heal_all();
@@ -311,8 +313,8 @@ impl EmbeddedCluster {
         }
     }
 
-    /// Removes a running broker's node from the cluster and returns it, resuming the broker if it
-    /// is paused.
+    /// Takes ownership of a running broker's `BrokerNode`, so that the caller can stop it. A paused
+    /// broker is resumed first.
     fn take_broker(&mut self, id: BrokerId) -> Result<BrokerNode, EmbeddedError> {
         self.set_paused(id, false)?;
         let broker = self.brokers.get_mut(&id);

@@ -1,6 +1,6 @@
-//! Prometheus metrics. A metric either has the name that the usual JMX exporter rules give to
-//! Apache Kafka's metric, or starts with `klamm_`. The metrics are defined in constant tables, and
-//! a test checks the documentation against those tables.
+//! Prometheus metrics. A metric that also exists in Apache Kafka uses its usual JMX exporter name.
+//! klamm's own metrics start with `klamm_`. The metrics are defined in constant tables, and a test
+//! checks the documentation against those tables.
 
 mod broker;
 mod controller;
@@ -45,7 +45,7 @@ pub(crate) struct ControllerMetrics {
     /// The replication progress of each voter. Empty unless this node is the quorum leader.
     pub(crate) voter_progress: Vec<klamm_raft::VoterProgress>,
     pub(crate) observers: usize,
-    /// Whether the voters in the log override configured static voters.
+    /// Whether `controller.quorum.voters` is ignored because the metadata log defines the voters.
     pub(crate) ignores_static_voters: bool,
     /// The offset after the last applied record.
     pub(crate) applied_end: i64,

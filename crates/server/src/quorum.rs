@@ -121,8 +121,9 @@ impl Quorum {
         self.raft.handle_request(inbound, now);
     }
 
-    /// Passes a response to Raft. A failure is logged only if it persists, because controllers
-    /// start and restart at different times.
+    /// Passes the result of a request to Raft. A failed request is logged only if the failure
+    /// persists. Brief failures are normal, because controllers start and restart at different
+    /// times.
     pub(crate) fn handle_response(&mut self, outcome: Outcome, now: Now) {
         if let Some(error) = outcome.failure
             && let Some(attempts @ 1..) = self.incidents.admit(error.clone(), (), now.elapsed)
@@ -166,8 +167,8 @@ impl Quorum {
         }
     }
 
-    /// Handles a Raft output by sending its response or logging its event. Returns the output if
-    /// the caller may have to act on it too.
+    /// Handles a Raft output: sends a response, or logs an error or a leader change. Leader changes
+    /// and all unhandled outputs are returned for the caller to act on.
     pub(crate) fn dispatch(&mut self, effect: Effect, now: Now) -> Option<Effect> {
         match effect {
             Effect::Respond(response) => self.respond(response),

@@ -72,10 +72,12 @@ pub struct ControllerSettings {
     pub controller: ControllerConfig,
     /// `broker.session.timeout.ms`: a broker is fenced after this long without a heartbeat.
     pub broker_session_timeout: Duration,
-    /// `klamm.broker.connection.loss.grace.ms`: how long a broker may be disconnected before the
-    /// controller can fence it without waiting for its session to expire. `None` fences brokers
-    /// only on session expiry. If the key is unset, this field is 300 ms, but a disconnect alone
-    /// does not fence a broker: the controller's probes of the broker's listener must fail.
+    /// `klamm.broker.connection.loss.grace.ms`: how long a broker may stay disconnected. After this
+    /// time, the controller can fence the broker even if its session has not expired. With `None`,
+    /// brokers are fenced only on session expiry.
+    ///
+    /// If the key is unset, this field is 300 ms, but a disconnect alone does not fence a broker.
+    /// The controller then also probes the broker's listener, and fences only if the probes fail.
     pub connection_loss_grace: Option<Duration>,
     /// Interval between preferred leader elections; `None` unless `auto.leader.rebalance.enable`.
     pub leader_rebalance_interval: Option<Duration>,
@@ -174,7 +176,8 @@ fn controller_config(
     }
 }
 
-/// Rejects Java policies and unresolved config providers, which would be unsafe to ignore.
+/// Rejects a configuration that names a Java policy class or has unresolved config providers.
+/// Silently ignoring these settings would be unsafe.
 fn refuse_plugins(reading: &mut Reading<'_>) {
     const LACKS: [(&str, &str); 3] = [
         (

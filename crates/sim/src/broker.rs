@@ -30,7 +30,7 @@ pub(crate) struct Broker {
 #[derive(Debug, Default)]
 pub(crate) struct Incarnation {
     pub(crate) incarnation: Uuid,
-    /// The broker epoch before the last shutdown if that was clean, or else -1.
+    /// The broker epoch of the previous incarnation, or -1 if there was no clean shutdown.
     pub(crate) previous_epoch: i64,
     /// The broker's view of the committed metadata.
     pub(crate) loader: Loader,

@@ -14,7 +14,8 @@ pub(crate) use self::model::{State, place};
 pub(crate) use self::truth::Truth;
 use crate::disk::{Disk, Entry};
 
-/// Checks Raft's safety invariants from disks and state machine outputs, not from internal state.
+/// Checks Raft's safety invariants. The checker sees only each node's disk and Raft outputs, and
+/// never inspects Raft's internal state.
 #[derive(Debug, Default)]
 pub(crate) struct Checker {
     leaders: BTreeMap<LeaderEpoch, BrokerId>,
@@ -171,8 +172,8 @@ impl Checker {
     }
 
     /// Checks that a majority of voters still has all committed records after `node` truncated its
-    /// log. A minority may lack some: a voter can truncate records that the others have committed
-    /// in the meantime, and then fetches them again.
+    /// log. A minority may lack some records, because a voter can truncate records that the other
+    /// voters have meanwhile committed. That voter fetches the records again later.
     pub(crate) fn kept<'a>(
         &self,
         node: BrokerId,
@@ -218,7 +219,8 @@ impl Checker {
         self.seen.remove(&node);
     }
 
-    /// Forgets the votes of a node that lost its disk. It returns as a different replica.
+    /// Forgets the votes of a node that lost its disk. The node rejoins the quorum as a new
+    /// replica.
     pub(crate) fn emptied(&mut self, node: BrokerId) {
         self.elections.remove(&node);
         self.emptied = Some(node);

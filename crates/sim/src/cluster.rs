@@ -300,8 +300,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Schedules a node's next timer event. Extra ticks are harmless, so earlier ones are never
-    /// cancelled.
+    /// Schedules a node's next timer tick. Ticks that are already scheduled are never cancelled,
+    /// because an extra tick is harmless.
     fn schedule_tick(&mut self, id: BrokerId) {
         let now = self.now;
         // A deadline stays overdue until the backlog is served, so time must pass between ticks.

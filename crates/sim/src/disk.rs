@@ -30,7 +30,8 @@ pub(crate) struct Disk {
     /// The voters in the configuration, or in the bootstrap snapshot.
     voters: VoterSet,
     dynamic: bool,
-    /// The voter sets that were appended, by offset. Those beyond the log end were truncated.
+    /// The voter sets appended to the log, by offset. An entry beyond the log end offset is stale,
+    /// because its record was truncated.
     voter_sets: BTreeMap<Offset, VoterSet>,
 }
 
@@ -169,7 +170,7 @@ impl Disk {
         self.durable = self.batches.len();
     }
 
-    /// Makes an append durable, and all before it.
+    /// Makes `append` and all earlier appends durable.
     pub(crate) fn flush(&mut self, append: AppendId) {
         while let Some((first, count)) = self.unflushed.front() {
             if *first > append {
@@ -294,7 +295,8 @@ impl Disk {
         Ok((len, control.collect()))
     }
 
-    /// Summarizes the batches up to `end` for the checkers to compare, skipping the first `skip`.
+    /// Returns a summary of each batch up to offset `end`, omitting the first `skip` batches. The
+    /// checkers use these summaries to compare logs.
     pub(crate) fn entries(&self, skip: usize, end: Offset) -> impl Iterator<Item = Entry> {
         self.batches
             .iter()

@@ -98,8 +98,8 @@ struct World<'a> {
     consumers: Vec<Consumer>,
     transactor: Transactor,
     ledger: Ledger,
-    /// The sender of each in-flight request. A client has at most one entry, and retries if the
-    /// entry is removed without a response.
+    /// The client that sent each in-flight request. A client has at most one request in flight. If
+    /// its entry is removed before a response arrives, the client retries.
     in_flight: BTreeMap<RequestId, Client>,
     next_request: u64,
     report: GroupReport,

@@ -159,8 +159,8 @@ pub fn run(plan: Plan) -> Result<Report, Failure> {
     cluster::Cluster::new(plan, false, None).run().0
 }
 
-/// A bug to inject into the production controller runtime, to test the checkers. [`Flaw`] lists
-/// further bugs.
+/// A bug to inject into the production controller runtime, to test that the checkers catch it. See
+/// [`Flaw`] for other injectable bugs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RuntimeFault {

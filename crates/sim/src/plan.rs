@@ -26,8 +26,8 @@ pub struct Plan {
     pub doubled: u32,
     /// Messages delayed by up to a second, per thousand.
     pub slow: u32,
-    /// The maximum network latency of a normal message. The `slow` field sets how many messages are
-    /// delayed for longer.
+    /// The maximum network latency of a message. The `slow` field selects a fraction of messages
+    /// that may exceed this limit.
     pub latency: Duration,
     /// The longest time until appended records are durable.
     pub flush: Duration,
@@ -39,7 +39,8 @@ pub struct Plan {
     pub resign_every: Option<Duration>,
     /// The average time between snapshots; `None` disables them.
     pub snapshot_every: Option<Duration>,
-    /// Whether a crash loses flushed writes. No quorum tolerates this; it tests the checkers.
+    /// Whether a crash can lose writes that were already flushed. Raft cannot tolerate such a loss,
+    /// so this option only tests that the checkers detect it.
     pub forgetful: bool,
     /// The average time between the leader's appends in a Raft-only simulation.
     pub append_every: Duration,

@@ -52,7 +52,8 @@ macro_rules! requests {
         #[derive(Clone, Debug)]
         #[allow(dead_code, reason = "the client ignores most response bodies")]
         pub(crate) enum Response {
-            /// The node is a standby, or stepped down before the commit.
+            /// The node is a standby controller, or lost leadership before the request's records
+            /// were committed.
             NotController,
             $($name($response),)+
         }

@@ -12,7 +12,8 @@ pub(crate) struct Frame {
     pub(crate) body: Bytes,
 }
 
-/// The highest Raft API versions that a node supports, varied to simulate a mix of Kafka releases.
+/// The highest Raft API versions that a node supports. The simulator varies them between nodes to
+/// model a mix of Kafka releases.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Offers {
     pub(crate) vote: i16,

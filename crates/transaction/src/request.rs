@@ -38,7 +38,8 @@ pub enum Operation {
     InitProducerId {
         /// The producer's `transaction.timeout.ms`.
         timeout_ms: i32,
-        /// The id and epoch of a producer that is recovering from an error; `None` on startup.
+        /// The producer's current id and epoch, which it sends when recovering from an error. A
+        /// newly started producer sends `None`.
         current: Option<Producer>,
     },
     /// Adds partitions to the producer's transaction, starting one if necessary.
@@ -74,7 +75,7 @@ pub enum Operation {
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum Reply {
-    /// The request has no result.
+    /// The request succeeded and returns no data.
     Done,
     /// The id and epoch that the producer must use from now on.
     Producer(Producer),
@@ -90,11 +91,13 @@ pub enum Reply {
     Listing(Vec<list_transactions::TransactionState>),
 }
 
-/// An action for the coordinator's driver.
+/// An action that the coordinator asks its caller to perform.
 #[derive(Clone, Debug)]
 pub enum Effect {
-    /// Send WriteTxnMarkers, then submit [`Request::MarkersWritten`] exactly once, even on failure.
+    /// The caller must send this WriteTxnMarkers request. It must then report the result with
+    /// exactly one [`Request::MarkersWritten`], even if the request failed.
     WriteMarkers(MarkerRequest),
-    /// Log that the transaction of this transactional id was aborted because it timed out.
+    /// A transaction timed out and was aborted, which the caller should log. The value is the
+    /// transactional id.
     TimedOut(String),
 }

@@ -10,7 +10,8 @@ use crate::{Reply, TopicPartition};
 /// The highest epoch given to a producer. The one above it is reserved for fencing that producer.
 const MAX_CLIENT_EPOCH: i16 = i16::MAX - 1;
 
-/// The phase of the current or latest transaction. Discriminants are the codes in the log.
+/// The state of the current or latest transaction. Each discriminant is the state code stored in
+/// `__transaction_state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum State {
     Empty = 0,
@@ -69,18 +70,20 @@ impl State {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Transaction {
     pub(crate) producer: Producer,
-    /// The producer id and epoch before the last epoch bump. If set, a producer that sends them in
-    /// InitProducerId is treated as retrying instead of being fenced. Not persisted, because the
-    /// log format has no such field.
+    /// The producer id and epoch before the last epoch bump. An InitProducerId request with these
+    /// values counts as a retry, so its sender is not fenced. This field is not persisted, because
+    /// the log format has no place for it.
     pub(crate) last_producer: Option<Producer>,
-    /// The old producer id, if the latest transaction replaced it because its epoch overflowed. It
-    /// is kept to recognize EndTxn retries that still carry the old id.
+    /// The previous producer id, if the epoch overflowed in the latest transaction and a new id was
+    /// assigned. The coordinator uses it to recognize EndTxn retries that still carry the old id.
     pub(crate) previous_producer_id: Option<i64>,
-    /// The producer id that takes over when the prepared transaction completes.
+    /// The new producer id after an epoch overflow. It replaces the current id when the prepared
+    /// transaction completes.
     pub(crate) next_producer_id: Option<i64>,
     pub(crate) state: State,
     pub(crate) partitions: BTreeSet<TopicPartition>,
-    /// Whether the transaction uses version 2, in which its markers bump the epoch.
+    /// Whether the transaction uses transaction version 2, in which every commit or abort bumps the
+    /// producer epoch.
     pub(crate) is_v2: bool,
     pub(crate) timeout_ms: i32,
     pub(crate) start_ms: i64,
@@ -270,7 +273,9 @@ impl Transaction {
         self.producer = Producer { id, epoch: 0 };
     }
 
-    /// Whether the latest transaction is a completed version 2 transaction of `producer`.
+    /// Whether `producer` ran the latest transaction, and that transaction completed under
+    /// transaction version 2. Completion bumps the epoch, so `producer` is compared with the id and
+    /// epoch from before the bump.
     fn was_completed_for(&self, producer: Producer) -> bool {
         let before_bump = match self.producer.epoch {
             ..=0 => (self.previous_producer_id, MAX_CLIENT_EPOCH),

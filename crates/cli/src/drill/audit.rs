@@ -11,8 +11,8 @@ pub(super) struct Audit {
     pub(super) lost: u64,
     /// Extra copies of records, and records that the drill did not produce.
     pub(super) duplicated: u64,
-    /// The number of reordered records: those that follow a more recently produced record in the
-    /// log.
+    /// The number of reordered records. A record is reordered if the log has it after a record that
+    /// was produced later.
     pub(super) out_of_order: u64,
     /// Records that are in the log although they were not acknowledged.
     pub(super) unacked_written: u64,
@@ -21,14 +21,15 @@ pub(super) struct Audit {
 }
 
 impl Audit {
-    /// Whether the readable partitions have no lost, duplicated or reordered records.
+    /// Whether no record was lost, duplicated or reordered. Partitions that could not be read back
+    /// are not considered.
     pub(super) fn is_sound(&self) -> bool {
         self.lost == 0 && self.duplicated == 0 && self.out_of_order == 0
     }
 }
 
-/// Compares produced and consumed records per partition. The acknowledged records of an unreadable
-/// partition count as unread, not as lost.
+/// Compares produced and consumed records per partition. If a partition could not be consumed, its
+/// acknowledged records count as unread, not as lost.
 pub(super) fn audit(sent: &[Vec<Sent>], consumed: &[Option<Vec<u64>>]) -> Audit {
     let mut audit = Audit::default();
     for (sent, consumed) in sent.iter().zip(consumed) {

@@ -150,14 +150,15 @@ struct Failover {
     outage: Outage,
     /// For each partition, whether the failed broker was its leader.
     affected: Vec<bool>,
-    /// Fault and repair times, relative to the start of the drill.
+    /// The times at which the broker fault began and ended, relative to the start of the drill.
     away: (Duration, Duration),
     /// Time from the fault until metadata showed a new leader for every affected partition.
     led_again: Duration,
     /// Time from restarting, resuming or reconnecting the failed broker until all replicas were in
     /// sync.
     in_sync_again: Duration,
-    /// Leader counts per broker: initially, and after the failover, restart and election.
+    /// The number of partitions that each broker leads, at four points: before the fault, after the
+    /// failover, after the broker's return, and after the preferred leader election.
     leaders: [BTreeMap<BrokerId, usize>; 4],
     /// The produced records, indexed by partition.
     sent: Vec<Vec<Sent>>,

@@ -34,11 +34,12 @@ use crate::table::plural;
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between checks that the producer is still running.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The produce latency above which the report counts a partition as affected by the failover, even
-/// if its leader did not change.
+/// The produce latency that counts as a stall. A stalled partition is reported as affected by the
+/// failover, even if its leader did not change.
 const STALL: Duration = Duration::from_secs(1);
 
-/// How a failover drill ended, unless it returned an error: it completed, or a signal stopped it.
+/// The result of a failover drill that returned no error. The drill either completed or was stopped
+/// by a signal.
 enum Outcome {
     Completed(Box<DrillResult>),
     /// A signal stopped the drill before the producer started.
@@ -357,8 +358,9 @@ async fn print_events(
     }
 }
 
-/// Returns the number of affected partitions and the maximum produce latency of each. A partition
-/// is affected if, after `from`, its leader changed or a record took longer than `STALL`.
+/// Returns the number of partitions that a failover affected, and the maximum produce latency of
+/// each. A partition is affected if its leader changed or its produce latency exceeded `STALL`.
+/// Only events after the time `from` count.
 fn affected(sent: &[Vec<Sent>], history: &History, from: Duration) -> (usize, Vec<Duration>) {
     let mut waits = Vec::new();
     let mut affected = 0;

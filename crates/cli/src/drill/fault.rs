@@ -48,7 +48,7 @@ impl Fault {
         }
     }
 
-    /// Whether clients notice the fault only through their request timeout.
+    /// Whether the fault makes client requests hang until they time out.
     pub(super) fn hangs_requests(self) -> bool {
         matches!(self, Self::Freeze | Self::Isolate)
     }

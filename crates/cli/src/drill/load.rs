@@ -20,7 +20,8 @@ const TICK: Duration = Duration::from_millis(5);
 /// The maximum number of records that a drill produces. This bounds memory use, because each
 /// record's delivery result is kept until the final report.
 pub(super) const MAX_RECORDS: u64 = 5_000_000;
-/// The producer's `delivery.timeout.ms` and `max.block.ms`; exceeds the drill's other timeouts.
+/// The producer's `delivery.timeout.ms` and `max.block.ms`. This is longer than the drill's other
+/// timeouts.
 const DELIVERY: Duration = Duration::from_secs(120);
 
 /// The topic to produce to, and the produce rate.
@@ -96,8 +97,10 @@ impl Counts {
     }
 }
 
-/// The timing and delivery result of one produced record. These entries are kept in one list per
-/// partition, and entry `n` describes the record whose value is the sequence number `n`.
+/// The timing and delivery result of one produced record.
+///
+/// Each partition has a list of these entries. An entry's index is the sequence number that the
+/// drill wrote as the record's value.
 #[derive(Clone, Debug)]
 pub(super) struct Sent {
     /// Send time, relative to the start of the drill.
@@ -183,7 +186,8 @@ pub(super) fn produce_problem(error: &ProduceError) -> Problem {
     Problem::failure("failed to produce records").because(error.to_string())
 }
 
-/// Returns the result of a task that is never aborted, propagating its panic.
+/// Unwraps the result of a joined task. If the task panicked, resumes the panic. The task must not
+/// have been aborted.
 fn joined<T>(ended: Result<T, tokio::task::JoinError>) -> T {
     ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
 }

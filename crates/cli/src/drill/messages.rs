@@ -119,8 +119,10 @@ pub(super) fn with_leader(again: &[(usize, Duration)]) -> Option<String> {
 /// Formats `(partition, duration)` pairs as a suffix for a progress message. Returns `None` if
 /// `times` is empty.
 ///
-/// A few differing durations are listed per partition, as in `0 after 5 ms, 1 after 9 ms`, where
-/// "after" is the `preposition`. Otherwise the range of durations precedes the partition list.
+/// If there are few partitions and their durations differ, each is listed:
+/// `0 after 5 ms, 1 after 9 ms`. Otherwise they share one duration or range, such as
+/// `after 5 ms to 9 ms`, followed by the partition list. In these examples, `preposition` is
+/// "after".
 pub(super) fn timed(preposition: &str, times: &[(usize, Duration)]) -> Option<String> {
     let spans = times.iter().map(|(_, span)| *span);
     let (least, most) = (

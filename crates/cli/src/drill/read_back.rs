@@ -76,8 +76,8 @@ pub(super) async fn read_back(
 struct Reader {
     client: ClientBuilder,
     timeouts: ReadTimeouts,
-    /// The partitions still to be consumed. Each maps to the end offset that its log must reach to
-    /// contain all the records acknowledged to the producer.
+    /// The partitions still to be consumed, each with its minimum expected end offset. A shorter
+    /// log is missing acknowledged records.
     remaining: BTreeMap<TopicPartition, Offset>,
     numbers: Vec<Option<Vec<u64>>>,
 }
@@ -104,9 +104,10 @@ impl Reader {
         Ok(())
     }
 
-    /// Makes one attempt to consume the remaining partitions, with a new consumer. Unless
-    /// `are_short_logs_read` is set, skips each partition whose end offset shows that acknowledged
-    /// records are missing.
+    /// Makes one attempt to consume the remaining partitions, with a new consumer.
+    ///
+    /// A partition's log may be too short to hold all its acknowledged records. Such a partition is
+    /// skipped unless `are_short_logs_read` is true.
     async fn read_some(&mut self, are_short_logs_read: bool) -> Result<(), String> {
         let options = ConsumerOptions {
             offset_reset: OffsetReset::None,
@@ -154,8 +155,9 @@ impl Reader {
     /// Looks up the end offsets of the remaining partitions. Returns the offsets found, plus an
     /// error message if any lookup did not succeed.
     ///
-    /// This uses ListOffsets, which a new leader rejects until its high watermark has caught up
-    /// (KIP-207). A Fetch response could report a high watermark below acknowledged records.
+    /// A new leader's Fetch response can report a stale high watermark that excludes acknowledged
+    /// records. This method uses ListOffsets instead, because a new leader rejects ListOffsets
+    /// until its high watermark has caught up (KIP-207).
     async fn ends(
         &self,
         consumer: &mut Consumer,

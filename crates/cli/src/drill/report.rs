@@ -26,8 +26,8 @@ pub(super) struct Report {
     pub(super) audit: Audit,
     /// Why partitions could not be read back.
     pub(super) unread: Option<String>,
-    /// How long the partitions affected by the failover were unavailable (minimum, median and
-    /// maximum). Each partition's unavailability is measured as its highest produce latency.
+    /// The minimum, median and maximum unavailability among the partitions that the failover
+    /// affected. Each partition's unavailability is measured as its highest produce latency.
     pub(super) unavailability: Option<Spread>,
     /// The minimum, median and maximum length of the intervals in which a partition had no leader.
     pub(super) leaderless: Option<Spread>,

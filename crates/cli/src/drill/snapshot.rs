@@ -68,7 +68,7 @@ impl Snapshot {
     }
 
     /// Merges this metadata snapshot with the previous one, `before`. A partition keeps its
-    /// previous state if it is now missing or has a lower leader epoch, as happens when the
+    /// previous state if it is now missing or has a lower leader epoch. Both can happen when the
     /// response comes from a lagging broker.
     pub(super) fn after(mut self, before: &Self) -> Self {
         for (led, known) in self.led.iter_mut().zip(&before.led) {

@@ -18,8 +18,8 @@ const MIN_REPLICAS: usize = 2;
 /// Timeout for deleting the topic.
 const DELETION: Duration = Duration::from_secs(15);
 
-/// The name and layout of the drill's topic, chosen so that it stays writable with one replica
-/// offline.
+/// The name, partition count and replication factor of the drill's topic. The topic is configured
+/// to stay writable with one replica offline.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DrillTopic {
     pub(super) name: SmallString,

@@ -13,7 +13,7 @@ use super::snapshot::Snapshot;
 
 /// Pause between Metadata requests.
 const PAUSE: Duration = Duration::from_millis(10);
-/// Request timeout, after which another broker is tried.
+/// The timeout of each Metadata request. After a timeout, the poller tries another broker.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time without a response after which the cluster is reported unreachable.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(3);
@@ -120,8 +120,8 @@ impl Watch {
         self.state.killed(id, at);
     }
 
-    /// Undoes `killed` just before the killed broker restarts, so that Metadata responses again
-    /// determine whether that broker is online.
+    /// Stops treating the killed broker as offline. Call this just before the broker restarts. From
+    /// then on, Metadata responses determine whether the broker is online.
     pub(super) fn starts(&self) {
         self.state.now.send_modify(|now| now.killed = None);
     }

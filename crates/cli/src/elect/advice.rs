@@ -5,9 +5,8 @@ use crate::cluster::Cluster;
 use super::args::ElectionType;
 use super::outcome::{Failure, NOT_ASKED, OUTCOME_UNKNOWN};
 
-/// The advice printed when ElectLeaders times out. It points to the controller quorum, because
-/// ElectLeaders is the command's first request that needs the quorum and the earlier requests
-/// succeeded.
+/// The advice printed when ElectLeaders times out. The controller quorum is the likely cause: the
+/// command's earlier requests succeeded, and ElectLeaders is the first that needs the quorum.
 pub(crate) const CHECK_CONTROLLER: &str = "elections need the active \
     controller, which may be down or unreachable: check the controller quorum, or raise \
     --timeout if it is only slow";

@@ -61,8 +61,9 @@ impl<'a> Election<'a> {
         }
     }
 
-    /// Requests elections for the `planned` partitions, in batches if `--batch-size` is set. An
-    /// unbatched cluster-wide election sends a null list, so it may cover other partitions too.
+    /// Requests elections for the `planned` partitions, in batches if `--batch-size` is set.
+    /// Without batches, a cluster-wide election sends a null partition list, which means all
+    /// partitions. It may then also affect partitions outside `planned`.
     pub(super) async fn execute(&mut self, planned: &[TopicPartition], interrupt: &mut Interrupt) {
         if self.request.uses_null_list() {
             return self.wave(ElectionScope::All, planned, interrupt).await;
@@ -139,10 +140,11 @@ impl<'a> Election<'a> {
         }
     }
 
-    /// Assigns an outcome to the partitions that had no result when a signal cancelled the
-    /// election. Partitions in the in-flight ElectLeaders request are marked as unknown, and the
-    /// others as not requested. `by_name` is false for a cluster-wide request, which covers all of
-    /// them.
+    /// Records outcomes after a signal has cancelled the election. A partition without a result is
+    /// marked as unknown if its ElectLeaders request was in flight, and otherwise as not requested.
+    ///
+    /// `by_name` is true if the requests listed their partitions. If false, a single cluster-wide
+    /// request was in flight for all partitions.
     fn call_cancelled(&mut self, requested: &[TopicPartition], by_name: bool) {
         let mut pending: Vec<_> = requested
             .iter()
@@ -170,9 +172,10 @@ impl<'a> Election<'a> {
             .extend(decided.into_iter().map(|(tp, result)| (tp, result.into())));
     }
 
-    /// Handles the failure of a whole ElectLeaders call. Stores the error for the user. If the
-    /// elections may still have taken effect, marks the `requested` partitions that have no result
-    /// as timed out or unknown.
+    /// Handles the failure of a whole ElectLeaders call, and stores the error to show the user.
+    ///
+    /// After some errors, the elections may still have taken effect. Each `requested` partition
+    /// without a result is then marked as timed out or unknown.
     fn call_failed(&mut self, cause: &ClientError, requested: &[TopicPartition]) {
         let failure = match cause {
             ClientError::Server { code, message, .. } if *code == ErrorCode::REQUEST_TIMED_OUT => {
@@ -225,8 +228,8 @@ impl<'a> Election<'a> {
         }
     }
 
-    /// If a signal or an error stopped the election partway, gives each `planned` partition that
-    /// has no result the outcome "not requested".
+    /// Marks the remaining `planned` partitions as "not requested". Does nothing unless a signal or
+    /// an error stopped the election partway.
     pub(super) fn mark_unrequested(&mut self, planned: &[TopicPartition]) {
         if !self.results.is_empty() && (self.interrupted.is_some() || self.problem.is_some()) {
             self.fail_remaining(planned, &Failure::not_requested());
@@ -280,8 +283,9 @@ impl<'a> Election<'a> {
         }
     }
 
-    /// Whether every partition returned ELECTION_NOT_NEEDED and already had its preferred leader in
-    /// `before`, the metadata fetched before the election.
+    /// Whether the election is known to have changed no leader. Every partition must have returned
+    /// ELECTION_NOT_NEEDED. Each must also have its preferred leader in `before`, the metadata
+    /// fetched before the election.
     fn changed_nothing(&self, before: &Cluster) -> bool {
         self.results.iter().all(|(tp, outcome)| {
             *outcome == Outcome::NotNeeded

@@ -80,8 +80,8 @@ impl Failure {
         }
     }
 
-    /// Whether this failure is TOPIC_AUTHORIZATION_FAILED, which means that a dry run could not
-    /// describe the topic to predict the result. A real election may still succeed.
+    /// Whether this failure only means that a dry run could not predict the result. That happens if
+    /// describing the topic returns TOPIC_AUTHORIZATION_FAILED. A real election may still succeed.
     pub(crate) fn prevents_forecast(&self) -> bool {
         self.code == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED.0)
     }

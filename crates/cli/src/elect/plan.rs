@@ -136,9 +136,8 @@ pub(crate) fn candidates(election: ElectionType, cluster: &Cluster) -> Vec<Topic
         .collect()
 }
 
-/// Returns the partitions to elect leaders for. For a cluster-wide election, returns the partitions
-/// that need an election according to the metadata in `cluster`, or an empty list if `cluster` is
-/// `None`.
+/// Returns the partitions to elect leaders for. A cluster-wide election selects the partitions in
+/// `cluster` that need an election. It selects none if `cluster` is `None`.
 pub(crate) fn resolve(
     request: &Request,
     cluster: Option<&Cluster>,

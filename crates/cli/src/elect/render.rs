@@ -191,10 +191,9 @@ fn group(rows: &[(&Row, &Failure)], look: Look) -> String {
     out
 }
 
-/// Formats how many of the failed elections were never requested or got no response, as a suffix
-/// for the summary line. Returns an empty string if there are none.
-///
-/// Example: `(of these 2 not requested, 1 unknown)`.
+/// Formats a suffix for the summary line, such as `(of these 2 not requested, 1 unknown)`. The
+/// suffix counts the failed elections that were never requested or got no response. Returns an
+/// empty string if there are none.
 fn without_response(report: &Report) -> String {
     let count = |name: &str| {
         let failures = report.rows.iter().filter_map(|row| row.outcome.failure());

@@ -212,8 +212,8 @@ async fn wait_for_preferred(
     }
 }
 
-/// Saves the election as a plan file for `klamm apply`. The file is not updated as the election
-/// runs, because an election leaves nothing for `klamm restore` to undo.
+/// Saves the election as a plan file for `klamm apply`. The election's progress is not recorded in
+/// the file: an election does not reorder replicas, so `klamm restore` has nothing to undo.
 async fn save_plan(admin: &Admin, planned: &[TopicPartition], path: &Path) -> Result<(), Problem> {
     let mut journal = Journal::open(path)?;
     let cluster = read_cluster(admin).await.map_err(read_problem)?;
@@ -227,8 +227,8 @@ async fn save_plan(admin: &Admin, planned: &[TopicPartition], path: &Path) -> Re
 }
 
 /// Fetches cluster metadata before the election. Eligible leader replicas (ELR) need the slower,
-/// paginated DescribeTopicPartitions API. They are fetched only if the election's result is to be
-/// predicted (`forecast`) and some partition has an empty ISR.
+/// paginated DescribeTopicPartitions API. They are fetched only if `forecast` is true and some
+/// partition has an empty ISR. `forecast` means that the caller will predict the election's result.
 async fn describe_before(
     admin: &Admin,
     scope: &Scope,

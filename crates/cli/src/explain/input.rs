@@ -10,8 +10,8 @@ use crate::output::Output;
 
 use super::args::ExplainArgs;
 
-/// The limit for input that is loaded into memory: over ten times a broker's default maximum
-/// request size.
+/// The maximum size of an input that is loaded into memory. This is over ten times a broker's
+/// default maximum request size.
 const MAX_BYTES: u64 = 1 << 30;
 
 /// The input selected on the command line.

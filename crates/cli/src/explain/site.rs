@@ -18,8 +18,9 @@ const MANIFEST_HEADER: &str =
 /// The size limit for reading the manifest, the file that lists the generated HTML site's files.
 const MAX_MANIFEST_BYTES: u64 = 1 << 20;
 
-/// Writes the site and returns the number of pages. Creates the directory if needed, refuses one
-/// that klamm did not generate, and removes obsolete pages.
+/// Writes the HTML protocol reference to `folder`, and returns the number of pages. Creates the
+/// directory if needed, and removes obsolete pages. Fails if the directory is non-empty and klamm
+/// did not generate it.
 pub(super) fn write(folder: &Path) -> Result<usize, Problem> {
     let before = claim(folder)?;
     let site = Site { served: false };
@@ -77,8 +78,8 @@ fn claim(folder: &Path) -> Result<BTreeSet<String>, Problem> {
     Ok(BTreeSet::new())
 }
 
-/// Whether `line`, from the list of generated files, is a relative path that stays inside the
-/// output directory. Returns `false` for comments and empty lines.
+/// Whether `line` is a relative path that stays inside the output directory. `line` comes from the
+/// manifest of generated files. Returns `false` for comments and empty lines.
 fn is_below(line: &str) -> bool {
     let is_plain = |part| matches!(part, Component::Normal(_));
     !line.is_empty() && !line.starts_with('#') && Path::new(line).components().all(is_plain)

@@ -146,8 +146,8 @@ impl Explain<'_> {
     }
 }
 
-/// How error messages refer to packet captures: the name of this kind of input, and the `--as`
-/// values that select it.
+/// The wording for packet captures in error messages, as
+/// `(name of the input kind, its --as values)`.
 const CAPTURES: (&str, &str) = ("captures", "pcap or pcapng");
 const LOGS: (&str, &str) = ("logs", "log or snapshot");
 

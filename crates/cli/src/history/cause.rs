@@ -87,11 +87,12 @@ pub(super) struct Transition<'a> {
 }
 
 impl Transition<'_> {
-    /// Whether the election was unclean, so that the new leader may lack committed records. The
-    /// leader must be in the RECOVERING state and come from outside the previous ISR and ELR.
+    /// Whether the election was unclean, meaning that the new leader may lack committed records.
+    /// This is true if the new leader is RECOVERING and was in neither the previous ISR nor the
+    /// previous ELR.
     ///
-    /// Checking only the previous ISR would misreport reassignments, where one metadata record can
-    /// both add a replica to the ISR and elect it.
+    /// The ISR check alone is not enough. In a reassignment, one metadata record can both add a
+    /// replica to the ISR and elect it cleanly.
     pub(super) fn is_unclean(&self) -> bool {
         self.after.leader().known().is_some_and(|leader| {
             self.after.recovery() == LeaderRecoveryState::Recovering
@@ -100,8 +101,8 @@ impl Transition<'_> {
         })
     }
 
-    /// Infers why the leader changed. Uses the broker registrations in `cluster` and `preceding`,
-    /// the broker state change logged just before the partition changes.
+    /// Infers why the leader changed. `cluster` supplies the broker registrations. `preceding` is
+    /// the broker state change, if any, that was logged just before the partition changes.
     ///
     /// Returns `None` if the old leader still appears healthy. The cause, such as its fencing, may
     /// then follow later in the metadata log.

@@ -20,7 +20,8 @@ use crate::output::Output;
 const CHUNK_BYTES: usize = 1 << 20;
 const DIR_HINT: &str = "set --dir to a node's metadata.log.dir, or to the first of its log.dirs";
 
-/// Returns the history up to the first unreadable batch, and the error for that batch, if any.
+/// Reads the history of leader changes from a metadata log directory. If a batch is unreadable,
+/// returns the history up to that batch together with the error.
 pub(super) fn read(
     dir: &Path,
     filter: &Filter,

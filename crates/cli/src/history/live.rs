@@ -171,9 +171,9 @@ impl Session {
 
     /// Finds the epoch of the KRaft snapshot at the log start offset.
     ///
-    /// No API returns this epoch, so this runs a binary search over the `last_fetched_epoch` of
-    /// Fetch requests for `log_start + 1`. The controller responds with a snapshot id exactly when
-    /// `last_fetched_epoch` is lower than the snapshot's epoch.
+    /// No API returns this epoch, so it is found by binary search. Each step fetches offset
+    /// `log_start + 1` and sends a guess as `last_fetched_epoch`. The response contains a snapshot
+    /// id if and only if the guess is too low.
     async fn oldest_snapshot_epoch(&mut self, log_start: i64) -> Result<i32, FetchError> {
         let (mut low, mut high) = (0, self.epoch);
         while low < high {

@@ -78,9 +78,11 @@ struct Entry {
 /// Rebuilds the cluster's metadata record by record, and collects the leader changes.
 pub(super) struct Replay<'a> {
     image: Image,
-    /// A metadata loader used only to validate the markers that begin, end and abort metadata
-    /// transactions. Other records bypass it, because it applies a whole transaction at once.
-    /// Inferring the cause of a leader change needs the metadata image before each record.
+    /// Validates the markers that begin, end and abort metadata transactions.
+    ///
+    /// This loader receives no other records, because it would apply a whole transaction at once.
+    /// The replay must apply records one by one, so that it can infer each leader change's cause
+    /// from the state just before it.
     markers: Loader,
     transaction: Vec<Entry>,
     collector: Collector<'a>,
@@ -190,18 +192,18 @@ impl<'a> Replay<'a> {
 struct Collector<'a> {
     filter: &'a Filter,
     history: History,
-    /// The broker state change, such as fencing, logged directly before the consecutive
-    /// `PartitionChangeRecord`s that are being replayed.
+    /// The broker state change, such as fencing, that came just before the current series of
+    /// `PartitionChangeRecord`s. It may be their cause.
     preceding: Option<BrokerEvent>,
-    /// How many of the latest leader changes in `history` come from the consecutive
-    /// `PartitionChangeRecord`s that are being replayed.
+    /// The number of leader changes found in the current series of consecutive
+    /// `PartitionChangeRecord`s. They are the last entries of `history`.
     run_len: usize,
 }
 
 impl Collector<'_> {
-    /// Records the leader changes that applying the metadata record `entry` to `image` would cause.
-    /// A record for an unknown topic or partition is ignored here, and fails later when the caller
-    /// applies it.
+    /// Collects the leader changes that the metadata record `entry` causes. `image` is the metadata
+    /// before that record. A record for an unknown topic or partition is ignored here, and fails
+    /// later when the caller applies it.
     fn observe(&mut self, image: &Image, entry: &Entry) -> Result<(), ApplyError> {
         if !matches!(entry.record, Record::PartitionChange(_)) {
             self.end_run(BrokerEvent::of(&entry.record));
@@ -278,8 +280,8 @@ impl Collector<'_> {
     /// Handles the end of a series of consecutive `PartitionChangeRecord`s. `following` is the
     /// broker state change, if any, in the next record.
     ///
-    /// If `following` takes a broker offline, it becomes the cause of each change in the series
-    /// that moved leadership off that broker and has no known cause yet.
+    /// If `following` takes a broker offline, it explains why that broker just lost its
+    /// leaderships. It is recorded as the cause of those changes, unless they already have one.
     fn end_run(&mut self, following: Option<BrokerEvent>) {
         let run_len = mem::take(&mut self.run_len);
         if let Some(event) = following.filter(|event| event.cause != Cause::BrokerUnfenced) {

@@ -1,4 +1,5 @@
-//! The display of `--watch`, which is redrawn in place on a terminal and appended elsewhere.
+//! The output of `klamm leaders --watch`. On a terminal, each report replaces the previous one. In
+//! a pipe or file, reports are appended.
 
 use std::time::{Duration, Instant};
 

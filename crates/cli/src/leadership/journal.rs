@@ -9,7 +9,8 @@ use klamm_plan::{Cluster, Plan, PlanError, State};
 use crate::errors::Problem;
 use crate::output::Output;
 
-/// A [`PlanFile`] whose errors name the path and a next step.
+/// The file in which a leadership plan is saved. Wraps [`PlanFile`] to add the path and advice for
+/// the user to each error.
 pub(crate) struct Journal<'a> {
     pub(super) path: &'a Path,
     file: PlanFile,
@@ -35,9 +36,8 @@ impl<'a> Journal<'a> {
         self.file.plan()
     }
 
-    /// Prepares the new leadership plan `plan` to replace the one saved in the plan file, if any.
-    /// Fails if that would prevent `klamm restore` from undoing the saved plan. Does not write the
-    /// file.
+    /// Prepares a new leadership plan to replace the plan in the file, if there is one. Fails if
+    /// `klamm restore` could then no longer undo the old plan's changes. Does not write the file.
     pub(crate) fn admit(&self, plan: &mut Plan, cluster: &Cluster) -> Result<(), Problem> {
         let refusal = |error: PlanError| {
             Problem::failure(format!("refusing to overwrite {}", self.path.display()))
@@ -56,8 +56,8 @@ impl<'a> Journal<'a> {
         })
     }
 
-    /// Saves the leadership plan that a dry run computed. If `plan` continues a saved plan whose
-    /// execution has already started, prints a warning instead of overwriting the file.
+    /// Saves the leadership plan that a dry run computed. The file may hold a plan that has already
+    /// been started. If `plan` continues that plan, prints a warning and leaves the file unchanged.
     pub(crate) fn save_draft(&mut self, plan: &Plan, out: &Output) -> Result<(), Problem> {
         let path = self.path.display();
         if plan.state() == State::Planned {

@@ -178,7 +178,8 @@ impl<'a> Report<'a> {
         table.render(look)
     }
 
-    /// Groups skipped and failed partitions by reason, each group with its next step.
+    /// Renders the skipped and failed partitions, grouped by reason. Each group includes advice for
+    /// the operator.
     fn reasons(&self, look: Look) -> String {
         let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for row in &self.partitions {
@@ -308,7 +309,8 @@ fn advice(outcome: &Outcome) -> &'static str {
     }
 }
 
-/// Returns a partition's leader (-1 if it is offline, `None` if it does not exist) and replicas.
+/// Returns a partition's leader and replicas. The leader is -1 if the partition is offline, and
+/// `None` if the partition does not exist.
 fn observe(cluster: &Cluster, change: &Move) -> (Option<i32>, Vec<i32>) {
     match cluster.partition(&change.topic, change.partition) {
         Some(partition) => (

@@ -45,7 +45,8 @@ pub(super) enum Refusal {
 }
 
 impl Refusal {
-    /// Whether the change becomes possible when controllers catch up.
+    /// Whether waiting can help: the refused voter change may become safe once lagging controllers
+    /// catch up.
     pub(super) fn is_transient(&self) -> bool {
         matches!(self, Self::NotCaughtUp(..) | Self::NoMajority(_))
     }
@@ -207,7 +208,7 @@ impl Change {
         Ok(())
     }
 
-    /// The directory id with which the controller currently votes.
+    /// Returns the controller's directory id in the current voter set, or `None` if none is listed.
     fn voter_directory(&self, quorum: &QuorumDescription) -> Option<Uuid> {
         quorum
             .voters

@@ -363,8 +363,8 @@ impl Admin {
     }
 }
 
-/// Groups resources by the server that must receive their request. Resources that are not
-/// node-specific use the route `other`.
+/// Groups config resources by the server to send their request to. A resource that belongs to one
+/// node goes to that node. All remaining resources use the `other` route.
 fn by_route(resources: &[ConfigResource], other: Route) -> Vec<(Route, Vec<ConfigResource>)> {
     let mut groups: Vec<(Route, Vec<ConfigResource>)> = Vec::new();
     for resource in resources {

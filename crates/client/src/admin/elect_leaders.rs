@@ -186,8 +186,8 @@ impl ElectLeadersResult {
     /// Cancels the remaining ElectLeaders requests, and returns the results received so far.
     ///
     /// The request in flight may still take effect. An explicit partition list is sent in order,
-    /// one request at a time. Among the listed partitions without a result, only the first
-    /// [`MAX_ELECTIONS_PER_REQUEST`] can therefore be in flight.
+    /// one request at a time. That request therefore covers at most the first
+    /// [`MAX_ELECTIONS_PER_REQUEST`] partitions that have no result.
     pub fn stop(&self) -> BTreeMap<TopicPartition, Result<(), PartitionError>> {
         self.task.abort();
         self.decided.lock().clone()

@@ -72,8 +72,9 @@ impl QuorumDescription {
         self.leader_replica()?.last_caught_up_ms
     }
 
-    /// Whether `replica` had the leader's whole log within the last two seconds. If the server
-    /// reports no timestamps, the replica must have reached the high watermark instead.
+    /// Whether `replica` is caught up: it reached the leader's log end offset at some time in the
+    /// last two seconds. If the server reports no timestamps, the replica must have reached the
+    /// high watermark instead.
     pub fn is_caught_up(&self, replica: &QuorumReplica) -> bool {
         match self.time_ms() {
             Some(now) => replica.last_caught_up_ms >= Some(now - MAX_LAG_MS),

@@ -244,8 +244,9 @@ impl Consumer {
         }
     }
 
-    /// Returns true if a partition's response has no error, and the partition has had no seek and
-    /// was not unassigned since the request was sent.
+    /// Whether the response for one partition can be used. Returns false if the response has an
+    /// error or is stale. It is stale if the application called `seek` or unassigned the partition
+    /// after the request was sent.
     ///
     /// Also handles the error, if any. Depending on `code`, it resets the offset, schedules a
     /// retry, or stops fetching the partition and queues an error for `poll`.

@@ -84,8 +84,8 @@ impl Position {
         }
     }
 
-    /// Returns the leader epoch of the last consumed batch, with which to check the current
-    /// leader's log for truncation before fetching (KIP-320). Returns `None` if no check is needed.
+    /// Decides whether the consumer must check for log truncation before it fetches (KIP-320). If
+    /// so, returns the epoch to check: the leader epoch of the last consumed batch.
     pub(super) fn epoch_to_validate(&self, leadership: Leadership) -> Option<LeaderEpoch> {
         self.offset()?;
         let is_known = leadership.epoch.is_none() || self.validated_epoch == leadership.epoch;

@@ -28,9 +28,9 @@ const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct ExecuteOptions {
     /// The number of partitions that are changed together, in one wave. The default is 1,000.
     pub batch_size: NonZeroUsize,
-    /// The pause between waves.
+    /// The pause after each group of `batch_size` partitions, before the next group is changed.
     pub pause: Duration,
-    /// How long to wait for replicas to catch up before the first wave.
+    /// How long to wait for replicas to join the ISR before the first partitions are changed.
     pub wait: Duration,
 }
 
@@ -57,7 +57,7 @@ pub enum Outcome {
     Failed(PartitionError),
     /// A request was sent, but its effect was not observed.
     Unknown,
-    /// No request was sent.
+    /// No request was sent for this partition.
     Pending,
 }
 
@@ -65,7 +65,7 @@ pub enum Outcome {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Execution {
-    /// The plan with its progress recorded.
+    /// The executed plan, updated to record which changes have finished.
     pub plan: Plan,
     /// The cluster before the execution.
     pub before: Cluster,
@@ -75,8 +75,8 @@ pub struct Execution {
     pub outcomes: Vec<Outcome>,
 }
 
-/// Executes a [`Plan`] of leadership changes against a cluster. It applies the plan if the caller
-/// has called `Plan::begin_apply`, and reverts it after `Plan::begin_restore`.
+/// Executes a [`Plan`] of leadership changes against a cluster. The caller must first call either
+/// `Plan::begin_apply` to apply the plan, or `Plan::begin_restore` to revert it.
 #[derive(Debug)]
 pub struct Executor<'a> {
     admin: &'a Admin,
@@ -86,7 +86,8 @@ pub struct Executor<'a> {
     /// Whether the cluster state in `current` has passed [`Self::verify`]. The plan's progress is
     /// updated only from a verified state.
     is_verified: bool,
-    /// The partitions included in a request so far, each with the controller's error, if any.
+    /// The partitions for which the executor has requested a change. The value is the controller's
+    /// error, if it rejected the change.
     requested: BTreeMap<TopicPartition, Option<PartitionError>>,
 }
 
@@ -104,7 +105,7 @@ impl<'a> Executor<'a> {
         }
     }
 
-    /// Predicts the result without sending a request.
+    /// Predicts the result of executing the plan, without sending any request.
     pub fn forecast(&self) -> Execution {
         self.execution(self.plan.forecast(&self.current))
     }
@@ -160,8 +161,8 @@ impl<'a> Executor<'a> {
     }
 
     /// Consumes the executor and returns the result, even if the run is incomplete. The caller
-    /// should save the returned plan, which records the finished moves. Otherwise a later run could
-    /// repeat those moves, or undo changes that other plans have made since.
+    /// should save the returned plan, which records the completed partition changes. Without that
+    /// record, a later run could repeat those changes or undo newer changes made by other plans.
     pub fn finish(self) -> Execution {
         self.execution(self.current.clone())
     }
@@ -201,10 +202,11 @@ impl<'a> Executor<'a> {
         self.requested.get(id) == Some(&None)
     }
 
-    /// Checks that `cluster` is the cluster that the plan was made for, and that any planned topic
-    /// missing from `cluster` was really deleted. The missing topics are requested by name, because
-    /// a listing of all topics silently omits unauthorized ones, whereas a request by name returns
-    /// an authorization error.
+    /// Checks that the plan was made for `cluster`. If a topic in the plan is missing from
+    /// `cluster`, also checks that the topic was really deleted.
+    ///
+    /// A listing of all topics silently omits unauthorized topics. The missing topics are therefore
+    /// requested by name, which returns an authorization error if access is denied.
     async fn verify(&self, cluster: &Cluster) -> Result<(), LeadershipError> {
         self.plan.verify_cluster(cluster)?;
         let names = self.plan.moves().iter().map(|change| &change.topic);
@@ -341,9 +343,11 @@ impl<'a> Executor<'a> {
         Ok(())
     }
 
-    /// Waits until every broker's metadata shows the last change, and hence the earlier ones, so
-    /// that the next command does not plan from stale metadata. A timeout is ignored, because the
-    /// controller has already committed the changes.
+    /// Waits until every broker's metadata shows the plan's last change. Brokers apply changes in
+    /// order, so they then have the earlier ones too. This keeps the next command from planning
+    /// with stale metadata.
+    ///
+    /// A timeout is ignored, because the controller has already committed the changes.
     async fn wait_for_propagation(&self, last: &Move) {
         let mut brokers = JoinSet::new();
         for &broker in self.current.brokers.keys() {

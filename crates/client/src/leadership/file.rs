@@ -80,9 +80,10 @@ impl PlanFile {
         self.stored.as_ref().map(|(_, plan)| plan)
     }
 
-    /// Writes `plan` to the file atomically and fsyncs it. Before replacing a stored plan with a
-    /// newly created one, the caller must call [`Plan::supersede`], so that the stored plan's
-    /// original replica orders are not lost.
+    /// Writes `plan` to the file atomically and fsyncs it.
+    ///
+    /// If `plan` is new and replaces a stored plan, the caller must call [`Plan::supersede`] first.
+    /// Otherwise the original replica orders that the stored plan recorded are lost.
     pub fn save(&mut self, plan: &Plan) -> Result<(), PlanFileError> {
         let directory = self.path.parent().unwrap_or(&self.path);
         let mut temporary = tempfile::Builder::new()

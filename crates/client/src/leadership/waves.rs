@@ -18,25 +18,26 @@ pub enum Event {
     Waiting(usize),
     /// The partitions were divided into waves: groups that are changed together.
     Scheduled {
-        /// The number of waves.
+        /// The number of waves. A wave is a group of partitions that are changed together.
         waves: usize,
-        /// The number of partitions in all waves.
+        /// The total number of partitions to change.
         partitions: usize,
     },
-    /// The next wave starts after this pause.
+    /// Execution pauses for this long before it changes the next group of partitions.
     Pausing(Duration),
-    /// The next wave has started.
+    /// Execution has started to change the next group of partitions.
     WaveStarted,
-    /// The current wave has finished.
+    /// Execution has finished with the current group of partitions.
     WaveFinished {
-        /// The number of partitions in the wave.
+        /// The number of partitions in the group that just finished.
         partitions: usize,
-        /// The number of partitions in the wave that did not reach the requested state.
+        /// The number of partitions in the finished group that did not reach the requested state.
         failed: usize,
     },
 }
 
-/// Yields partitions in waves, pauses between them, and reports progress.
+/// Yields partitions in waves, which are groups that are changed together. Pauses between waves and
+/// reports progress.
 #[derive(Debug)]
 pub struct Waves<'a, T, F> {
     remaining: Chunks<'a, T>,
@@ -46,7 +47,8 @@ pub struct Waves<'a, T, F> {
 }
 
 impl<'a, T, F: FnMut(Event)> Waves<'a, T, F> {
-    /// Divides `partitions` into waves of `size`.
+    /// Divides `partitions` into groups of at most `size`. `pause` is the delay between groups, and
+    /// `notify` receives progress events.
     pub fn new(partitions: &'a [T], size: NonZeroUsize, pause: Duration, mut notify: F) -> Self {
         let remaining = partitions.chunks(size.get());
         notify(Event::Scheduled {
@@ -73,7 +75,8 @@ impl<'a, T, F: FnMut(Event)> Waves<'a, T, F> {
         Some(self.current)
     }
 
-    /// Reports the end of the current wave.
+    /// Reports that the current group of partitions is finished. `failed` counts those that did not
+    /// reach the requested state.
     pub fn finish(&mut self, failed: usize) {
         (self.notify)(Event::WaveFinished {
             partitions: self.current.len(),

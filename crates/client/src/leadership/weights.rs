@@ -1,4 +1,5 @@
-//! Weighs partitions for leader balancing, by querying their leaders for log size or write rate.
+//! Computes partition weights for leader balancing. A weight is the partition's log size or write
+//! rate, obtained from its leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -61,7 +62,8 @@ fn set_weights(
     Ok(())
 }
 
-/// Queries all leaders concurrently, each for the sorted list of partitions that it leads.
+/// Runs `query` concurrently on every broker that leads a partition. Each call receives the sorted
+/// list of partitions that the broker leads.
 async fn sample_leaders<F>(
     admin: &Admin,
     cluster: &Cluster,

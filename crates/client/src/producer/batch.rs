@@ -64,11 +64,12 @@ pub(super) struct Batch {
     pub(super) buffered: usize,
     pub(super) opened: Instant,
     pub(super) attempts: u32,
-    /// The batch's index in the partition's send order, assigned at its first attempt. It is `None`
-    /// until then, and again after the batch is split or gets new sequence numbers.
+    /// The order in which this batch was first sent, among the batches of its partition. `None`
+    /// before the first attempt, and reset to `None` if the batch is split or gets new sequence
+    /// numbers.
     ///
     /// A leader detects duplicates only among a producer's last five batches. The queue uses this
-    /// index to keep a batch that may be retried within those five.
+    /// index to avoid sending more than four newer batches while this one may still be retried.
     pub(super) first_sent: Option<u64>,
     pub(super) not_before: Option<Instant>,
     /// The most recent error.
@@ -117,7 +118,8 @@ impl Batch {
         }
     }
 
-    /// Whether the batch is open, and is empty or stays within `size` bytes with `record` added.
+    /// Whether `record` can be added without the batch exceeding `size` bytes. An empty batch
+    /// accepts a record of any size, and a closed batch accepts none.
     pub(super) fn has_room(&self, record: &NewRecord<'_>, size: usize) -> bool {
         match &self.content {
             Content::Open(builder) => builder.count() == 0 || builder.len_with(record) <= size,

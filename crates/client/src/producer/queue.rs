@@ -11,30 +11,32 @@ use super::options::ProducerOptions;
 /// One partition's queued and in-flight batches, and their sequence numbers.
 ///
 /// With idempotence, the leader accepts batches only in sequence order. Sequence numbers are
-/// assigned when a batch is opened. Unacknowledged batches keep them and are retried first, one at
-/// a time. After a permanent gap, the remaining batches are renumbered in the next producer epoch.
-/// A batch that may have been written is never renumbered, because the leader could not deduplicate
-/// it.
+/// assigned when a batch is opened. Retried batches keep their sequence numbers and are sent first,
+/// one at a time.
+///
+/// A batch that fails permanently can leave a gap in the sequence. The remaining batches are then
+/// renumbered in the next producer epoch. A batch that may have been written is never renumbered,
+/// because the leader could not deduplicate it.
 #[derive(Debug, Default)]
 pub(super) struct PartitionQueue {
     /// The batches waiting to be sent, in order. Retries are at the front, and the last batch may
     /// still accept records.
     queue: VecDeque<Batch>,
-    /// The in-flight batches. The key is `Batch::ordinal`, and the value is the batch's index in
-    /// the partition's send order (`Batch::first_sent`).
+    /// The in-flight batches. Maps each batch's sort key (`Batch::ordinal`) to the order in which
+    /// it was first sent (`Batch::first_sent`).
     in_flight: BTreeMap<u64, u64>,
     sent: u64,
     next_ordinal: u64,
     /// The producer id, epoch and base sequence for the next batch.
     next: Option<Origin>,
-    /// A batch failed permanently, which may have left a sequence gap.
+    /// Whether a batch has failed permanently, which may have left a gap in the sequence numbers.
     gap: bool,
-    /// The leader rejected the oldest batch as out of sequence, so the queued batches must be
-    /// renumbered in a new producer epoch.
+    /// Whether the leader rejected the oldest batch as out of sequence. If so, the queued batches
+    /// must get new sequence numbers in a new producer epoch.
     stuck: bool,
-    /// Whether the leader has acknowledged a batch in this producer epoch. Until it has, it may
-    /// accept any starting sequence number and cannot detect reordering, so batches are sent one at
-    /// a time.
+    /// Whether the leader has acknowledged a batch in this producer epoch. Until then, batches are
+    /// sent one at a time. The leader may accept any sequence number for an epoch's first batch, so
+    /// it would not notice if batches were reordered.
     known: bool,
 }
 
@@ -92,22 +94,22 @@ impl PartitionQueue {
         self.next = self.next.map(|next| next.after(1));
     }
 
-    /// Drops the open batch when nothing was put into it.
+    /// Removes the newest batch from the queue if it has no records.
     pub(super) fn drop_empty(&mut self) {
         if self.queue.back().is_some_and(|batch| batch.records() == 0) {
             self.queue.pop_back();
         }
     }
 
-    /// Returns the producer id, epoch and base sequence for the next batch. `origin` supplies them
-    /// if this partition has none yet. They are stored per partition, because leaders track them
-    /// per partition.
+    /// Returns the producer id, epoch and base sequence for this partition's next batch. The first
+    /// batch uses `origin`. After that, each partition tracks its own values, as the partition
+    /// leaders do.
     fn next_origin(&mut self, origin: Origin) -> Origin {
         *self.next.get_or_insert(origin)
     }
 
-    /// Gives all queued batches the producer id and epoch in `origin`, and consecutive sequence
-    /// numbers that start at the sequence in `origin`.
+    /// Assigns new, consecutive sequence numbers to all queued batches. `origin` supplies the
+    /// producer id, the epoch and the first sequence number.
     pub(super) fn renumber_all(&mut self, origin: Origin) {
         let mut next = origin;
         for batch in &mut self.queue {

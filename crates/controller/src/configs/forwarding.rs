@@ -76,7 +76,7 @@ fn validate_all(
 
 struct ResourceChange<'a> {
     resource: ConfigResource,
-    /// Key, operation code and value.
+    /// The requested config changes, each as `(key, operation code, value)`.
     entries: Vec<(&'a str, i8, Option<&'a str>)>,
     /// Whether keys that `entries` omits keep their values.
     is_incremental: bool,

@@ -14,8 +14,9 @@ pub(crate) struct Request<'a, T> {
     pub(crate) resources: &'a [T],
     pub(crate) forwarded: bool,
     pub(crate) validate_only: bool,
-    /// Whether the API supports BROKER_LOGGER resources, which only IncrementalAlterConfigs does.
-    /// If true, a request may list the same logger resource several times, and each entry gets its
+    /// Whether the API supports BROKER_LOGGER resources. Only IncrementalAlterConfigs does.
+    ///
+    /// If true, a request may list the same logger resource several times. Each entry then gets its
     /// own result instead of a "Duplicate resource" error.
     pub(crate) knows_loggers: bool,
 }
@@ -54,8 +55,10 @@ impl<'a, T> Request<'a, T> {
 }
 
 /// Calls `decide` for each config resource in request order, and returns each resource with its
-/// error, if any. `is_single` says whether a resource type forbids duplicates. A duplicated
-/// resource of such a type is not passed to `decide`, and gets one "Duplicate resource" error.
+/// error, if any.
+///
+/// A resource that is listed more than once gets a single "Duplicate resource" error instead. This
+/// check applies only to resource types for which `is_single` returns true.
 fn each<'a, T>(
     resources: &'a [T],
     named: impl Fn(&'a T) -> (i8, &'a str),

@@ -9,8 +9,9 @@ use klamm_protocol::data::metadata::{
 
 use super::{Config, Error, MetadataStorage};
 
-/// The records that a newly active controller must append: an abort of the previous controller's
-/// open transaction, if any, and the bootstrap records if the log has no `metadata.version`.
+/// Returns the records that a newly active controller must append. If the previous controller left
+/// a metadata transaction open, they abort it. If the log has no `metadata.version`, they include
+/// the bootstrap records.
 pub(super) fn records<S: MetadataStorage>(
     log: &Loader,
     config: &Config,
@@ -35,7 +36,8 @@ pub(super) fn records<S: MetadataStorage>(
 }
 
 /// The first records of a new cluster: the bootstrap records, and the `min.insync.replicas` default
-/// that ELR requires. As in Apache Kafka, they form a transaction if the `metadata.version` allows.
+/// that ELR requires. As in Apache Kafka, the records are wrapped in a metadata transaction if the
+/// `metadata.version` supports that.
 fn first_records(bootstrap: Vec<Record>, min_insync_replicas: usize) -> Vec<Record> {
     let mut image = Image::new();
     for record in &bootstrap {

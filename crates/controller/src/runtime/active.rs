@@ -94,8 +94,9 @@ pub(super) struct ActiveState {
     /// Whether a failed write may have left records in the image that are not in the log. If so,
     /// the image must be rebuilt before the next request is handled.
     pub(super) is_poisoned: bool,
-    /// The last high watermark that this node saw while it was the quorum leader. It is saved for
-    /// stepping down, when Raft's high watermark may already include the new leader's records.
+    /// The last high watermark that this node saw while it was the quorum leader. On stepping down,
+    /// it shows which of this node's records are known to be committed. Raft's current high
+    /// watermark cannot show that, because it may already cover the new leader's records.
     pub(super) committed_end: Offset,
     pub(super) committed_features: Features,
     pub(super) activation_end: Offset,

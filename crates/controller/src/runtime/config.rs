@@ -56,8 +56,8 @@ pub struct Config {
 }
 
 impl Config {
-    /// Creates settings with Kafka's default session timeout and batch limit. Early fencing
-    /// and all periodic tasks are disabled.
+    /// Creates settings with Kafka's default session timeout and batch limit. Brokers are fenced
+    /// only when their sessions expire, and all periodic tasks are disabled.
     pub fn new(cluster_id: String, registration: Controller) -> Self {
         Self {
             cluster_id,

@@ -31,9 +31,11 @@ use suspicion::{CONFIRMATION_DELAY, Suspicion};
 /// How often the failure detector runs while any broker is registered. A late run reveals that the
 /// controller itself was stalled.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// The longest normal interval between two runs of the failure detector. Time beyond this interval
-/// counts as a controller stall, and is added to broker timeouts. The interval itself is not added,
-/// so even an overloaded controller eventually fences a dead broker.
+/// The longest normal interval between two runs of the failure detector.
+///
+/// If an interval is longer, the controller is considered stalled, and broker timeouts are extended
+/// by the excess. Only the excess is added, so even an overloaded controller eventually fences a
+/// dead broker.
 const MAX_CHECK_GAP: Duration = Duration::from_millis(150);
 /// The longest reconnect backoff of Apache Kafka's Raft client: 500 ms plus 20% jitter.
 const RECONNECT_BACKOFF: Duration = Duration::from_millis(600);
@@ -70,7 +72,8 @@ struct Policy {
 
 #[derive(Debug, Default)]
 struct Liveness {
-    /// The last fetch, heartbeat or registration; `None` if there was none since activation.
+    /// The time of the broker's last fetch, heartbeat or registration. `None` if it has sent none
+    /// since this controller became active.
     last_contact: Option<Now>,
     /// The time since which the broker has had no connection to this controller, or `None` if it is
     /// connected.
@@ -104,8 +107,8 @@ impl Liveness {
         Some(suspect_at.max(self.suspicion.next_probe()?))
     }
 
-    /// Returns the evidence that the broker has failed, if any, and the time from which that
-    /// evidence is sufficient to fence the broker.
+    /// Returns the evidence that the broker has failed, if any. The returned time is the earliest
+    /// at which the broker may be fenced on that evidence.
     fn evidence(&self, policy: Policy) -> Option<(Evidence, Now)> {
         let is_disconnected = self.disconnected_at.is_some();
         if is_disconnected && let Some(at) = self.suspicion.refused_at() {
@@ -133,7 +136,8 @@ impl Policy {
 }
 
 impl FailureDetector {
-    /// Creates the detector of a newly active controller. Every broker gets a full session.
+    /// Creates the failure detector of a newly active controller. Each broker's session timeout
+    /// starts again at `now`.
     pub(super) fn new(config: &Config, cluster: &Cluster, last_offset: Offset, now: Now) -> Self {
         let session_timeout = config.session_timeout;
         let policy = Policy {
@@ -234,8 +238,10 @@ impl FailureDetector {
     }
 
     /// Requests liveness probes of the brokers that are disconnected or have stopped sending
-    /// requests. If that applies to most brokers, the controller's own network is the likely cause,
-    /// so probing and fencing before session expiry are suspended instead.
+    /// requests.
+    ///
+    /// If most brokers are in that state, the controller's own network is the likely cause. The
+    /// detector then stops probing, and fences brokers only when their sessions expire.
     ///
     /// The caller must have handled all inputs that arrived before `handled_until`.
     pub(super) fn probe_suspects<T>(
@@ -308,7 +314,8 @@ impl FailureDetector {
 
     /// Whether `suspect` may be fenced before its session expires. At least half of the unfenced
     /// brokers must be known to be reachable. A reachable broker must also share an ISR with
-    /// `suspect`, because otherwise fencing would not make any partition available.
+    /// `suspect`. Otherwise no broker could take over its partitions, and fencing it would not
+    /// help.
     fn may_fence_early(
         &self,
         image: &Image,

@@ -1,4 +1,5 @@
-//! The runtime's outputs, and the queue that holds them until their records commit.
+//! The controller runtime's outputs, such as responses. An output that depends on uncommitted
+//! metadata records is queued until they commit.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -100,9 +101,9 @@ impl LeaderChanges {
 pub(super) enum Deferred<T> {
     Response(T),
     LeaderChanges(LeaderChanges),
-    /// Partition leader changes that were still uncommitted when this controller stepped down, with
-    /// the Raft epoch in which they were appended. They commit only if the next Raft leader has
-    /// their records.
+    /// Partition leader changes that were still uncommitted when this controller stepped down. They
+    /// commit only if the next Raft leader has their records. The epoch is the Raft epoch in which
+    /// they were appended.
     InDoubt(LeaderEpoch, LeaderChanges),
     Features(Features),
     Snapshot(Box<Snapshot>),

@@ -1,8 +1,9 @@
-//! Probes, and the validation of the broker listeners that they are sent to.
+//! Liveness probes, which the controller sends to broker listeners.
 //!
-//! A firewall refuses connections just as the host of a crashed broker does. A failed probe is
-//! therefore evidence only if the same listener has recently responded to this controller. Standbys
-//! validate listeners too, so that they can use probes as soon as they become active.
+//! A connection that a firewall refuses looks the same as one to a crashed broker. The controller
+//! therefore checks in advance that it can reach a listener. A failed probe counts against a broker
+//! only if that listener has recently responded. Standby controllers run the same checks, so that
+//! they can rely on probes as soon as they become active.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,13 +18,15 @@ use crate::Now;
 /// The initial retry backoff after a broker's listener fails a reachability check. An Apache Kafka
 /// broker opens its listeners only after it is unfenced, so the first checks often fail.
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
-/// How often a listener is validated again, because firewall rules change.
+/// How often the controller rechecks that a broker's listener is reachable. The check is repeated
+/// because firewall rules can change.
 const REVALIDATION_INTERVAL: Duration = Duration::from_secs(60);
 /// The number of consecutive failed reachability checks after which a broker's listeners are
 /// reported as unreachable.
 const REPORTED_FAILURES: u32 = 9;
 
-/// An attempt to get a protocol-level response from a broker's listener, without credentials.
+/// A liveness probe: the controller connects to a broker's listener and waits for a Kafka or TLS
+/// response. The probe does not authenticate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Probe {
     pub(super) id: u64,
@@ -35,7 +38,7 @@ pub struct Probe {
 
 impl Probe {
     /// The I/O timeout of a probe, after which the caller must report [`ProbeOutcome::Unanswered`].
-    /// It serves only to free the probe's resources; the failure detector uses its own, shorter
+    /// This timeout only frees the probe's resources. Fencing decisions use a separate, shorter
     /// timeout.
     pub const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -113,9 +116,9 @@ impl Validation {
 }
 
 impl Probes {
-    /// Starts any due probes that check whether an unfenced broker's listener is reachable. A check
-    /// is postponed if `should_probe` returns false for the broker. Earlier results are discarded
-    /// for brokers that were fenced or have registered again.
+    /// Starts the reachability checks that are due. Each check probes one listener of an unfenced
+    /// broker. A check is postponed if `should_probe` returns false for the broker. Earlier results
+    /// are discarded for brokers that were fenced or have registered again.
     pub(super) fn validate<T>(
         &mut self,
         cluster: &Cluster,

@@ -1,4 +1,4 @@
-//! Registers a standby with the active controller (KIP-919).
+//! Registers a standby controller with the active controller (KIP-919).
 
 use std::time::Duration;
 
@@ -14,9 +14,11 @@ use super::{Output, Runtime, activation};
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 impl<T> Runtime<T> {
-    /// Sends this standby controller's ControllerRegistration request once it has caught up, unless
-    /// the metadata already contains the registration. Retries need no timer, because the standby
-    /// fetches continuously and each completed fetch leads to another call.
+    /// Registers this standby controller with the active controller. Sends ControllerRegistration
+    /// only if the standby has caught up and the metadata lacks its registration.
+    ///
+    /// Retries need no timer: the standby fetches continuously, and this method runs after every
+    /// fetch.
     pub(super) fn register_standby(&mut self, raft: &Raft, now: Now) {
         let local = &self.config.registration;
         if now.elapsed >= self.register_at

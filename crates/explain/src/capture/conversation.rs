@@ -87,7 +87,8 @@ struct Incoming {
     scan: Scan,
     /// The number of bytes skipped since the frame boundary was lost; `None` while in sync.
     lost: Option<u64>,
-    /// Candidate responses, tracked while the frame boundary is lost.
+    /// The possible starts of a response. They are tracked only while the position of the next
+    /// frame is unknown, for example after missing packets.
     guesses: Vec<Guess>,
 }
 
@@ -103,7 +104,8 @@ struct Frame {
 /// An in-flight request.
 #[derive(Debug)]
 struct InFlight {
-    /// The API and correlation ID; `None` for a SASL token.
+    /// The request's API, version and correlation ID. `None` if the client sent a raw SASL token
+    /// instead of a request.
     head: Option<(ApiVersion, i32)>,
     sent: Time,
     number: u64,

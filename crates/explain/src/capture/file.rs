@@ -50,7 +50,8 @@ pub(super) struct Packet<'a> {
     pub(super) length: u32,
 }
 
-/// Consumes a file in chunks of any size, buffering at most one incomplete packet.
+/// A streaming parser for a pcap or pcapng file. It accepts chunks of any size and buffers at most
+/// one incomplete packet.
 #[derive(Debug, Default)]
 pub(super) struct File {
     format: Option<Format>,
@@ -128,8 +129,8 @@ impl File {
         }
     }
 
-    /// Returns the length of the header, packet or pcapng block that starts `bytes`. If the result
-    /// exceeds `bytes.len()`, it is only a lower bound: call again with more data.
+    /// Returns the length of the header, packet or pcapng block at the start of `bytes`. If the
+    /// result exceeds `bytes.len()`, it is only a lower bound: call again with more data.
     fn needed(&self, bytes: &[u8]) -> Result<usize, FileError> {
         let needed = match &self.format {
             Some(Format::Pcap(pcap)) => pcap.needed(bytes),

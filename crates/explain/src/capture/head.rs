@@ -91,7 +91,8 @@ pub(super) fn find_request(bytes: &[u8]) -> Option<usize> {
 }
 
 /// Whether `bytes` appears to start with a Kafka request. The fixed header fields must be
-/// plausible, and the client ID or the next frame must confirm the match.
+/// plausible, and the client ID must be printable. A complete frame must end at another request or
+/// at the end of the data. An incomplete frame must have a non-empty client ID.
 fn begins_request(bytes: &[u8]) -> bool {
     let Some((head, rest)) = bytes.split_first_chunk() else {
         return false;

@@ -64,7 +64,8 @@ pub(crate) fn sniff_tcp(data: &[u8]) -> Option<(u32, &[u8])> {
     })
 }
 
-/// The captured bytes and original length of a protocol layer.
+/// One protocol layer of a packet, such as IP or TCP. `data` holds the captured bytes, and `len` is
+/// the layer's original length on the wire.
 #[derive(Clone, Copy)]
 struct Layer<'a> {
     data: &'a [u8],

@@ -29,7 +29,7 @@ pub(super) enum Target {
     Inner,
 }
 
-/// The values extracted from one message.
+/// The fields extracted from one captured message for the capture summary.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Extracted {
     /// Non-zero error codes and their counts.
@@ -55,12 +55,13 @@ pub(super) enum Progress {
     Broken,
 }
 
-/// An incremental scanner that extracts the summary fields of one message and skips the rest.
+/// An incremental scanner for one captured message. It extracts the few fields that the capture
+/// summary needs, such as error codes, and skips the rest.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Scan {
     at: usize,
-    /// The stack of nested arrays being scanned, innermost last. Each entry holds the index of the
-    /// scanner operation to jump back to for the next element, and the number of elements left
+    /// The stack of nested arrays being scanned, innermost last. In each entry, the `usize` is the
+    /// index of the instruction at which the next element starts. The `u64` counts the elements
     /// after the current one.
     loops: Vec<(usize, u64)>,
     /// The number of tagged fields left to skip in the current struct.

@@ -107,8 +107,9 @@ impl Plans {
         &self.plans[index]
     }
 
-    /// Returns the cache index of the scanner operations for a request or response, compiling them
-    /// if necessary. Returns `None` for an unknown API or version, or if the cache is full.
+    /// Looks up the plan for scanning a request or response, and returns its index in this cache.
+    /// Compiles the plan on first use. Returns `None` for an unknown API or version, or if the
+    /// cache is full.
     pub(super) fn find(&mut self, api: ApiVersion, direction: Direction) -> Option<usize> {
         let key = (direction == Direction::Request, api.key.0, api.version);
         if let Some(known) = self.indices.get(&key) {

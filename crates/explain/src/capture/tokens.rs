@@ -2,8 +2,8 @@ use klamm_protocol::{ApiKey, ApiVersion};
 
 use super::head::RequestHead;
 
-/// Tracks whether raw SASL tokens are expected: from SaslHandshake v0 (KIP-43) until the next
-/// request.
+/// Tracks whether a connection is exchanging SASL tokens without Kafka headers. That phase starts
+/// after SaslHandshake v0 (KIP-43) and ends at the next Kafka request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tokens {
     are_expected: bool,
@@ -25,7 +25,8 @@ impl Tokens {
         self.are_expected && !head.is_some_and(RequestHead::is_likely)
     }
 
-    /// Records a request: raw SASL tokens are expected next only if it is SaslHandshake v0.
+    /// Updates the state after a request. Raw SASL tokens are expected after SaslHandshake v0, but
+    /// not after any other request.
     pub(crate) fn requested(&mut self, api: ApiVersion) {
         self.are_expected = api == Self::HANDSHAKE;
     }

@@ -19,8 +19,8 @@ pub(super) struct Bytes<'a> {
     pub(super) label: &'a str,
 }
 
-/// Renders a hex table of up to `limit` bytes, coloured by part, with secrets as `**`. `text` adds
-/// an ASCII column.
+/// Renders up to `limit` bytes as a hex table. Each message section has its own colour, and secrets
+/// appear as `**`. If `text` is true, the table also has an ASCII column.
 pub(super) fn table(of: &Bytes<'_>, text: bool, limit: usize, html: &mut Html) {
     let shown = &of.bytes[..of.bytes.len().min(limit)];
     let classes = classes(of.nodes, shown.len());

@@ -22,7 +22,8 @@ const MAX_MESSAGES: usize = 200;
 const MAX_ROWS: usize = 20_000;
 /// The maximum number of input bytes shown on one HTML page.
 const MAX_BYTES: usize = 64 << 10;
-/// The maximum number of connections, findings or problems listed.
+/// The maximum length of a list of connections, capture anomalies or decoding problems on an HTML
+/// page.
 const MAX_LINES: usize = 200;
 
 /// Describes the input and how to decode it.
@@ -35,8 +36,8 @@ pub struct Ask {
     pub contents: Option<Contents>,
     /// The input's file name, used to detect the format and an index file's base offset.
     pub name: Option<String>,
-    /// The API and version of input that has no request header: responses, or a bare body. If
-    /// `None`, frames are decoded as requests.
+    /// The API and version to decode with. Responses and bare message bodies need this, because
+    /// they have no request header. If `None`, frames are decoded as requests.
     pub api: Option<ApiVersion>,
     /// The direction of the message, if the input is a body without size prefix or header. Ignored
     /// unless `api` is set.

@@ -9,7 +9,8 @@ impl Html {
         Self::default()
     }
 
-    /// Appends an element whose children `content` writes, and returns the closure's result.
+    /// Appends an HTML element. The closure `content` writes the element's children, and its result
+    /// is returned.
     pub fn element<R>(
         &mut self,
         tag: &'static str,

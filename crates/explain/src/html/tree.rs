@@ -13,8 +13,8 @@ pub(super) struct Rows {
     left: usize,
     /// The number of rows omitted because of the limit.
     dropped: usize,
-    /// The number of decompressed payloads seen so far. Each payload has its own hex table, which
-    /// field rows refer to by this number.
+    /// The number of decompressed payloads seen so far. Each payload gets its own numbered hex
+    /// table. A field's row uses that number to link to its bytes.
     regions: usize,
 }
 

@@ -1,7 +1,7 @@
-//! Parses hex dumps: rows of an offset, hexadecimal groups and an optional text column.
+//! Parses hex dumps. Each row has an offset, groups of hex digits and an optional text column.
 //!
-//! The offsets and the text column are redundant, so both are checked against the data. A dump with
-//! a missing row or an unsupported layout is therefore rejected instead of misread.
+//! The parser checks the offsets and the text column against the hex data. A dump with a missing
+//! row or an unsupported layout is therefore rejected instead of misread.
 
 use super::{ParseError, hex};
 
@@ -24,7 +24,7 @@ pub(super) struct Block<'a> {
     first_offset: usize,
 }
 
-/// A line of a hex dump that starts with what may be a byte offset.
+/// A possible row of a hex dump: a line whose first word looks like a byte offset.
 struct Row<'a> {
     offset: &'a str,
     /// Whether `:` or `|` follows the offset.
@@ -64,8 +64,8 @@ impl<'a> Row<'a> {
         !self.is_delimited && matches!(self.offset.len(), 6 | OD_OFFSET_WIDTH)
     }
 
-    /// Whether the row shows little-endian words instead of bytes in file order, as the output of
-    /// `od -x` and plain `hexdump` does.
+    /// Whether the row shows little-endian words instead of bytes in file order. `od -x` and plain
+    /// `hexdump` print such words.
     fn has_words(&self) -> bool {
         self.is_from_od() && self.group_width() > 2
     }
@@ -114,8 +114,8 @@ fn is_hex(word: &str) -> bool {
     word.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-/// Whether `column` shows `bytes` as text. Tools differ in how they show spaces and unprintable
-/// bytes, so only the other characters are compared.
+/// Whether `column` is the ASCII column that a hex dump would print for `bytes`. Tools differ in
+/// how they show spaces and unprintable bytes, so only the other characters are compared.
 fn is_text_column(column: &str, bytes: &[u8]) -> bool {
     let is_visible = |byte: &&u8| byte.is_ascii_graphic() && **byte != b'.';
     let matches = |text: &str| {

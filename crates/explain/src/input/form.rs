@@ -137,7 +137,8 @@ pub fn base_offset(name: &str) -> Option<i64> {
 }
 
 /// Whether the input appears to start with a record batch. A batch whose base offset is below 2^32
-/// starts with four zero bytes. A request or response cannot, because its size prefix is never 0.
+/// starts with four zero bytes. A request or response never starts that way, because its size
+/// prefix is never 0.
 fn is_batch(start: &[u8]) -> bool {
     let Some((before, [magic])) = start.get(..17).and_then(|start| start.split_last_chunk()) else {
         return false;

@@ -45,7 +45,8 @@ pub enum ParseError {
 
 /// Parses plain hex, a hex dump with offsets, or a byte array or string literal from source code.
 ///
-/// A hex dump of one network packet yields its TCP payload; that of several yields a pcap file.
+/// A hex dump of one network packet yields its TCP payload. A dump of several packets yields a pcap
+/// file.
 pub fn parse(text: &str) -> Result<Parsed, ParseError> {
     if text.contains('\r') && !text.contains('\n') {
         return parse(&text.replace('\r', "\n"));

@@ -13,7 +13,7 @@ use crate::text::{hex, needs_escape};
 /// The number of bytes converted to hex at a time.
 const STEP: usize = 3 << 10;
 
-/// Lower-case hexadecimal digits, `**` for each byte of a secret.
+/// Displays bytes as lower-case hex. Each byte of a secret appears as `**`.
 pub(super) struct Hex<'a> {
     bytes: &'a [u8],
     hidden: Vec<Range<usize>>,

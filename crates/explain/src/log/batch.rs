@@ -45,7 +45,8 @@ impl Batch {
         &self.batch
     }
 
-    /// The offset of the first record, or of the last one for magic 0 and 1.
+    /// Returns the offset of the batch's first record. For a legacy message (magic 0 or 1), returns
+    /// the offset of the last record instead.
     pub fn base_offset(&self) -> i64 {
         self.header()
             .map_or(self.batch.last_offset().0, |header| header.base_offset.0)

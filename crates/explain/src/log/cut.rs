@@ -22,7 +22,7 @@ const MIN_LENGTHS: [usize; 3] = [14, 22, BatchHeader::LEN - BEFORE_LENGTH];
 #[derive(Debug, Default)]
 pub struct Cutter {
     bytes: BytesMut,
-    /// The position of `bytes` in the segment.
+    /// The byte position in the segment file at which the buffer `bytes` starts.
     at: u64,
     stopped: Option<Stopped>,
 }

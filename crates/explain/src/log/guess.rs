@@ -49,7 +49,8 @@ impl Contents {
 }
 
 impl Entry {
-    /// Whether the key and value decoded without errors or notices. One of the two may be null.
+    /// Whether the key and value decoded without errors or notices. Either the key or the value may
+    /// be null, but not both.
     fn is_whole(&self) -> bool {
         let is_whole = |content: &Content| match content {
             Content::Opened(tree) => tree.problems.is_empty(),

@@ -32,11 +32,12 @@ pub enum IndexEntry {
         /// Where the batch starts in the segment, in bytes.
         position: i32,
     },
-    /// The largest timestamp up to an offset.
+    /// A time index entry.
     Time {
         /// Milliseconds since the Unix epoch.
         timestamp: i64,
-        /// The offset up to which `timestamp` is the largest timestamp.
+        /// The entry's offset. No record in the segment up to this offset has a timestamp greater
+        /// than `timestamp`.
         offset: i64,
     },
     /// A transaction that was aborted.
@@ -54,7 +55,8 @@ pub enum IndexEntry {
     },
 }
 
-/// An iterator over index entries, which stops at preallocated space.
+/// An iterator over the entries of an index file. It stops at the preallocated zeros that may
+/// follow the last entry.
 #[derive(Clone, Debug)]
 pub struct IndexEntries {
     kind: IndexKind,

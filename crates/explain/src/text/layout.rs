@@ -157,8 +157,8 @@ impl Painter<'_> {
         out
     }
 
-    /// Formats the ASCII column of a hex dump row. This method advances the painter past the row,
-    /// so call `hex` for the row first.
+    /// Formats the ASCII column of a hex dump row. Call `hex` for the row first: the painter only
+    /// moves forward, and this method moves it past the row.
     fn text(&mut self, start: usize, row: &[u8]) -> String {
         let mut out = String::new();
         for (column, byte) in row.iter().enumerate() {

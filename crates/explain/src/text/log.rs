@@ -106,7 +106,8 @@ fn severity_line(severity: Severity, what: &str, look: Look) -> String {
     format!("{word}: {what}\n")
 }
 
-/// Formats the totals of a segment.
+/// Formats a segment's summary line: its record count, batch count and size. `shown` is the number
+/// of records that were printed.
 pub fn log_total(batches: u64, records: u64, shown: u64, size: u64, look: Look) -> String {
     let mut text = format!(
         "{} in {}, {}",

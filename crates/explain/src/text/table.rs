@@ -9,8 +9,8 @@ use crate::Part;
 const GAP: &str = "  ";
 /// The minimum width of a shortened column.
 const MIN_TEXT_WIDTH: usize = 12;
-/// The maximum width to which columns are padded in a table whose last column is word-wrapped. A
-/// longer cell overflows its column, so that it does not widen every other row.
+/// The maximum padded width of a column. A longer cell overflows its column instead of widening all
+/// rows. The limit applies only to tables whose last column is word-wrapped.
 const MAX_PADDED_WIDTH: usize = 64;
 /// The minimum width of a word-wrapped table cell. If less space is left on the line, the cell
 /// starts on the next line.
@@ -205,7 +205,8 @@ fn shorten(text: &str, width: usize) -> String {
     format!("{}…{tail}", prefix(text, budget - tail.width()))
 }
 
-/// The longest proper prefix that fits in `width` terminal columns.
+/// Returns the longest prefix of `text` that fits in `width` terminal columns. At least the last
+/// character is always dropped.
 fn prefix(text: &str, width: usize) -> &str {
     let prefixes = text.char_indices().map(|(index, _)| &text[..index]);
     prefixes

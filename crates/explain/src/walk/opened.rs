@@ -20,8 +20,8 @@ pub(crate) enum Embedded {
     Response(ApiVersion),
     /// An int16 version, then a message.
     Versioned(&'static Schema),
-    /// Like `Versioned`, but decodes a future version as the latest known one, leaving trailing
-    /// bytes.
+    /// An int16 version, then a message. An unknown newer version is decoded as the latest known
+    /// version, and any extra bytes are left undecoded.
     Lenient(&'static Schema),
     /// A message whose first field is its version.
     SelfVersioned(&'static Schema),
@@ -254,7 +254,7 @@ pub(crate) fn key_format(contents: Contents, is_control: bool) -> Option<Embedde
     }
 }
 
-/// The format of the value that belongs to this key, if known.
+/// Returns the format of the value in a record with this `key`, or `None` if the format is unknown.
 pub(crate) fn value_format(
     contents: Contents,
     is_control: bool,

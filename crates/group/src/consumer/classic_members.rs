@@ -158,7 +158,7 @@ impl ConsumerGroup {
     }
 }
 
-/// The metadata under which a consumer group stores a classic member.
+/// Builds the consumer group member metadata for a member that uses the classic protocol.
 pub(crate) fn classic_metadata(
     member: &classic::Member,
     mut subscription: ConsumerProtocolSubscription,

@@ -104,7 +104,8 @@ fn check_epoch(
     Err(Rejection::new(ErrorCode::FENCED_MEMBER_EPOCH, message))
 }
 
-/// Applies a heartbeat, which omits unchanged fields, to a member's metadata.
+/// Updates a member's metadata from a heartbeat request. Fields that the request omits keep their
+/// old values.
 fn merge(
     old: MemberMetadata,
     request: &ConsumerGroupHeartbeatRequest,

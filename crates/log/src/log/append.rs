@@ -212,9 +212,10 @@ impl Log {
 
     /// Writes a log's first leader epoch checkpoint.
     ///
-    /// Later checkpoints are written before their batches, but this one is written after them. An
-    /// empty log with a checkpoint has therefore lost data. If a crash leaves batches but no
-    /// checkpoint, opening the log rebuilds it by scanning all batches.
+    /// Normally an epoch is checkpointed before its batches are written. The first checkpoint is
+    /// written after them, so its presence proves that the log once had batches. Recovery uses this
+    /// to detect that an empty log has lost data. If a crash leaves batches but no checkpoint,
+    /// recovery rebuilds the checkpoint by scanning all batches.
     fn write_first_epochs(&self) -> Result<(), LogError> {
         if self.options.refuse_emptied {
             self.unflushed()?.flush()?;

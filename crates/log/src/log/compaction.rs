@@ -53,11 +53,11 @@ pub struct Compaction {
     /// The latest offset of each key in the dirty range; `None` until that range has been read.
     map: Option<OffsetMap>,
     filter: Filter,
-    /// Detects a truncation since the pass was planned.
+    /// A handle that detects whether the log was truncated after this compaction pass was planned.
     log: LogPrefix,
 }
 
-/// A closed segment and the base offset of its successor.
+/// A closed segment to compact, together with the base offset of the next segment.
 #[derive(Clone, Copy, Debug)]
 struct Source {
     segment: Segment,

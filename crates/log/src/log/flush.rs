@@ -24,8 +24,8 @@ pub struct Unflushed {
 /// A completed flush, to pass to [`Log::note_flushed`].
 #[derive(Debug)]
 pub struct Flushed {
-    /// The deferred segment roll whose files were fsynced, if any. Such a flush does not make the
-    /// log durable up to `end`.
+    /// Set if this flush ran the postponed fsyncs of a segment roll. Such a flush skips the active
+    /// segment, so the log is not yet durable up to `end`.
     roll: Option<DeferredRoll>,
     end: Offset,
     log: LogPrefix,
@@ -58,8 +58,9 @@ impl Log {
     /// Prepares a flush that runs without a lock on the log. Pass the result of
     /// [`Unflushed::flush`] to [`Log::note_flushed`].
     ///
-    /// While [`Log::has_deferred_rolls`] is true, a flush does not fsync the active segment. It
-    /// performs the next of the two fsync steps that complete the oldest deferred segment roll.
+    /// While [`Log::has_deferred_rolls`] is true, a flush works on the oldest unfinished segment
+    /// roll instead of the active segment. Each roll takes two flushes: one fsyncs the previous
+    /// segment, and the next fsyncs the directory.
     pub fn unflushed(&self) -> Result<Unflushed, LogError> {
         let roll = self.rolls.front().copied();
         let files = match roll {

@@ -49,9 +49,11 @@ impl Recover {
 pub struct Recovery {
     /// The torn write that was truncated, if any.
     pub cut: Option<Cut>,
-    /// The offset from which the log cannot be trusted. Set if the last batch follows an offset gap
-    /// and its base offset cannot be verified; the value is the start of that gap. A replica that
-    /// can fetch the batch again should truncate to this offset.
+    /// The offset from which the log cannot be trusted, if any.
+    ///
+    /// If an offset gap precedes the last batch, that batch's base offset may be corrupt. When
+    /// recovery cannot verify the base offset, it sets this field to the start of the gap. A
+    /// replica that can fetch the batch again should truncate to this offset.
     pub unsure_from: Option<Offset>,
     /// The number of bytes whose checksums were verified.
     pub verified_bytes: u64,
@@ -217,12 +219,15 @@ fn read_epochs(dir: &dyn Dir) -> Result<Option<LeaderEpochs>, LogError> {
     Ok((!entries.is_empty()).then(|| LeaderEpochs::from_entries(entries)))
 }
 
-/// Detects data loss in an empty log: returns the last leader epoch checkpoint entry if it shows
-/// that the log had records. An entry that starts at or before the recovery point `known_to` does
-/// not count, because such an entry remains when a snapshot replaces the earlier records.
+/// Checks whether an empty log has lost records. If so, returns the evidence: the last entry of the
+/// leader epoch checkpoint.
 ///
-/// Apache Kafka checkpoints an epoch before writing its first batch. A new Apache Kafka controller
-/// killed between those writes looks like one that lost its log, and must be reformatted.
+/// An entry that starts at or before the recovery point `known_to` is not evidence of loss. Such an
+/// entry also remains when a snapshot replaces the records.
+///
+/// A false alarm is possible, because Apache Kafka checkpoints an epoch before writing its first
+/// batch. If a new Apache Kafka controller is killed between those writes, its log appears lost and
+/// the node must be reformatted.
 fn lost(epochs: &LeaderEpochs, known_to: Option<Offset>) -> Option<EpochEntry> {
     let last = epochs.entries().last().copied()?;
     known_to.is_none_or(|to| last.start > to).then_some(last)
@@ -234,7 +239,7 @@ struct Opening {
     recover: Recover,
     /// The recovery point, if any. Its presence implies that the log already existed.
     known_to: Option<Offset>,
-    /// Whether there are segments before the last.
+    /// Whether the log has closed segments in addition to the active one.
     has_closed: bool,
     recovery: Recovery,
     /// The epochs read from the checkpoint file.

@@ -128,9 +128,9 @@ impl Log {
         Ok(())
     }
 
-    /// Advances a deferred segment roll after a flush. After the first flush, renames the roll's
-    /// `.pending` files; after the second, advances the flushed offset. Does nothing if a
-    /// concurrent flush has already completed the same step.
+    /// Moves a deferred segment roll to its next step after a flush. A roll takes two flushes.
+    /// After the first, this method renames the `.pending` files. After the second, it advances the
+    /// flushed offset. Does nothing if a concurrent flush has already completed the same step.
     pub(super) fn advance_roll(&mut self, synced: DeferredRoll) -> Result<(), LogError> {
         self.check()?;
         let Some(roll) = self.rolls.front_mut().filter(|roll| **roll == synced) else {

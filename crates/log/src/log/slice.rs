@@ -77,8 +77,8 @@ impl Truncations {
     }
 }
 
-/// A handle that detects whether the log was truncated before a given position since the handle was
-/// created.
+/// A handle to the part of a log before a given position. It detects whether a later truncation
+/// removes any of that part.
 #[derive(Clone, Debug)]
 pub(super) struct LogPrefix {
     end: LogPosition,

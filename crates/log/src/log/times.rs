@@ -15,7 +15,8 @@ use crate::segment::{SCAN_WINDOW, STORED_BATCH_LIMIT, Segment};
 pub struct Retention {
     /// A segment is deleted when its largest timestamp is more than this many milliseconds old.
     pub ms: Option<i64>,
-    /// The oldest segments are deleted as long as at least this many bytes remain.
+    /// The size limit, `retention.bytes`. The oldest segment is deleted if the log would still have
+    /// at least this many bytes without it.
     pub bytes: Option<u64>,
 }
 

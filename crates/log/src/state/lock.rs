@@ -34,11 +34,12 @@ impl FileId {
     }
 }
 
-/// The lock files that this process holds.
+/// Returns the table of lock files that this process holds.
 ///
-/// Java uses `fcntl` locks, which belong to the process: a second attempt succeeds, and closing any
-/// descriptor of the file releases the lock. A held file must therefore never be opened again.
-/// Adding `flock` is no alternative, because the two kinds conflict on BSD systems and NFS.
+/// klamm uses `fcntl` locks, as Java does. These locks belong to the whole process: locking a file
+/// twice succeeds, and closing any descriptor of the file releases the lock. The table therefore
+/// ensures that a locked file is never opened again. An additional `flock` lock cannot replace the
+/// table, because `flock` and `fcntl` locks conflict on BSD systems and NFS.
 fn held_files() -> MutexGuard<'static, BTreeMap<FileId, fs::File>> {
     static HELD: Mutex<BTreeMap<FileId, fs::File>> = Mutex::new(BTreeMap::new());
     HELD.lock().unwrap_or_else(PoisonError::into_inner)

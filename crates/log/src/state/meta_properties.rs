@@ -7,7 +7,8 @@ use super::unreadable;
 use crate::error::LogError;
 use crate::storage::Dir;
 
-/// `meta.properties`: which cluster and node a directory belongs to, version 1 (KIP-631, KIP-858).
+/// The contents of a version 1 `meta.properties` file (KIP-631, KIP-858). The file identifies the
+/// cluster and node that own a log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetaProperties {
     /// The cluster's id.

@@ -33,9 +33,9 @@ enum PatternFilter {
 /// The part of a filter that contains an unknown code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnknownFilter {
-    /// The resource type or pattern type.
+    /// The filter's resource type or pattern type has an unknown code.
     Pattern,
-    /// The operation or permission type.
+    /// The filter's operation or permission type has an unknown code.
     Entry,
 }
 

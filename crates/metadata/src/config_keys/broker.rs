@@ -107,7 +107,8 @@ impl BrokerKey {
     }
 }
 
-/// The value constraint of the topic config that inherits from the broker config `name`, if any.
+/// Returns the value constraint for the broker config `name`. If a topic config inherits from
+/// `name`, that topic config's constraint applies. Otherwise there is no constraint.
 fn inherited_check(name: &str) -> Check {
     let mut keys = TOPIC_KEYS.iter();
     let key = keys.find(|key| key.synonyms.iter().any(|synonym| synonym.name == name));

@@ -62,7 +62,8 @@ fn is_pattern(item: &str) -> bool {
     MATCHES.contains(&name) && !pattern.is_empty() && !pattern.contains('=') && is_regex(pattern)
 }
 
-/// Whether brackets are balanced, every quantifier has an operand, and escapes are complete.
+/// Whether `pattern` looks like a valid regular expression. Checks only that brackets are balanced,
+/// every quantifier has an operand, and escapes are complete.
 fn is_regex(pattern: &str) -> bool {
     let mut depth = 0usize;
     let mut in_class = false;

@@ -188,7 +188,8 @@ const fn internal(key: ConfigKey) -> ConfigKey {
     }
 }
 
-/// Each bounded group config, with the broker configs that hold its minimum and maximum.
+/// The group configs whose range the broker limits. Each entry names the group config, then the
+/// broker configs that set its minimum and maximum.
 const BOUNDS: &[(&str, Option<&str>, Option<&str>)] = &[
     between(
         "consumer.heartbeat.interval.ms",
@@ -267,7 +268,8 @@ const BOUNDS: &[(&str, Option<&str>, Option<&str>)] = &[
     ),
 ];
 
-/// Pairs of keys in which the session timeout must exceed the heartbeat interval.
+/// The session timeout key and heartbeat interval key of each group type. The session timeout must
+/// exceed the heartbeat interval.
 const SESSIONS: &[(&str, &str)] = &[
     (
         "consumer.session.timeout.ms",

@@ -9,7 +9,8 @@ use super::topic::validate_retention_defaults;
 use super::{ConfigError, ConfigKey, ConfigValue, Synonym, broker_key};
 use crate::{ConfigResource, Configs};
 
-/// Thread counts that one dynamic change may at most halve or double.
+/// The configs that set thread pool sizes. A dynamic update must be between half and double the
+/// current value.
 const THREAD_POOLS: [&str; 6] = [
     "background.threads",
     "log.cleaner.threads",
@@ -25,7 +26,7 @@ const THREAD_POOLS: [&str; 6] = [
 pub enum Scope {
     /// The config applies to a single broker or controller.
     Node,
-    /// Every node: the cluster default.
+    /// The config is a cluster default, which applies to every node.
     Cluster,
 }
 
@@ -95,7 +96,8 @@ impl<'a> NodeConfig<'a> {
         }
     }
 
-    /// Resolves a topic config from the topic's `own` value, then the broker configs it inherits.
+    /// Resolves a topic config. Tries the topic's override `own` first, then the corresponding
+    /// broker configs.
     pub fn resolve(&self, key: &ConfigKey, own: Option<&str>) -> Explicit {
         // Only the first synonym is ever dynamic, so this order also ranks dynamic above static.
         let inherit = |synonym: &'static Synonym| {
@@ -120,11 +122,12 @@ impl<'a> NodeConfig<'a> {
         }
     }
 
-    /// Whether an ignored dynamic value of `log.retention.minutes` or `log.retention.hours` would
-    /// keep records longer than `millis`.
+    /// Whether the metadata holds a dynamic `log.retention.minutes` or `log.retention.hours` that
+    /// is longer than `millis`.
     ///
-    /// These keys cannot be set dynamically, but an earlier klamm release (5a1ea95) applied such
-    /// values. Using a shorter retention from the properties file would delete records on upgrade.
+    /// This release ignores such values, because the two keys cannot be set dynamically. An earlier
+    /// klamm release (5a1ea95) applied them. After an upgrade, falling back to a shorter retention
+    /// from the properties file would delete records that the operator meant to keep.
     fn skips_retention_above(&self, millis: i64) -> bool {
         let exceeds = |name, unit: i64| {
             let stored = self.node.get(name).or(self.cluster.get(name));

@@ -26,7 +26,7 @@ pub(super) enum Check {
     AtLeast(i64),
     /// An inclusive range.
     Between(i64, i64),
-    /// A positive time, or any negative number for unlimited.
+    /// A retention time must not be zero. Any negative value means unlimited retention.
     RetentionTime,
     /// A valid gzip compression level.
     GzipLevel,

@@ -1,8 +1,9 @@
 //! Rotation through the addresses of a host name.
 //!
-//! An address has failed if a connection attempt ends before the server sends a byte. That covers
-//! refused connections, dropped SYNs, and proxies that accept and then close or hang. Failures are
-//! recorded on drop, because the caller's deadline may cancel an attempt.
+//! An address counts as failed if a connection attempt ends before the server sends a byte. That
+//! covers refused connections, dropped SYNs, and proxies that accept and then close or hang. The
+//! failure is recorded when the attempt is dropped, so an attempt cancelled by the caller's
+//! deadline counts too.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
@@ -21,8 +22,8 @@ const RETENTION: Duration = Duration::from_secs(600);
 
 /// Locks the table that holds the time of each address's last connection failure.
 ///
-/// The table is process-wide, so that all connections avoid an address once one has timed out on
-/// it. Also, `TcpConnector` is `Copy` and so cannot own the table.
+/// The table is process-wide. After one connection times out on an address, all other connections
+/// avoid that address too. `TcpConnector` could not own the table anyway, because it is `Copy`.
 fn failures() -> MutexGuard<'static, BTreeMap<SocketAddr, Instant>> {
     static FAILURES: Mutex<BTreeMap<SocketAddr, Instant>> = Mutex::new(BTreeMap::new());
     FAILURES.lock().unwrap_or_else(PoisonError::into_inner)
@@ -34,7 +35,8 @@ pub(super) fn sort(addresses: &mut [SocketAddr]) {
     addresses.sort_by_key(|address| failures.get(address).copied());
 }
 
-/// A connection attempt, which counts as failed unless the server responds.
+/// A guard for one connection attempt. If it is dropped before the server responds, the address is
+/// recorded as failed.
 pub(super) struct Attempt {
     /// The address being tried; `None` once the server has responded.
     pending: Option<SocketAddr>,

@@ -7,12 +7,15 @@
 //! 3. the number of leader changes,
 //! 4. the number of leaders that are not their partition's first candidate.
 //!
-//! To meet the first objective, the solver divides the brokers into *tiers*: groups whose leader
-//! counts differ by at most one. It starts with all brokers in one tier, which suits most clusters.
-//! If replica placement makes such even counts impossible, the flow is infeasible. Its minimum cut
-//! then splits the brokers into a busier group, with at least some `k` leaders each, and a group
-//! with at most `k`. Leadership could only move from the second group to the busier one, which no
-//! optimal solution does. The two groups are therefore solved independently.
+//! To meet the first objective, the solver divides the brokers into *tiers*. Within a tier, leader
+//! counts differ by at most one. The solver starts with all brokers in one tier, which suits most
+//! clusters.
+//!
+//! Replica placement can make such even counts impossible, and the flow is then infeasible. The
+//! network's minimum cut splits the brokers into two groups. For some `k`, each broker in the
+//! busier group leads at least `k` partitions, and each other broker leads at most `k`. Between the
+//! groups, leadership can move only towards the busier one. No optimal solution makes such a move,
+//! so the two groups are solved independently.
 //!
 //! The other objectives are arc costs. Each partition supplies one unit of flow, which passes through
 //! a *slot* (one topic on one broker) and a broker to the sink.
@@ -59,9 +62,11 @@ pub(super) fn balance(problem: &Problem<'_>, per_topic: bool) -> Vec<usize> {
 /// A group of brokers and partitions that can be balanced independently of the rest.
 struct Tier<'a> {
     problem: &'a Problem<'a>,
-    /// For each broker index, whether that broker belongs to this group.
+    /// Marks the brokers that belong to this group. The index is the broker's position in
+    /// `Problem::brokers`.
     members: Vec<bool>,
-    /// The partitions that this group's brokers lead, as ascending indexes into `Problem::items`.
+    /// The partitions to distribute among this group's brokers. The values are indexes into
+    /// `Problem::items`, in ascending order.
     items: Vec<usize>,
 }
 
@@ -72,8 +77,7 @@ struct Slot {
     node: usize,
     /// The number of partitions that only this broker can lead.
     fixed: i64,
-    /// The number of the topic's partitions for which this broker is one of several possible
-    /// leaders.
+    /// How many of the topic's partitions could be led either by this broker or by another one.
     optional: i64,
 }
 
@@ -104,8 +108,9 @@ impl Tier<'_> {
             + REORDER_COST * i64::from(broker != self.problem.candidates(item)[0])
     }
 
-    /// Splits this group of brokers along a minimum cut and returns one part: the brokers for which
-    /// `cut[broker] == side`, and the partitions that `leaders` assigns to them.
+    /// Returns one of the two subgroups into which a minimum cut splits this group of brokers. The
+    /// subgroup has every broker with `cut[broker] == side`. It also gets the partitions that
+    /// `leaders` assigns to those brokers.
     fn side_of(&self, cut: &[bool], side: bool, leaders: &[usize]) -> Self {
         Self {
             problem: self.problem,
@@ -124,8 +129,8 @@ impl Tier<'_> {
         }
     }
 
-    /// Creates a flow network with one node per broker, at the broker's index. One unit of flow
-    /// represents the leadership of one partition.
+    /// Creates a flow network with one node per broker. A broker's node index equals its broker
+    /// index. One unit of flow represents the leadership of one partition.
     ///
     /// Each broker in this group must receive the group's average leader count, rounded up or down.
     /// Partitions with only one possible leader are counted towards that broker from the start.
@@ -157,9 +162,9 @@ impl Tier<'_> {
         network
     }
 
-    /// Chooses `leaders` so that the leader counts of this group's brokers differ by at most one,
-    /// ignoring topics. If that is impossible, the error holds a minimum cut of the flow network:
-    /// one flag per node that says which side the node is on.
+    /// Assigns `leaders` evenly to this group's brokers, ignoring topics. The brokers' leader
+    /// counts must differ by at most one. If that is impossible, the error describes a minimum cut
+    /// of the flow network. It has one flag per node, which gives the node's side of the cut.
     fn assign_to_brokers(
         &self,
         cost: impl Fn(usize, usize) -> i64,
@@ -182,7 +187,8 @@ impl Tier<'_> {
         self.solve(network, first_arcs, leaders)
     }
 
-    /// Chooses `leaders` so that leader counts are even both per broker and within each topic.
+    /// Assigns `leaders` evenly to this group's brokers, and also spreads each topic's leaders
+    /// evenly.
     ///
     /// Each topic is first balanced alone, which is fast because its flow network is small. The
     /// networks are then merged and solved again to even out the brokers' total counts.
@@ -208,8 +214,9 @@ impl Tier<'_> {
 
     /// Builds the flow network that balances the leaders of one topic's partitions, `items`.
     ///
-    /// The nodes are, in order: one per broker, one per partition with several possible leaders,
-    /// and the sink. The returned vector maps each broker node to its broker index.
+    /// The broker nodes come first. They are followed by a node for each partition that has several
+    /// possible leaders. The sink is the last node. The returned vector maps each broker node to
+    /// its broker index.
     fn topic_network(
         &self,
         items: &[usize],
@@ -270,8 +277,8 @@ impl Tier<'_> {
     /// Solves the flow network and stores each partition's chosen broker in `leaders`. `leaders` is
     /// updated even if no feasible flow exists.
     ///
-    /// For each partition with several possible leaders, `first_arcs` holds the index of its first
-    /// outgoing arc.
+    /// `first_arcs` has one entry for each partition that has several possible leaders. The entry
+    /// is the index of the first arc that leaves the partition's node.
     fn solve(
         &self,
         mut network: Network,
@@ -293,9 +300,10 @@ impl Tier<'_> {
     }
 }
 
-/// Adds a partition's node to the flow network, with one arc to each possible leader in `options`,
-/// given as `(node, cost)`. The partition's one unit of flow initially takes the cheapest arc.
-/// Every node in `options` must have a potential of zero.
+/// Adds a node for one partition to the flow network. `options` lists the partition's possible
+/// leaders as `(node, cost)` pairs, and each gets an arc. The partition supplies one unit of flow,
+/// which starts on the cheapest arc. Every node in `options` must have a potential (dual variable)
+/// of zero.
 fn add_choice(network: &mut Network, options: impl Iterator<Item = (usize, i64)> + Clone) {
     let (best, lowest) = options
         .clone()
@@ -320,8 +328,8 @@ fn add_choice(network: &mut Network, options: impl Iterator<Item = (usize, i64)>
 /// Merges one topic's solved flow network into `network`, which covers all topics. Each arc into
 /// the topic's sink is redirected to the corresponding broker's node in `network`.
 ///
-/// All copied node potentials are shifted equally, so that the old sink would have the same
-/// potential as the broker nodes. This keeps every arc's reduced cost unchanged.
+/// The potential (dual variable) of the topic's sink is subtracted from that of every copied node.
+/// The broker nodes that replace the sink have potential zero, so no arc's reduced cost changes.
 fn join(network: &mut Network, topic: &Network, brokers: &[usize]) {
     let offset = network.nodes.len();
     let sink = topic.nodes.len() - 1;

@@ -69,8 +69,8 @@ impl Network {
 
     /// Routes flow from the nodes with a surplus to the nodes with a deficit, at minimum cost.
     ///
-    /// If some surplus cannot be routed, the error has one flag per node, which is `true` if that
-    /// surplus can reach the node. The flagged nodes form one side of a minimum cut.
+    /// Fails if some surplus cannot be routed. The error has one flag per node, and marks the nodes
+    /// that are reachable from the remaining surplus. Those nodes form one side of a minimum cut.
     pub(super) fn solve(&mut self) -> Result<(), Vec<bool>> {
         if self.nodes.iter().all(|node| node.excess == 0) {
             return Ok(());
@@ -166,9 +166,9 @@ impl<'a> Solver<'a> {
         self.edges[backward as usize] = edge(arc.tail, arc.flow > 0, arc.slope - arc.cost);
     }
 
-    /// Returns the destination node of `edge`, which leaves node `tail`, and the edge's reduced
-    /// cost (its cost adjusted by the node potentials). Returns `None` if the edge has no capacity
-    /// left.
+    /// Follows `edge` from its source node, `tail`. Returns the destination node and the edge's
+    /// reduced cost, or `None` if the edge has no capacity left. The reduced cost is
+    /// `cost + potential(tail) - potential(destination)`.
     fn follow(&self, tail: usize, edge: u32) -> Option<(usize, i64)> {
         let Edge { head, cost, .. } = self.edges[edge as usize];
         let head = head as usize;
@@ -180,9 +180,11 @@ impl<'a> Solver<'a> {
         })
     }
 
-    /// Runs Dijkstra's algorithm from the nodes with surplus flow, and adds each node's distance to
-    /// its potential. Afterwards, every reachable node that needs flow has a path of zero reduced
-    /// cost. If no such node is reachable, the error flags the nodes that were reached.
+    /// Updates the node potentials so that the cheapest paths from surplus nodes to deficit nodes
+    /// have zero reduced cost. Dijkstra's algorithm finds each node's distance from the surplus
+    /// nodes, and that distance is added to the node's potential.
+    ///
+    /// Fails if no deficit node is reachable. The error marks the nodes that the search reached.
     fn update_potentials(&mut self) -> Result<(), Vec<bool>> {
         self.distances.fill(INFINITE);
         self.sources
@@ -229,9 +231,9 @@ impl<'a> Solver<'a> {
 
     /// Sends flow along the cheapest augmenting paths, which are those of zero reduced cost.
     ///
-    /// The paths come from a single depth-first search that never retries a rejected edge. The
-    /// search finds at least one path; any that it misses are left to the next call. On leader
-    /// assignment networks, this scans less than half as many edges as Dinic's algorithm.
+    /// One depth-first search finds the paths, and never retries an edge that it has rejected. It
+    /// finds at least one path but may miss others, which a later call handles. On leader
+    /// assignment networks, this method scans less than half as many edges as Dinic's algorithm.
     fn push_flow(&mut self) {
         self.closed.fill(false);
         for &source in &self.sources {

@@ -13,8 +13,9 @@ const TOLERANCE_PERCENT: u128 = 2;
 /// Reduces the ideal leader assignment, `optimum`, to at most `limit` leader changes. Returns the
 /// leaders, and whether any change was dropped.
 ///
-/// Partitions whose current leader is not allowed to stay come first. Next come the changes between
-/// the brokers whose leader counts differ most.
+/// Mandatory changes have priority. A change is mandatory if the current leader is not allowed to
+/// keep the partition. The other changes are ranked by the difference in leader count between the
+/// old and the new leader, largest first.
 pub(super) fn truncate(
     problem: &Problem<'_>,
     optimum: Vec<usize>,
@@ -60,9 +61,9 @@ pub(super) fn truncate(
 /// Greedily evens out broker load, which is the total weight of the partitions that a broker leads.
 /// Returns the leaders, and whether the search stopped at `limit` leader changes.
 ///
-/// Partitions whose current leader is not allowed to stay move first, heaviest first. Each later
-/// step takes from the busiest broker the partition whose move most reduces the sum of squared
-/// loads.
+/// The search first makes the mandatory moves, starting with the heaviest partition. A move is
+/// mandatory if the current leader is not allowed to keep the partition. Each later step moves one
+/// partition off the busiest broker. It picks the move that most reduces the sum of squared loads.
 pub(super) fn balance_weights(problem: &Problem<'_>, limit: usize) -> (Vec<usize>, bool) {
     let mut search = Search::new(problem, limit);
     let is_partial = search.run().is_err();
@@ -78,7 +79,8 @@ struct Search<'a> {
     led: Vec<Vec<usize>>,
     loads: Vec<u128>,
     moves_left: usize,
-    /// The weight at or below which a partition is too light to justify a leader change.
+    /// The threshold for ignoring light partitions. A partition with at most this weight is not
+    /// worth a leader change.
     negligible_weight: u128,
     /// The largest load difference at which two brokers still count as balanced.
     negligible_gap: u128,

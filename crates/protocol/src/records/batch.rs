@@ -152,9 +152,9 @@ pub struct Stamp {
     pub base_offset: Option<Offset>,
     /// The leader's epoch.
     pub partition_leader_epoch: Option<LeaderEpoch>,
-    /// The batch's timestamp type and max timestamp in milliseconds, which is the largest record
-    /// timestamp or the log append time. Unlike the other fields, changing this one changes the
-    /// CRC.
+    /// The batch's timestamp type, and its max timestamp in milliseconds. Depending on the type,
+    /// the max timestamp is the largest record timestamp or the log append time. This is the only
+    /// field of `Stamp` that affects the CRC.
     pub max_timestamp: Option<(TimestampType, i64)>,
 }
 

@@ -10,10 +10,11 @@ use super::record::Records;
 use super::{BatchHeader, Compression, DecompressLimit, RecordsError};
 use crate::Offset;
 
-/// The byte position just past a batch's magic byte, which is the same in every format.
+/// The byte position just past a batch's magic byte. This position is the same in every record
+/// format.
 const MAGIC_END: usize = 17;
 
-/// Reads the batches in a records field or in a log segment's bytes, one by one.
+/// An iterator over the record batches in a message's `records` field or in a log segment.
 ///
 /// A Fetch response may end with a partial batch. Iteration then stops without an error, and
 /// [`Batches::incomplete_tail`] describes the remainder. Iteration also stops after the first
@@ -127,8 +128,8 @@ impl Batch {
         }
     }
 
-    /// The offset of the batch's last record. Unlike the first offset, it is available without
-    /// decompression in every format.
+    /// The offset of the batch's last record. Reading it never requires decompression. In contrast,
+    /// the first offset of a compressed legacy batch does.
     pub fn last_offset(&self) -> Offset {
         match self {
             Self::V2(batch) => batch.header().last_offset(),
@@ -176,7 +177,7 @@ impl Batch {
 
 /// A batch's magic and size.
 pub(super) struct Frame {
-    /// The batch's magic byte. It is valid only if the batch size, `whole`, could be read.
+    /// The batch's magic byte. The value is meaningless if `whole` is `None`.
     pub(super) magic: i8,
     /// The batch's total size in bytes, which is never less than the header size. `None` if the
     /// input is too short to determine it.

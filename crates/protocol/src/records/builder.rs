@@ -15,8 +15,8 @@ use crate::{LeaderEpoch, Offset};
 pub struct BatchOptions {
     /// The batch's base offset. Producers send 0.
     pub base_offset: Offset,
-    /// Overrides the last offset, so that compaction can preserve it after removing the last
-    /// record.
+    /// An explicit last offset for the batch. Compaction uses it to keep the original offset range
+    /// after removing a batch's last record.
     pub last_offset: Option<Offset>,
     /// The epoch of the leader that appends the batch. Producers send -1.
     pub partition_leader_epoch: LeaderEpoch,
@@ -342,7 +342,8 @@ fn bad_offset(options: &BatchOptions, offset: Offset, last: i32) -> BuildError {
     }
 }
 
-/// Headers to write: either new, or already encoded in an existing record.
+/// The headers of a record being appended. They are either newly supplied or copied in encoded form
+/// from an existing record.
 enum HeadersIn<'a> {
     New(&'a [Header<'a>]),
     Read(Headers<'a>),

@@ -36,9 +36,9 @@ impl Default for DecompressLimit {
 pub struct Codec {
     /// The compression type.
     pub compression: Compression,
-    /// The level, or `None` for the codec's default: 1 to 9 for gzip, [`Codec::ZSTD_LEVELS`] for
-    /// zstd. Snappy has no levels. LZ4 accepts 1 to 17, as in Kafka, but always uses the fast
-    /// encoder.
+    /// The compression level, or `None` for the codec's default. Gzip accepts 1 to 9, and zstd
+    /// accepts [`Codec::ZSTD_LEVELS`]. Snappy has no levels. LZ4 accepts 1 to 17, as in Kafka, but
+    /// always uses the fast encoder.
     pub level: Option<i32>,
 }
 
@@ -105,8 +105,8 @@ fn broken(reason: impl ToString) -> Fault {
 /// Decompresses all of `input`. `magic` is the format version of the enclosing batch or message,
 /// which determines whether the LZ4 header checksum is verified.
 ///
-/// Memory: at most twice the limit while the output grows, and below 64 KiB for
-/// the codec itself (zstd's C code keeps about 160 KiB of tables of its own).
+/// The output buffer needs at most twice `limit` while it grows. The codec itself needs less than
+/// 64 KiB. The zstd C library also keeps about 160 KiB of its own tables.
 pub(super) fn decompress(
     compression: Compression,
     magic: i8,
@@ -177,8 +177,9 @@ pub(super) fn compress(codec: Codec, input: &[u8], head: usize) -> Result<Vec<u8
     }
 }
 
-/// Reserves `more` bytes, which must fit within the limit. Capacity doubles up to the limit, so
-/// peak memory during reallocation is at most twice the limit.
+/// Reserves space for `more` additional bytes in `output`. The resulting length must not exceed
+/// `limit`. The capacity doubles but is capped at `limit`, so a reallocation needs at most twice
+/// that much memory.
 #[cfg(feature = "compression")]
 fn grow(output: &mut Vec<u8>, more: usize, limit: usize) {
     if output.capacity() - output.len() < more {

@@ -79,7 +79,8 @@ impl fmt::Display for ControlType {
 /// The key of a control record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ControlKey {
-    /// The key's version, 0 or more. A version above 0 is read like 0, as Apache Kafka reads it.
+    /// The key's version, which is never negative. As in Apache Kafka, all versions are parsed like
+    /// version 0.
     pub version: i16,
     /// The type of a control record, stored in its key.
     pub kind: ControlType,

@@ -11,8 +11,9 @@ use crate::wire::DecodeError;
 /// An error reading records. All variants indicate invalid data, except
 /// [`RecordsError::NotBuiltIn`] and [`RecordsError::Limit`].
 ///
-/// `at` is a byte position: within the records field for batch errors, and within the decompressed
-/// batch body for record errors.
+/// An `at` field is a byte position. In an error about a batch, it counts from the start of the
+/// `records` field. In an error about a record, it counts from the start of the decompressed batch
+/// body.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum RecordsError {

@@ -17,7 +17,7 @@ pub const NO_SEQUENCE: i32 = -1;
 /// Timestamps are in milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchHeader {
-    /// The offset that the offset deltas of the records count from.
+    /// The batch's base offset. Each record's offset is stored as a delta from this value.
     pub base_offset: Offset,
     /// The number of bytes that follow this field, which is the batch's total size minus 12.
     pub batch_length: i32,

@@ -29,7 +29,8 @@ pub struct LegacyBatch {
 }
 
 impl LegacyBatch {
-    /// Wraps a complete message, including its prefix, whose length and magic have been validated.
+    /// Wraps one complete legacy message, starting with its offset and length fields. The caller
+    /// must have validated the length and the magic byte.
     pub(super) fn new(bytes: Bytes) -> Self {
         Self::read(bytes).expect("the caller checked that the buffer holds a message header")
     }
@@ -127,9 +128,10 @@ impl LegacyBatch {
         ))
     }
 
-    /// Returns the value to add to the offsets of a compressed message's inner messages to make
-    /// them absolute. In format 0 they are already absolute. In format 1 they are relative, and the
-    /// wrapper holds the absolute offset of the last inner message.
+    /// Returns the base offset for the inner messages of a compressed wrapper message. Adding it to
+    /// an inner offset gives the absolute offset. In format 0, inner offsets are already absolute.
+    /// In format 1 they are relative, and the wrapper holds the absolute offset of the last inner
+    /// message.
     fn inner_base(&self, body: &Bytes) -> Result<i64, RecordsError> {
         let mut last = None;
         let mut reader = Reader::new(body);
@@ -254,8 +256,8 @@ impl Set {
     }
 }
 
-/// Reads a message's offset and length. Returns `None` at the end or at a partial message, where
-/// Apache Kafka also stops without an error.
+/// Reads the next message's offset and length. Returns `None` if the input has ended or holds only
+/// part of a message. As in Apache Kafka, a partial message is not an error.
 fn prefix(reader: &mut Reader<'_>) -> Result<Option<(i64, usize)>, RecordsError> {
     let at = reader.position();
     let (Ok(offset), Ok(said)) = (reader.i64(), reader.i32()) else {
@@ -272,8 +274,8 @@ fn prefix(reader: &mut Reader<'_>) -> Result<Option<(i64, usize)>, RecordsError>
     }
 }
 
-/// Checks that the stored CRC, `said`, equals the CRC of the bytes after the CRC field of
-/// `message`.
+/// Verifies a legacy message's checksum. `said` is the stored CRC, which covers everything in
+/// `message` after the CRC field.
 fn verify(offset: Offset, said: u32, message: &[u8]) -> Result<(), RecordsError> {
     let computed = crc32fast::hash(&message[4..]);
     if said == computed {

@@ -11,8 +11,8 @@ use crate::wire::{DecodeError, Reader};
 /// The minimum record size: length, attributes, two deltas, two lengths and a header count.
 const RECORD_MIN_LEN: usize = 7;
 
-/// The records of one batch, decompressed but not yet read: [`Records::iter`] reads them one by one
-/// and allocates nothing.
+/// The records of one batch, decompressed but not yet parsed. [`Records::iter`] parses them one at
+/// a time without allocating.
 #[derive(Clone, Debug)]
 pub struct Records {
     body: Bytes,
@@ -72,8 +72,8 @@ impl Records {
         }
     }
 
-    /// Returns a zero-copy handle to a subslice of [`Records::body`], such as a header value. Any
-    /// other slice is copied.
+    /// Converts `part`, such as a header value, to `Bytes`. No data is copied if `part` lies within
+    /// [`Records::body`].
     pub fn share(&self, part: &[u8]) -> Bytes {
         share(&self.body, part)
     }

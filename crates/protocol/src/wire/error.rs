@@ -21,8 +21,8 @@ pub enum DecodeError {
         count: usize,
         /// The minimum encoded size of an element in bytes.
         element: usize,
-        /// The input bytes available to this array: the rest of the frame, minus the minimum that
-        /// the unread elements of enclosing arrays need.
+        /// The number of input bytes available to this array. If the array is nested, this excludes
+        /// the bytes reserved for the remaining elements of outer arrays.
         left: usize,
     },
     /// A length or count is below -1, or is -1 where null is not allowed.
@@ -80,7 +80,8 @@ pub enum EncodeError {
         /// The requested version.
         version: i16,
     },
-    /// A non-ignorable field has a non-default value in a version that lacks it.
+    /// A field has a non-default value, but the requested version lacks that field. The schema does
+    /// not mark the field as ignorable.
     #[error("version {version} cannot carry a value in {field}")]
     FieldNotInVersion {
         /// The field, as `Struct.Field` with the schema's names.
@@ -99,20 +100,22 @@ pub enum EncodeError {
     /// A string, byte array, array or frame is too long for its length prefix.
     #[error("{what} has length {len}, more than the limit of {limit}")]
     TooLong {
-        /// The field, as `Struct.Field` with the schema's names, or `frame`.
+        /// The name of the value that is too long. This is `Struct.Field` as named in the schema,
+        /// or `frame` for the whole frame.
         what: &'static str,
         /// The value's length, in bytes or elements.
         len: usize,
         /// The maximum length, in the same unit as `len`.
         limit: usize,
     },
-    /// The caller's `elsewhere` argument has the wrong length. It must have one entry for each
-    /// non-null records field in the message, saying whether that field's data is sent separately.
-    #[error("expected {said} records fields, but the message has {fields}")]
+    /// The `elsewhere` argument has the wrong length. That argument selects the record data that
+    /// the caller sends separately. It needs one entry for each non-null field of type `records` in
+    /// the message.
+    #[error("expected {said} `records` fields, but the message has {fields}")]
     Elsewhere {
-        /// The number of records fields that the caller expected the message to have.
+        /// The number of `records` fields that the caller expected in the message.
         said: usize,
-        /// The number of records fields written.
+        /// The number of non-null fields of type `records` that the message actually has.
         fields: usize,
     },
     /// A raw (unknown) tagged field is out of order, or uses a tag that the schema defines in this

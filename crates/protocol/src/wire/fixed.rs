@@ -4,8 +4,8 @@ use crate::Uuid;
 
 /// Adjacent fixed-size fields, `N` bytes in total, that are read or written together.
 ///
-/// They share one bounds check. Each method takes a byte position, which is a constant in generated
-/// code and needs no runtime check.
+/// The whole group needs only one bounds check. Each accessor takes the field's byte position.
+/// Generated code passes a constant, so the position needs no check at runtime.
 #[derive(Clone, Copy, Debug)]
 pub struct Fixed<const N: usize>([u8; N]);
 

@@ -6,14 +6,15 @@ use super::segments::framed;
 use super::sink::Sink;
 use super::{EncodeError, Segments, Writer};
 
-/// An encoded message that omits record data. The caller fills each resulting gap while sending,
-/// such as by a zero-copy transfer from a log segment.
+/// An encoded message with gaps in place of its record data. The caller supplies that data while
+/// sending, for example by zero-copy transfer from a log segment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Gapped {
-    /// One entry per records field that is sent separately: the encoded data to send before those
-    /// records (possibly empty), and the size of the records in bytes.
+    /// The gaps, in wire order. Each gap is a `records` field whose data the caller sends
+    /// separately. An entry holds the encoded bytes that precede the gap, which may be empty, and
+    /// the gap's size in bytes.
     pub gaps: Vec<(Segments, usize)>,
-    /// The rest of the encoded message, to send after all entries of `gaps`. It may be empty.
+    /// The encoded bytes that follow the last omitted record data. This part may be empty.
     pub last: Segments,
 }
 
@@ -21,8 +22,9 @@ impl Gapped {
     /// Encodes a frame with an int32 length prefix by calling `write`. Omits the record data that
     /// the caller sends separately, such as from a file.
     ///
-    /// `elsewhere` has one entry per non-null records field, in wire order. `Some(len)` ignores the
-    /// field's value and leaves a gap of `len` bytes; `None` encodes the value.
+    /// `elsewhere` has one entry for each non-null field of type `records`, in wire order.
+    /// `Some(len)` ignores the field's value and leaves a gap of `len` bytes. `None` encodes the
+    /// value normally.
     pub fn write_framed<'m>(
         elsewhere: &'m [Option<usize>],
         write: impl for<'w> FnOnce(Writer<'w, 'm>) -> Writer<'w, 'm>,
@@ -66,8 +68,8 @@ impl Gapped {
     }
 }
 
-/// Tracks where the encoder omits record data that the caller sends separately, such as from a
-/// file.
+/// Tracks the gaps that the encoder leaves in a message. The caller fills each gap with record data
+/// while sending, for example from a file.
 #[derive(Debug, Default)]
 pub(super) struct Elsewhere<'m> {
     lens: &'m [Option<usize>],
@@ -80,7 +82,8 @@ pub(super) struct Elsewhere<'m> {
 struct Gap {
     /// The position in the output buffer at which the record data was omitted.
     position: usize,
-    /// How many byte arrays were added to the output by reference before the omitted record data.
+    /// The number of zero-copy byte arrays that precede this gap in the message. It is used to
+    /// split the list of those arrays at the gap.
     shared: usize,
     len: usize,
 }
@@ -93,8 +96,9 @@ impl<'m> Elsewhere<'m> {
         }
     }
 
-    /// Advances to the message's next records field. Returns the field's size if the caller sends
-    /// its data separately, such as from a file, or `None` if the data must be encoded.
+    /// Advances to the message's next field of type `records`. `Some(len)` means that the caller
+    /// sends the field's `len` bytes separately, for example from a file. `None` means that the
+    /// field must be encoded normally.
     pub(super) fn next(&mut self) -> Option<usize> {
         let len = self.lens.get(self.fields).copied().flatten();
         self.fields += 1;

@@ -19,8 +19,9 @@ mod arrays;
 pub struct Reader<'a> {
     frame: &'a Bytes,
     rest: &'a [u8],
-    /// The minimum number of remaining input bytes needed by array elements that have been
-    /// allocated but not yet read.
+    /// The number of input bytes reserved for array elements that are allocated but not yet read.
+    /// Each such element reserves its minimum encoded size. A nested array cannot count these bytes
+    /// when its length is validated.
     promised: usize,
 }
 
@@ -324,8 +325,8 @@ impl<'a> Reader<'a> {
         Ok(self.i8()? >= 0)
     }
 
-    /// Reads the presence varint of a nullable struct in a tagged field. Returns `false` if the
-    /// struct is null.
+    /// Reads the varint that says whether a nullable struct in a tagged field is present. Returns
+    /// `false` if the struct is null.
     #[inline]
     pub fn tagged_marker(&mut self) -> Result<bool, DecodeError> {
         Ok(self.unsigned_varint()? > 0)

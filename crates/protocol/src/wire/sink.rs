@@ -51,9 +51,9 @@ impl<'m> Sink<'m> {
         }
     }
 
-    /// Creates a sink that leaves out record data, so that the caller can send it straight from a
-    /// file. `lens` has one entry per non-null records field: the size to omit, or `None` to encode
-    /// the field.
+    /// Creates a sink that omits record data, so that the caller can send that data straight from a
+    /// file. `lens` has one entry for each non-null field of type `records`. `Some(len)` omits
+    /// `len` bytes, and `None` encodes the field normally.
     pub(super) fn around(lens: &'m [Option<usize>]) -> Self {
         Self {
             elsewhere: Some(Box::new(Elsewhere::new(lens))),
@@ -116,9 +116,9 @@ impl<'m> Sink<'m> {
         self.buf.len()
     }
 
-    /// Makes room for a multi-byte size varint at `start`, where only one byte was reserved, by
-    /// shifting the later output. Returns the `gap` bytes to write the varint into. The staging
-    /// buffer must have been flushed.
+    /// Widens the one-byte placeholder at position `start` to `gap` bytes, and returns those bytes.
+    /// This makes room for a size whose varint needs more than one byte. All later output is
+    /// shifted. The staging buffer must have been flushed.
     pub(super) fn widen(&mut self, start: usize, gap: usize) -> &mut [u8] {
         let end = self.buf.len();
         self.buf.resize(end + gap - 1, 0);
@@ -143,22 +143,24 @@ impl<'m> Sink<'m> {
         self.shares.push((self.buf.len() + at, bytes));
     }
 
-    /// Whether the message may have records that are sent separately, such as from a file.
+    /// Whether this sink can omit record data, which the caller then sends separately, for example
+    /// from a file.
     #[inline(always)]
     pub(super) fn has_elsewhere(&self) -> bool {
         self.elsewhere.is_some()
     }
 
-    /// Advances to the message's next records field. Returns the field's size if the caller sends
-    /// its data separately, such as from a file, or `None` if the data must be encoded.
+    /// Advances to the message's next field of type `records`. `Some(len)` means that the caller
+    /// sends the field's `len` bytes separately, for example from a file. `None` means that the
+    /// field must be encoded normally.
     pub(super) fn next_elsewhere(&mut self) -> Option<usize> {
         // Tagged fields contain neither shared buffers nor gaps.
         let is_tagged = self.share_min == usize::MAX;
         self.elsewhere.as_mut().filter(|_| !is_tagged)?.next()
     }
 
-    /// Marks the place where the caller will send `len` bytes of record data itself, such as from a
-    /// file. `at` is the current write position in the staging buffer.
+    /// Leaves a gap of `len` bytes in the output. The caller fills it with record data while
+    /// sending, for example from a file. `at` is the current write position in the staging buffer.
     pub(super) fn leave(&mut self, at: usize, len: usize) {
         let (position, shared) = (self.buf.len() + at, self.shares.len());
         if let Some(elsewhere) = &mut self.elsewhere {
@@ -166,8 +168,8 @@ impl<'m> Sink<'m> {
         }
     }
 
-    /// Removes and returns the positions and sizes of the record data that was left out of the
-    /// output for the caller to send from a file.
+    /// Removes and returns the list of gaps in the output. Each gap gives the position and size of
+    /// record data that the caller must send from a file.
     pub(super) fn take_elsewhere(&mut self) -> Elsewhere<'m> {
         self.elsewhere
             .take()
@@ -199,9 +201,9 @@ impl<'m> Sink<'m> {
         }
     }
 
-    /// Finishes encoding. Returns the encoded bytes, and the byte arrays that were referenced
-    /// instead of copied, each with its insertion position. `at` is the number of bytes still in
-    /// the staging buffer.
+    /// Finishes encoding, and returns the encoded bytes and a list of zero-copy byte arrays. Those
+    /// arrays were not copied into the output, so each comes with the position at which it belongs.
+    /// `at` is the number of bytes still in the staging buffer.
     #[inline(always)]
     pub(super) fn finish(&mut self, at: usize) -> (Bytes, Vec<(usize, &'m Bytes)>) {
         let bytes = if self.buf.is_empty() {

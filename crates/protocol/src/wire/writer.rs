@@ -7,13 +7,14 @@ use super::varint::unsigned_varint_len;
 use super::{EncodeError, Fixed, STRING_MAX};
 use crate::{SmallString, Uuid};
 
-/// The maximum length of a byte array or array. The compact form, length + 1, must fit an int32.
+/// The maximum length of a `bytes` field or an array. The compact encoding stores the length plus
+/// one, and that value must fit in an int32.
 const LEN_MAX: usize = i32::MAX as usize - 1;
 
 /// Writes primitive types, one after the other, into a [`Sink`].
 ///
-/// The writer is passed by value so that the compiler can keep the write position in a register. A
-/// write then need not wait for the previous one to store that position to memory.
+/// The writer is passed by value so that the compiler can keep the write position in a register.
+/// Otherwise each write would have to reload the position that the previous write stored to memory.
 #[derive(Debug)]
 pub struct Writer<'w, 'm> {
     sink: &'w mut Sink<'m>,
@@ -57,8 +58,8 @@ impl<'w, 'm> Writer<'w, 'm> {
         self.at += N;
     }
 
-    /// Preallocates output space for `count` array elements, up to an estimate of 1 MiB. Each
-    /// element is assumed to be as large as the one just written, which began at position `start`.
+    /// Preallocates output space for `count` array elements. The size is estimated from the element
+    /// that was just written, which began at position `start`. The estimate is capped at 1 MiB.
     #[inline(never)]
     pub fn expect(&mut self, count: usize, start: usize) {
         let len = (self.position() - start).saturating_mul(count);
@@ -209,8 +210,8 @@ impl<'w, 'm> Writer<'w, 'm> {
         }
     }
 
-    /// Writes a length-prefixed byte array or records field. Long values are referenced instead of
-    /// copied. `what` names the field in the error.
+    /// Writes a field of type `bytes` or `records`, with its length prefix. A long value is
+    /// referenced instead of copied. `what` is the field name for error messages.
     #[inline(always)]
     pub fn bytes(&mut self, what: &'static str, compact: bool, value: &'m Bytes) {
         self.len(what, compact, value.len());
@@ -221,8 +222,8 @@ impl<'w, 'm> Writer<'w, 'm> {
         }
     }
 
-    /// Writes a records field like [`Writer::bytes`]. If the caller sends the record data
-    /// separately, such as from a file, only the length prefix is written.
+    /// Writes a field of type `records` in the same way as [`Writer::bytes`]. If the caller sends
+    /// the record data separately, for example from a file, only the length prefix is written.
     #[inline(always)]
     pub fn records(&mut self, what: &'static str, compact: bool, value: &'m Bytes) {
         if self.sink.has_elsewhere() {
@@ -258,7 +259,8 @@ impl<'w, 'm> Writer<'w, 'm> {
         writer.set_size(start)
     }
 
-    /// Fills in a tagged field's size placeholder at `start` with the number of bytes after it.
+    /// Writes a tagged field's size after its value has been encoded. `start` is the position of
+    /// the one-byte size placeholder that precedes the value.
     fn set_size(mut self, start: usize) -> Self {
         let size = self.position() - start - 1;
         let gap = unsigned_varint_len(size as u32);

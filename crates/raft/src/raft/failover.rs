@@ -19,9 +19,9 @@ use crate::{Endpoint, OffsetAndEpoch};
 const ELECTION_BACKOFF: Duration = Duration::from_millis(40);
 
 impl Raft {
-    /// Records that `node` is unreachable or has responded that it is not the leader. A voter
-    /// schedules an early pre-vote after two such failures of its leader in a row. One failure is
-    /// not enough, because it may be only a dropped connection.
+    /// Records that `node` is unreachable or has denied being the leader. If this happens twice in
+    /// a row with the current leader, a voter schedules an early pre-vote. One failure is not
+    /// enough, because it may be only a dropped connection.
     pub(super) fn suspect_leader(&mut self, node: BrokerId, now: Now) {
         if !self.is_voter() {
             return;
@@ -44,18 +44,19 @@ impl Raft {
         }
     }
 
-    /// Abandons this node's pre-vote if `rival`, whose log ends at `tip`, has a more up-to-date
-    /// log, or an equal log and a lower node id. If both nodes continued, both could win their
-    /// pre-votes and then split the vote.
+    /// Abandons this node's pre-vote if `rival` is a better candidate. `tip` is the end of the
+    /// rival's log. The more up-to-date log wins, and the lower node id breaks a tie. If both nodes
+    /// continued, both could win their pre-votes and then split the vote.
     pub(super) fn yield_pre_vote(&mut self, rival: BrokerId, tip: OffsetAndEpoch, now: Now) {
         if (tip, Reverse(rival)) > (self.log.tip(), Reverse(self.settings.id)) {
             self.lose_pre_vote(now);
         }
     }
 
-    /// Shortens this candidate's election timeout after a voter rejects its Vote request. The vote
-    /// may be split, with the deciding vote held by the failed leader, which will never respond.
-    /// The shortened timeout grows exponentially, so that repeated elections do not use up epochs.
+    /// Shortens this candidate's election timeout after a voter rejects its Vote request. A
+    /// rejection may mean a split vote. If the failed leader holds the deciding vote, waiting for
+    /// the full timeout is pointless. The shortened timeout doubles with each election, so that
+    /// repeated elections do not use up epochs.
     pub(super) fn shorten_election(&mut self, now: Now) {
         let base = ELECTION_BACKOFF * (1 << self.elections.saturating_sub(1).min(16));
         let longest = self.settings.election_backoff_max / 2;
@@ -70,9 +71,9 @@ impl Raft {
         }
     }
 
-    /// Makes an observer whose fetch timeout has expired stop fetching from the leader for one
-    /// election timeout, and fetch from the other controllers instead. The leader may be hung, in
-    /// which case every request to it would block the observer for a full request timeout.
+    /// Handles an observer's fetch timeout. For one election timeout, the observer avoids the
+    /// leader and fetches from the other controllers. The leader may be hung, and each request to
+    /// it would then block the observer for a full request timeout.
     pub(super) fn avoid_silent_leader(&mut self, now: Now) {
         let Some(leader) = self.leader_node() else {
             return;

@@ -76,8 +76,9 @@ impl Raft {
         Ok(())
     }
 
-    /// Responds to a Fetch request and returns `None`. If `may_wait` is set and there is no data
-    /// yet, returns the request instead, so that the caller can delay it.
+    /// Tries to respond to a Fetch request, and returns `None` once it is handled. If there is no
+    /// data yet and `may_wait` is set, no response is sent. The request is then returned, so that
+    /// the caller can delay it.
     fn serve(&mut self, id: AnswerId, fetch: Fetch, may_wait: bool) -> Option<Fetch> {
         if let Err(error) = self.check_fetch(&fetch) {
             let response = self.fetch_response(&fetch, error, Position::Valid);
@@ -107,8 +108,9 @@ impl Raft {
         None
     }
 
-    /// Compares a replica's log, which ends at `tip`, with the local log: the replica's log is a
-    /// prefix, has diverged, or must be replaced with a snapshot.
+    /// Compares a fetching replica's log with the local log. `tip` is the end of the replica's log.
+    /// The result says whether the replica can continue fetching, has diverged, or needs a
+    /// snapshot.
     fn position_of(&self, tip: OffsetAndEpoch) -> Position {
         // An empty replica catches up faster from a snapshot than from the log.
         let snapshot = self.log.latest_snapshot();
@@ -165,8 +167,8 @@ impl Raft {
 }
 
 impl Fetch {
-    /// Extracts the parameters of a Fetch request. Returns `None` if the request names anything
-    /// other than exactly the metadata partition.
+    /// Extracts the parameters of a Fetch request. Returns `None` unless the metadata partition is
+    /// the only partition in the request.
     fn of(inbound: &Inbound, request: &FetchRequest) -> Option<Self> {
         let [topic] = request.topics.as_slice() else {
             return None;

@@ -120,8 +120,10 @@ impl Raft {
     }
 
     /// Appends the LeaderChange record that starts this leader's epoch. Committing that record also
-    /// commits all earlier records. The voter set is appended too if the leader's own voter entry
-    /// is outdated, or if the set so far exists only in the bootstrap snapshot.
+    /// commits all earlier records.
+    ///
+    /// The leader also appends the voter set in two cases: its own voter entry is outdated, or only
+    /// the bootstrap snapshot contains the set.
     pub(super) fn append_epoch_start(&mut self, granting: &[ReplicaKey], now: Now) {
         let version = self.kraft_version();
         let voter = |key: ReplicaKey| LeaderChangeVoter {

@@ -24,7 +24,8 @@ impl Raft {
         self.wake_parked(now);
     }
 
-    /// Performs the current role's due work. Returns whether the role changed.
+    /// Handles the current role's expired timers and sends its pending requests. Returns whether
+    /// the role changed.
     fn step(&mut self, now: Now) -> bool {
         let may_campaign = self.may_campaign();
         match &mut self.role {

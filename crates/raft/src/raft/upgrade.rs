@@ -11,7 +11,8 @@ use crate::{ControlRecord, KRaftVersion, Voter, VoterSet};
 /// An error upgrading `kraft.version`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum UpgradeError {
-    /// This node does not lead the epoch, or has not committed anything in it.
+    /// This node is not the leader of the given epoch, or has not yet committed a record in that
+    /// epoch.
     #[error("not the leader of epoch {0}")]
     NotLeader(LeaderEpoch),
     /// A voter has not sent UpdateRaftVoter to this leader, so its directory id is unknown.
@@ -23,8 +24,9 @@ pub enum UpgradeError {
 }
 
 impl Raft {
-    /// Upgrades `kraft.version` as the leader of `epoch`, writing the voter set to the log. Returns
-    /// the log end offset. Does nothing if the level is already reached.
+    /// Upgrades `kraft.version` to `version` and writes the voter set to the log. This node must be
+    /// the leader of `epoch`. Nothing is written if the quorum is already at that version or
+    /// higher. Returns the log end offset.
     pub fn upgrade(
         &mut self,
         epoch: LeaderEpoch,
@@ -53,7 +55,8 @@ impl Raft {
         self.upgraded_voters(epoch, version).map(drop)
     }
 
-    /// The voter set that an upgrade must write; `None` if the level is already reached.
+    /// Builds the voter set that a `kraft.version` upgrade must write to the log. Returns `None` if
+    /// the quorum is already at `version` or higher.
     fn upgraded_voters(
         &self,
         epoch: LeaderEpoch,

@@ -44,7 +44,8 @@ enum Stage {
         voter: Voter,
         awaits_commit: bool,
     },
-    /// The voter set is appended, and commits when the high watermark reaches this offset.
+    /// The leader has appended the new voter set. The change is committed once the high watermark
+    /// reaches this offset.
     Committing(Offset),
 }
 
@@ -138,8 +139,8 @@ impl Raft {
         self.respond_to_change(requester, Ok(()));
     }
 
-    /// The id of the in-flight BeginQuorumEpoch request that checks the endpoint of a voter being
-    /// added, if there is one.
+    /// Returns the request id of the in-flight endpoint probe, if any. Before adding a voter, the
+    /// leader probes that voter's endpoint with a BeginQuorumEpoch request.
     pub(super) fn probe(&self) -> Option<RequestId> {
         let Role::Leader(leader) = &self.role else {
             return None;
@@ -150,8 +151,8 @@ impl Raft {
         }
     }
 
-    /// Fails the pending AddRaftVoter request if the BeginQuorumEpoch request that checks the new
-    /// voter's endpoint has timed out.
+    /// Fails the pending AddRaftVoter request if the new voter has not responded in time. The
+    /// leader probes a new voter's endpoint with a BeginQuorumEpoch request.
     pub(super) fn expire_probe(&mut self, now: Now) {
         if self
             .probe()
@@ -399,8 +400,9 @@ impl Raft {
         self.check_voters_committed()
     }
 
-    /// Checks that no voter change is pending and that the leader has committed a record in its
-    /// epoch. Until it has, it cannot know whether earlier voter changes are committed.
+    /// Checks that all earlier voter changes are committed. No change may be pending, and the
+    /// leader must have committed a record in its own epoch. Before that first commit, a new leader
+    /// cannot know which earlier changes are committed.
     fn check_committed(&self) -> Result<(), Refusal> {
         match &self.role {
             Role::Leader(leader) if leader.change.is_some() => Err(Refusal::new(

@@ -13,7 +13,8 @@ use crate::{AnswerId, Endpoints, OffsetAndEpoch, ReplicaKey, Voter, VoterSet};
 /// How long an observer is tracked after its last Fetch.
 const OBSERVER_SESSION: Duration = Duration::from_millis(300_000);
 
-/// The maximum number of tracked observers. Their ids come from requests, so this bounds memory.
+/// The maximum number of observers that the leader tracks. The limit bounds memory, because Fetch
+/// requests can carry arbitrary replica ids.
 const MAX_OBSERVERS: usize = 10_000;
 
 /// The state of the epoch's leader.
@@ -27,15 +28,17 @@ pub(crate) struct Leader {
     pub(crate) high_watermark: Option<Offset>,
     /// The voters that have fetched since the check-quorum timer was reset.
     pub(crate) fetched: BTreeSet<BrokerId>,
-    /// When to resign if no majority has fetched by then.
+    /// The check-quorum deadline. The leader resigns unless a majority of voters has fetched by
+    /// this time.
     pub(crate) check_quorum_at: Duration,
     /// When to resend BeginQuorumEpoch.
     pub(crate) begin_epoch_at: Duration,
     pub(crate) parked: Vec<Parked>,
     /// The voter change whose response is pending.
     pub(crate) change: Option<VoterChange>,
-    /// The directory id, endpoints and supported versions that each voter of a static quorum has
-    /// reported with UpdateRaftVoter. A `kraft.version` upgrade needs them to write the voter set.
+    /// The details that static voters have reported with UpdateRaftVoter: directory id, endpoints
+    /// and supported versions. A `kraft.version` upgrade needs these details to write the voter
+    /// set.
     pub(crate) reported: BTreeMap<BrokerId, Voter>,
 }
 
@@ -204,9 +207,10 @@ impl Leader {
         false
     }
 
-    /// Whether the leader, whose log ends at `end`, has new records or a newer high watermark for a
-    /// Fetch request. For a voter, any new record counts. For an observer, only committed records
-    /// count, so that it receives the records and their high watermark in one response.
+    /// Whether the leader has new records or a newer high watermark to return for this Fetch. `end`
+    /// is the leader's log end offset. Any new record counts for a voter. Only committed records
+    /// count for an observer, so the observer gets the records and the new high watermark in one
+    /// response.
     pub(crate) fn has_data(&self, fetch: &Fetch, end: Offset) -> bool {
         let reach = match self.is_voter(fetch.replica) {
             true => Some(end),

@@ -45,7 +45,7 @@ impl Votes {
         self.count(Some(true)) >= self.majority()
     }
 
-    /// Whether a majority has become impossible.
+    /// Whether so many voters have rejected the candidate that it can no longer win a majority.
     pub(crate) fn is_lost(&self) -> bool {
         self.count(Some(true)) + self.count(None) < self.majority()
     }

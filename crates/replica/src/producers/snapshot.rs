@@ -11,7 +11,8 @@ use super::{Producer, ProducerBatch, ProducerId, Producers};
 /// A producer snapshot is unreadable. The caller must use an older one or replay the whole log.
 #[derive(Debug, Error)]
 pub enum SnapshotError {
-    /// The file, of this many bytes, is too short to hold a version and a checksum.
+    /// The file is too short to hold a version and a checksum. The value is the file's size in
+    /// bytes.
     #[error("producer snapshot is too short: {0} bytes")]
     Short(usize),
     /// The file has an unsupported format version.

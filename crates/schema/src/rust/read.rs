@@ -6,7 +6,8 @@ use super::shape::{Shape, When, field_name};
 use super::write::{conditional, method};
 use crate::{Field, Struct, Type};
 
-/// The body of `fn read(&mut self, r: &mut Reader<'_>, version: i16) -> Result<(), DecodeError>`.
+/// Emits the body of a struct's generated decoder,
+/// `fn read(&mut self, r: &mut Reader<'_>, version: i16) -> Result<(), DecodeError>`.
 ///
 /// `self` starts as the default value, and fields absent from the version keep their defaults.
 pub(super) fn read(shape: &Shape<'_>, owner: &Struct, code: &mut Code) {
@@ -112,7 +113,8 @@ struct Reading<'a> {
     place: String,
 }
 
-/// How the generated decoder stores a non-null value in its field: directly or wrapped in `Some`.
+/// Whether the generated decoder assigns a non-null value to its field directly or wraps it in
+/// `Some`.
 enum Target {
     /// The decoded value is stored directly in the field.
     Plain,

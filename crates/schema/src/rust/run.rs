@@ -22,13 +22,14 @@ pub(super) struct Run<'a> {
     since: i16,
 }
 
-/// One of a group of adjacent fixed-size fields that share a bounds check.
+/// A field in a `Run`. A run is a group of adjacent fixed-size fields, for which the generated code
+/// does a single bounds check.
 pub(super) struct RunField<'a> {
     pub(super) field: &'a Field,
-    /// The condition under which the field is present.
+    /// The check for the message versions that contain this field.
     pub(super) when: When,
-    /// The field's byte offset within its group of adjacent fixed-size fields, in versions that
-    /// have all of those fields.
+    /// The field's byte offset from the start of its group of fixed-size fields. The offset is
+    /// valid only in message versions that contain the whole group.
     pub(super) at: usize,
 }
 
@@ -40,7 +41,7 @@ impl<'a> Run<'a> {
         self.since = self.since.max(since);
     }
 
-    /// The condition under which all fields are present.
+    /// Returns the check for the message versions that contain every field of this group.
     pub(super) fn all(&self) -> When {
         // The newest field's condition implies the others.
         let last = format!("version >= {}", self.since);
@@ -51,15 +52,15 @@ impl<'a> Run<'a> {
             .map_or(When::Always, |field| field.when.clone())
     }
 
-    /// Whether every version has either all of the fields or none.
+    /// Whether all fields of this group appear in exactly the same message versions.
     pub(super) fn is_all_or_none(&self) -> bool {
         self.fields.iter().all(|field| field.when == self.all())
     }
 }
 
-/// Splits a struct's fields into the steps in which the generated code reads or writes them.
-/// Adjacent fixed-size fields share one step. Fields that are always tagged or absent are listed
-/// first, so that they do not separate fields that are adjacent on the wire.
+/// Plans how the generated code reads or writes a struct, as a list of steps. A step covers one
+/// field, or several adjacent fixed-size fields. Fields that are always tagged or absent come first
+/// in the list. Otherwise they would split up fields that are adjacent on the wire.
 pub(super) fn steps<'a>(shape: &Shape<'_>, owner: &'a Struct) -> Vec<Step<'a>> {
     let mut absent = Vec::new();
     let mut steps = Vec::new();
@@ -83,8 +84,8 @@ pub(super) fn steps<'a>(shape: &Shape<'_>, owner: &'a Struct) -> Vec<Step<'a>> {
     absent.into_iter().chain(steps).collect()
 }
 
-/// Converts the adjacent fixed-size fields collected in `run` to one read or write step. A single
-/// field becomes `Step::One`.
+/// Empties `run`, a group of adjacent fixed-size fields, and returns the step that reads or writes
+/// those fields. Returns `Step::One` for a single field, and `None` for an empty group.
 fn finish<'a>(run: &mut Run<'a>) -> Option<Step<'a>> {
     let mut run = std::mem::take(run);
     match run.fields.len() {

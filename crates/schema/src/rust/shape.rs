@@ -7,12 +7,13 @@ use crate::{Default, Field, Schema, Struct, Type, Versions, snake_case};
 /// A schema, and the Rust names of its structs.
 pub(super) struct Shape<'a> {
     pub(super) schema: &'a Schema,
-    /// Maps schema names to Rust names for the structs that were renamed because a request and its
-    /// response both define them.
+    /// The Rust names of renamed structs, by their name in the schema. A struct is renamed if a
+    /// request and its response both define a struct with that name.
     pub(super) renamed: BTreeMap<String, String>,
 }
 
-/// A version condition, simplified at generation time.
+/// A check on the message version in generated code. If the result is the same in every version,
+/// the generator reduces the check to `Always` or `Never`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum When {
     Always,
@@ -23,8 +24,8 @@ pub(super) enum When {
 }
 
 impl When {
-    /// Builds the condition that tests whether the message version is in `versions`. The version is
-    /// already known to be in `among`, so comparisons that would always be true are omitted.
+    /// Builds a check that the message version is in `versions`. `among` holds all versions that
+    /// can reach the check. A comparison is omitted if it is true for all of those versions.
     pub(super) fn in_versions(versions: Versions, among: Versions) -> Self {
         let both = versions.intersect(among);
         if both.is_empty() {
@@ -55,7 +56,7 @@ impl When {
 }
 
 impl<'a> Shape<'a> {
-    /// The message's own struct, then all others.
+    /// Returns the message's top-level struct, followed by its nested and common structs.
     pub(super) fn structs(&self) -> impl Iterator<Item = &'a Struct> {
         std::iter::once(&self.schema.root).chain(&self.schema.structs)
     }
@@ -79,14 +80,15 @@ impl<'a> Shape<'a> {
             .is_empty()
     }
 
-    /// The condition under which a struct has a tagged section.
+    /// Returns the check for the flexible message versions, in which the struct ends with tagged
+    /// fields.
     pub(super) fn flexible(&self, owner: &Struct) -> When {
         When::in_versions(self.schema.flexible_versions, self.versions(owner))
     }
 
-    /// Returns a Rust expression that is true when the field's length uses the compact encoding.
-    /// The expression is the generated code's `flexible` variable, or a version check if the field
-    /// has its own `flexibleVersions`.
+    /// Returns a Rust expression that tests whether the field has a compact length prefix. Normally
+    /// this is just the generated code's `flexible` variable. A field with its own
+    /// `flexibleVersions` gets a version check instead.
     pub(super) fn compact(&self, owner: &Struct, field: &Field) -> String {
         match field.flexible_versions {
             None => "flexible".to_owned(),
@@ -96,7 +98,7 @@ impl<'a> Shape<'a> {
         }
     }
 
-    /// The condition under which a field is present and untagged.
+    /// Returns the check for the message versions that encode `field` as a regular, untagged field.
     pub(super) fn plain(&self, owner: &Struct, field: &Field) -> When {
         let versions = self.versions(owner);
         let present = field.versions.intersect(versions);
@@ -108,14 +110,15 @@ impl<'a> Shape<'a> {
         When::in_versions(Versions::new(present.min, tagged.min - 1), versions)
     }
 
-    /// A field's first version, if it remains present through the latest version.
+    /// Returns the first message version that contains `field`. Returns `None` if the struct's
+    /// latest version lacks the field.
     pub(super) fn since(&self, owner: &Struct, field: &Field) -> Option<i16> {
         let versions = self.versions(owner);
         let present = field.versions.intersect(versions);
         (!present.is_empty() && present.max == versions.max).then_some(present.min)
     }
 
-    /// The condition under which a field is tagged.
+    /// Returns the check for the message versions that encode `field` as a tagged field.
     pub(super) fn tagged(&self, owner: &Struct, field: &Field) -> When {
         When::in_versions(
             field.tagged_versions.intersect(field.versions),
@@ -123,12 +126,12 @@ impl<'a> Shape<'a> {
         )
     }
 
-    /// The condition under which a field is present, tagged or not.
+    /// Returns the check for the message versions that contain `field`, whether tagged or not.
     pub(super) fn present(&self, owner: &Struct, field: &Field) -> When {
         When::in_versions(field.versions, self.versions(owner))
     }
 
-    /// The condition under which a field is nullable.
+    /// Returns the check for the message versions in which `field` may be null.
     pub(super) fn nullable(&self, owner: &Struct, field: &Field) -> When {
         When::in_versions(
             field.nullable_versions,
@@ -136,8 +139,8 @@ impl<'a> Shape<'a> {
         )
     }
 
-    /// The fields that are tagged in any version, sorted by tag. Each comes with its tag and the
-    /// condition under which it is tagged.
+    /// Lists a struct's tagged fields, sorted by tag. Each entry holds the tag, the field, and the
+    /// check for the message versions in which the field is tagged.
     pub(super) fn tagged_fields<'b>(&self, owner: &'b Struct) -> Vec<(u32, &'b Field, When)> {
         let mut fields: Vec<_> = owner
             .fields

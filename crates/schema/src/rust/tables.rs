@@ -99,8 +99,9 @@ pub(super) fn api_keys(schemas: &[&Schema]) -> String {
     code.into_text()
 }
 
-/// Generates a constant for every error code, and the table `KNOWN` in input order. `table` has a
-/// header line, then the tab-separated columns `code name exception retriable invalid_metadata`.
+/// Generates a Rust constant for every error code, and a `KNOWN` array that lists the codes in
+/// input order. The input `table` is tab-separated text with a header line. Its columns are
+/// `code name exception retriable invalid_metadata`.
 ///
 /// # Errors
 /// Returns the first malformed line.

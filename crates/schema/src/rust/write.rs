@@ -29,8 +29,8 @@ pub(super) fn write(shape: &Shape<'_>, owner: &Struct, code: &mut Code) {
     code.line("w");
 }
 
-/// Emits a check that rejects a non-default value of a non-ignorable field in versions that lack
-/// it.
+/// Emits an encoder check against silently dropping `field`. Encoding fails if the field has a
+/// non-default value but the message version lacks the field. Ignorable fields get no check.
 fn refuse_dropped(shape: &Shape<'_>, owner: &Struct, field: &Field, code: &mut Code) {
     let present = shape.present(owner, field);
     if field.ignorable || present == When::Always {

@@ -21,8 +21,8 @@ impl std::default::Default for RandomOptions {
     }
 }
 
-/// A random value of a message that can be encoded in `version`: fields that the version lacks have
-/// their default. `next` is the source of randomness.
+/// Generates a random message that can be encoded in `version`. Fields that do not exist in that
+/// version keep their defaults. `next` is the source of randomness.
 pub fn random(
     schema: &Schema,
     version: i16,

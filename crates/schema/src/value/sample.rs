@@ -10,7 +10,8 @@ pub fn smallest(schema: &Schema, version: i16) -> StructValue {
     smallest_with_records(schema, version, &[])
 }
 
-/// Like [`smallest`], with `records` in every records field.
+/// Builds a minimal sample message like [`smallest`], but fills every field of type `records` with
+/// the given bytes.
 pub fn smallest_with_records(schema: &Schema, version: i16, records: &[u8]) -> StructValue {
     Smallest {
         schema,

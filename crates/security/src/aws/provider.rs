@@ -17,8 +17,9 @@ use crate::json::Fields;
 use crate::options::Options;
 use crate::sasl::unix_time;
 
-/// The default AWS role session name. It is constant because the principal must not change on
-/// re-authentication. The Java library uses the same name, so policies that match on it apply.
+/// The default AWS role session name. The name is part of the principal, which must not change on
+/// re-authentication, so it is a constant. The Java library uses the same name, so IAM policies
+/// that match that name also apply to klamm.
 const DEFAULT_SESSION_NAME: &str = "aws-msk-iam-auth";
 const MAX_PROFILE_CHAIN: usize = 8;
 const SESSION_FIELDS: [&str; 3] = ["AccessKeyId", "SecretAccessKey", "SessionToken"];
@@ -28,7 +29,8 @@ pub(crate) struct Provider {
     env: Environment,
     profile: Option<String>,
     role: Option<Role>,
-    /// The key with which to assume `role`, if the JAAS options contain one.
+    /// The AWS access key from the JAAS options, if any. It is used to assume the IAM role in
+    /// `role`.
     role_key: Option<Credentials>,
     sts_region: Option<String>,
 }
@@ -53,7 +55,7 @@ impl Role {
     }
 }
 
-/// The proof of identity with which a role is assumed.
+/// The credentials used to assume an AWS IAM role: an access key or a web identity token.
 enum Caller<'a> {
     Key(&'a Credentials),
     WebIdentity { token_file: &'a str },
@@ -99,8 +101,8 @@ impl Provider {
         Ok(provider)
     }
 
-    /// The AWS region in a broker's host name, falling back to `KAFKA_OPTS`, the environment and
-    /// then the AWS profile.
+    /// Determines the AWS region of a broker. The sources are, in order: the broker's host name,
+    /// `KAFKA_OPTS`, the environment and the AWS profile.
     pub(crate) fn region(&self, host: &str) -> Result<String, SecurityError> {
         let in_host = host
             .rsplit_once(".amazonaws.com")

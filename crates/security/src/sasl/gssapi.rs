@@ -16,9 +16,10 @@ const KRB5_PROPERTY: &str = "java.security.krb5.conf";
 const ADVICE: &str =
     "check sasl.kerberos.service.name, krb5.conf, and the principal and keyTab in sasl.jaas.config";
 
-/// Returns the value that `KRB5_CONFIG` needs for the system's Kerberos library to read the
-/// `krb5.conf` named in `KAFKA_OPTS`, or `None` if no change is needed. This crate does not set the
-/// variable itself, because that is unsafe in a multi-threaded process.
+/// Returns the path that the caller must set as the `KRB5_CONFIG` environment variable, or `None`
+/// if no change is needed. `KAFKA_OPTS` can name a `krb5.conf`, but the system's Kerberos library
+/// finds it only through `KRB5_CONFIG`. This crate does not set the variable, because that is
+/// unsafe in a multi-threaded process.
 pub fn required_krb5_config() -> Option<String> {
     conflicting_config(&Environment::of_process()).map(str::to_owned)
 }

@@ -16,8 +16,9 @@ pub(super) const OAUTH_HANDLER: &str =
     "software.amazon.msk.auth.iam.IAMOAuthBearerLoginCallbackHandler";
 const IAM_HANDLER: &str = "software.amazon.msk.auth.iam.IAMClientCallbackHandler";
 
-/// How long AWS credentials are cached, so that a burst of connections needs only one lookup. They
-/// do not expire in this time, because AWS rotates temporary credentials minutes before expiry.
+/// How long AWS credentials are cached. Caching lets a burst of connections share one lookup.
+/// Cached credentials stay valid, because AWS rotates temporary credentials minutes before they
+/// expire.
 const CREDENTIAL_REUSE: Duration = Duration::from_secs(30);
 
 pub(super) struct Iam {

@@ -279,9 +279,9 @@ impl<'a> SecurityReader<'a> {
         self.properties.get(&(prefix(scope) + key))
     }
 
-    /// Calls `read` with the settings in effect for `scope`, which is `[]` for the whole node,
-    /// `[listener]` or `[listener, mechanism]`. If a value is invalid, the error names the property
-    /// that set it, including any `listener.name.` prefix.
+    /// Calls `read` with the effective settings for a node, listener or SASL mechanism. `scope` is
+    /// `[]`, `[listener]` or `[listener, mechanism]` respectively. An error names the full property
+    /// that has the invalid value, including any `listener.name.` prefix.
     fn read<T>(
         &self,
         scope: &[&str],

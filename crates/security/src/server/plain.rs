@@ -12,7 +12,7 @@ use super::{Rejection, check_authorization_id, secret_digest};
 pub struct PlainUsers(BTreeMap<String, CtOutput<Sha256>>);
 
 impl PlainUsers {
-    /// Takes pairs of username and password.
+    /// Builds the user table from `(username, password)` pairs.
     pub fn new<'a>(users: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
         let entry = |(name, password): (&str, _)| (name.to_owned(), secret_digest(password));
         Self(users.into_iter().map(entry).collect())

@@ -80,9 +80,9 @@ impl Rewrite {
         })
     }
 
-    /// Applies the rule to a certificate subject, or returns `None` if the pattern does not match
-    /// the whole subject. Matches are replaced as by Java's `replaceAll`, which includes an empty
-    /// match that directly follows another match.
+    /// Maps a certificate subject to a user name. Returns `None` unless the rule's pattern matches
+    /// the whole subject. Replacement follows Java's `replaceAll`. In particular, an empty match
+    /// directly after another match is replaced too.
     fn apply(&self, subject: &str) -> Option<String> {
         self.anchored.find(subject)?;
         let (mut name, mut copied, mut next) = (String::new(), 0, 0);

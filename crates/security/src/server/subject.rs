@@ -34,7 +34,8 @@ struct Element<'a> {
     encoded: &'a [u8],
 }
 
-/// Splits consecutive DER elements of less than 64 KiB each.
+/// Parses `der` as a series of DER elements. Returns `None` if an element is malformed or has a
+/// length of 64 KiB or more.
 fn elements(mut der: &[u8]) -> Option<Vec<Element<'_>>> {
     let mut elements = Vec::new();
     while let [tag, after_tag @ ..] = der {

@@ -50,8 +50,8 @@ impl TlsClient {
         })
     }
 
-    /// Creates the OpenSSL state for one connection to `host`. This and the other methods for
-    /// `klamm-net` are hidden from the docs to keep the `openssl` crate out of the stable API.
+    /// Creates the OpenSSL state for one connection to `host`. This method is only for `klamm-net`.
+    /// Such methods are hidden from the docs to keep `openssl` types out of the stable API.
     #[doc(hidden)]
     pub fn session(&self, host: &str) -> Result<Ssl, SecurityError> {
         let host = host.trim_end_matches('.');
@@ -136,8 +136,9 @@ impl TlsClient {
         })
     }
 
-    /// Explains a failure of the first read, which is when a TLS 1.3 client learns that its
-    /// certificate was rejected. Returns `None` for ordinary I/O errors.
+    /// Converts an error from the first read after the handshake to a descriptive TLS error. In TLS
+    /// 1.3, a client learns only at that read that the server rejected its certificate. Returns
+    /// `None` for ordinary I/O errors.
     #[doc(hidden)]
     pub fn first_read_error(&self, error: &io::Error) -> Option<SecurityError> {
         self.protocol_error(error.get_ref()?.downcast_ref()?)
@@ -202,7 +203,8 @@ fn verification_failure(host: &str, result: X509VerifyResult) -> String {
     }
 }
 
-/// Whether a certificate has no DNS names, or one that matches the lower-case `host`.
+/// Whether one of the certificate's DNS subject alternative names matches `host`, which must be in
+/// lower case. Also returns true if the certificate has no DNS names.
 fn dns_names_allow(certificate: &X509Ref, host: &str) -> bool {
     let alternatives = certificate.subject_alt_names();
     let mut names = alternatives

@@ -57,7 +57,8 @@ impl LoopbackCertificates {
     }
 }
 
-/// An unsigned, self-issued certificate for a new key.
+/// Generates a private key and starts building a certificate for it. The certificate is not signed
+/// yet, and its issuer is initially its own subject.
 fn template(common_name: &str, days: i32) -> Result<(X509Builder, PKey<Private>), ErrorStack> {
     const X509_V3: i32 = 2;
     let key = PKey::ec_gen("P-256")?;

@@ -305,9 +305,9 @@ impl<'a> Store<'a> {
     }
 }
 
-/// Loads OpenSSL's legacy provider, which is needed for files that older keytool and openssl
-/// releases encrypted with RC2 or DES. A missing provider is ignored, because other files load
-/// without it.
+/// Loads OpenSSL's legacy provider, which supplies RC2 and DES. Older keytool and openssl releases
+/// encrypted key stores with these ciphers. A missing provider is not an error, because other key
+/// stores do not need it.
 fn load_legacy_ciphers() {
     static PROVIDER: OnceLock<Option<Provider>> = OnceLock::new();
     PROVIDER.get_or_init(|| Provider::try_load(None, "legacy", true).ok());
@@ -317,8 +317,8 @@ fn utf16(password: &str) -> Vec<u8> {
     password.encode_utf16().flat_map(u16::to_be_bytes).collect()
 }
 
-/// Returns the label and body of each PEM block. OpenSSL's own reader needs line breaks, which PEM
-/// text in a properties file usually lacks.
+/// Returns the label and body of each PEM block. OpenSSL's PEM reader is not used, because it
+/// requires line breaks. PEM text in a properties file usually has none.
 fn pem_blocks(text: &str) -> impl Iterator<Item = (&str, &str)> {
     let blocks = text.split("-----BEGIN ").skip(1);
     blocks.filter_map(|block| block.split("-----END ").next()?.split_once("-----"))

@@ -155,10 +155,12 @@ impl Service for BrokerService {
         query.find(&self.0.published().image, &self.0.tokens)
     }
 
-    /// Decides whether a request may overlap with others on its connection. Only non-transactional
-    /// Produce requests may. They append in order and then wait for replication concurrently, so
-    /// that one follower Fetch covers them all. A transactional Produce request runs alone, because
-    /// a later request could append first while it waits for the transaction coordinator.
+    /// Decides whether a request may run concurrently with others on its connection. Only
+    /// non-transactional Produce requests may. They append in order and then wait for replication
+    /// together, so one follower Fetch can cover them all.
+    ///
+    /// A transactional Produce request runs alone. It may have to wait for the transaction
+    /// coordinator, and a later request could otherwise append ahead of it.
     fn pipelining(&self, frame: &Bytes) -> Pipelining {
         match frame::peek_request(frame) {
             Ok(api) if api.key == ApiKey::PRODUCE && lacks_transactional_id(frame, api.version) => {
@@ -169,7 +171,8 @@ impl Service for BrokerService {
     }
 }
 
-/// Whether a Produce request is known, without decoding it, to have a null transactional id.
+/// Checks whether an encoded Produce request has a null transactional id, without decoding the
+/// whole request. Returns false if in doubt.
 fn lacks_transactional_id(frame: &[u8], version: i16) -> bool {
     // The client id follows the API key, the version and the correlation id.
     let Some([high, low, rest @ ..]) = frame.get(8..) else {

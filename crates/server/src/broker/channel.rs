@@ -22,12 +22,13 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use crate::quorum::LastErrors;
 use crate::quorum::shared::ActiveController;
 
-/// The bounds of the retry backoff.
+/// The minimum backoff before a request to the controller is retried.
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// A request from a broker to the active controller. It is resent if the response is lost, so a
-/// forwarded request may fail because it was already applied, as in Apache Kafka.
+/// A request from a broker to the active controller. The broker resends the request if the response
+/// is lost. As in Apache Kafka, the retry of a forwarded request may then fail because the first
+/// attempt already took effect.
 pub(crate) trait ToController: Request {
     /// The response's top-level error code.
     fn code(response: &Self::Response) -> ErrorCode;
@@ -152,7 +153,8 @@ impl Controllers {
     }
 }
 
-/// A persistent connection that follows the active controller. Clones share it.
+/// A persistent connection to the active controller, which reconnects when the controller changes.
+/// Clones share the connection.
 #[derive(Clone, Debug)]
 pub(crate) struct ControllerChannel {
     controllers: Controllers,

@@ -10,7 +10,8 @@ use super::channel::ToController;
 use super::{ControllerChannel, Controllers};
 use crate::broker::replicas::ControllerRequest;
 
-/// Timeout of each request, including retries. The replica manager resends afterwards.
+/// The timeout for a request to the controller, including retries. After a timeout, the replica
+/// manager submits the request again.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sends requests to the active controller, on one connection per API.

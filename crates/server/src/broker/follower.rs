@@ -57,8 +57,8 @@ impl Follower {
         Ok(())
     }
 
-    /// Passes the metadata image and its changes to `feed`. The records of a metadata transaction
-    /// are published only when the transaction ends.
+    /// Publishes the current metadata image and its delta to the rest of the broker through `feed`.
+    /// Does nothing while a metadata transaction is open.
     pub(super) fn publish(&mut self, kraft_version: i16, feed: &Feed) {
         let is_told = self.told == Some((self.end, kraft_version));
         if is_told || self.loader.in_transaction() || self.end == Offset(0) {

@@ -15,7 +15,8 @@ use thiserror::Error;
 pub(crate) use run::LifecycleManager;
 pub(crate) use run::Signals;
 
-/// The heartbeat interval while a state transition is pending.
+/// The shorter heartbeat interval that the broker uses while it waits for a lifecycle change, such
+/// as unfencing.
 const FAST_HEARTBEAT: Duration = Duration::from_millis(10);
 
 /// A broker's lifecycle state.
@@ -234,8 +235,8 @@ impl Lifecycle {
         }
     }
 
-    /// Builds a heartbeat that reports the offline log directories, and that the broker has applied
-    /// the metadata records before offset `end`.
+    /// Builds the next heartbeat request. It reports the broker's offline log directories and
+    /// metadata offset. `end` is the offset after the last applied metadata record.
     pub(crate) fn heartbeat(&self, end: Offset, offline_dirs: Vec<Uuid>) -> BrokerHeartbeatRequest {
         BrokerHeartbeatRequest {
             broker_id: self.id.0,

@@ -156,7 +156,8 @@ impl Observer {
         }
     }
 
-    /// Whether the whole log is committed and replayed, as a snapshot requires.
+    /// Whether the observer may write a metadata snapshot now. The whole log must be committed and
+    /// replayed, and no metadata transaction may be open.
     fn may_make_snapshot(&self) -> bool {
         let follower = &self.follower;
         !follower.loader().in_transaction() && follower.end() == self.quorum.raft().log().end()

@@ -76,9 +76,8 @@ impl Peers {
         }
     }
 
-    /// Sends a request to `broker` without retries, using API version `min_version` or later. If
-    /// the request fails, or `broker` is fenced before it responds, logs the cause and returns
-    /// `None`.
+    /// Sends a request to `broker` once, using API version `min_version` or later. Returns `None`
+    /// if the request fails or the broker is fenced before it responds. The cause is logged.
     pub(crate) async fn call<R: Request>(
         &self,
         broker: BrokerId,

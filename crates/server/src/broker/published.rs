@@ -40,7 +40,7 @@ pub(crate) struct Changes {
     pub(crate) node_configs: bool,
     /// Whether a broker's registration or fencing changed.
     pub(crate) brokers: bool,
-    /// Whether any other metadata changed.
+    /// Whether there were metadata changes that the other fields of this struct do not cover.
     pub(crate) others: bool,
 }
 

@@ -69,8 +69,9 @@ impl Publisher {
         }
     }
 
-    /// Waits until the broker has caught up with the metadata log. Meanwhile, publishes each update
-    /// without applying it to the replicas, so that heartbeats report the current metadata offset.
+    /// Waits until the broker has caught up with the metadata log. Until then, updates are not
+    /// applied to the replicas. They are still published to the rest of the broker, so that
+    /// heartbeats report the current metadata offset.
     async fn catch_up(&mut self) {
         let mut stage = self.signals.stage.subscribe();
         loop {

@@ -86,15 +86,16 @@ struct Shared {
     image: RwLock<Arc<Image>>,
     hosted: RwLock<HashMap<Place, Arc<HostedReplica>>>,
     backlog: Mutex<backlog::Backlog>,
-    /// Logs loaded at startup that metadata has not assigned to this broker yet.
+    /// The logs that were found on disk at startup. A log waits here until the metadata assigns its
+    /// partition to this broker.
     found: Mutex<HashMap<Place, UnassignedLog>>,
     /// The previous broker epoch, if the last shutdown was clean.
     previous_epoch: Option<BrokerEpoch>,
     broker_epoch: AtomicI64,
     offline: watch::Sender<Vec<FailedDir>>,
     proposals: mpsc::UnboundedSender<isr::Proposal>,
-    /// Queues replicas whose log directory differs from the one in the metadata, to be reported to
-    /// the controller.
+    /// The queue of log directory assignments to report to the controller. A replica is queued if
+    /// its actual directory differs from the one in the metadata.
     assignments: mpsc::UnboundedSender<(Place, Uuid)>,
     controller_requests: mpsc::Sender<ControllerRequest>,
     fetchers: Fetchers,
@@ -104,8 +105,8 @@ struct Shared {
     regions: fetch::RegionBudget,
     producer_ids: producer_ids::ProducerIds,
     closing: watch::Sender<bool>,
-    /// Locked while a metadata update is applied. Shutdown sets it to `true` to block later
-    /// updates.
+    /// Whether shutdown has stopped metadata updates. The mutex is held while an update is applied,
+    /// so shutdown waits for a running update.
     publishing_stopped: Mutex<bool>,
     /// Whether shutdown has stopped the periodic tasks. A running task holds the read lock, so
     /// shutdown waits for that task before it sets the flag.

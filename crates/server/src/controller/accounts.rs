@@ -1,9 +1,9 @@
 //! The SCRAM accounts of a controller's listeners.
 //!
-//! Controllers must authenticate each other before they can elect a leader, but they replay the
-//! metadata log, which holds the credentials, only after a leader has committed it. To break this
-//! cycle, a controller starts with the credentials found in its local log. A new cluster starts
-//! with those written by `klamm format`.
+//! Controllers need credentials to authenticate each other and elect a leader. The credentials are
+//! in the metadata log, which is normally replayed only after a leader has committed it. To break
+//! this cycle, a controller starts with the credentials in its local log. A new cluster starts with
+//! the credentials that `klamm format` wrote.
 
 use klamm_metadata::{Image, Record, ScramCredentials};
 use klamm_protocol::Offset;

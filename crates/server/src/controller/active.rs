@@ -11,7 +11,8 @@ use crate::metrics::LogLimiter;
 use crate::os::Now;
 use crate::rpc::{Access, Client};
 
-/// A request handler's access to the active controller's state, settings and authorizer.
+/// The handle that request handlers receive on the active controller. It provides the controller's
+/// state, settings and authorizer.
 #[derive(Debug)]
 pub(crate) struct Active<'a> {
     pub(crate) runtime: runtime::Active<'a, Responder>,

@@ -87,7 +87,7 @@ impl Handle {
 pub(crate) enum Shutdown {
     /// A leader resigns first, so that the other voters elect a successor at once.
     Graceful,
-    /// Like a crash: the other voters are not notified.
+    /// The controller stops as if it had crashed, without notifying the other voters.
     Abrupt,
 }
 

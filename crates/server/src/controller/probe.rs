@@ -1,8 +1,9 @@
 //! Performs the failure detector's probes of broker listeners.
 //!
 //! A probe needs no credentials. It sends the first message that any client would send, and closes
-//! the connection after the response. Apache Kafka logs that at DEBUG level, whereas a malformed
-//! message or a rejected handshake would be logged and counted as a failed authentication.
+//! the connection after the response. An Apache Kafka broker logs such a connection only at DEBUG
+//! level. In contrast, it would log and count a malformed message or a rejected handshake as a
+//! failed authentication.
 
 use std::io::{self, ErrorKind};
 use std::net::IpAddr;
@@ -114,7 +115,8 @@ async fn exchange(
     })
 }
 
-/// Separates failures at the broker's end from local ones, such as too many open files.
+/// Converts a probe's I/O error to an outcome. A local error, such as too many open files, is
+/// inconclusive because it says nothing about the broker.
 fn classify(error: &io::Error) -> ProbeOutcome {
     match error.kind() {
         ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => ProbeOutcome::Refused,
@@ -189,7 +191,8 @@ fn client_hello(host: &str) -> Vec<u8> {
     [handshake_record, prefixed(2, &[&hello_type, &hello])].concat()
 }
 
-/// Concatenates `parts` after their total length, a big-endian integer of `width` bytes.
+/// Concatenates `parts` and adds a length prefix. The prefix is a big-endian integer of `width`
+/// bytes.
 fn prefixed(width: usize, parts: &[&[u8]]) -> Vec<u8> {
     let body = parts.concat();
     let len = body.len().to_be_bytes();

@@ -8,13 +8,14 @@ use crate::metrics::{BrokerMetrics, BrokerState, ControllerMetrics};
 /// A controller's state as the readiness check reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Readiness {
-    /// Active, with its activation records committed.
+    /// This node is the active controller. The records that it wrote on becoming active are
+    /// committed.
     Active,
     /// A standby that is caught up.
     Following,
     /// No active controller is known or reachable.
     NoLeader,
-    /// Active, but its activation records are not committed yet.
+    /// This node has just become the active controller. Its first records are not committed yet.
     Activating,
     /// A standby that is catching up.
     Behind,

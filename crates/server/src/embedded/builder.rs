@@ -224,7 +224,9 @@ impl EmbeddedClusterBuilder {
         })
     }
 
-    /// Adds defaults that make the internal topics quick to create and fit the broker count.
+    /// Returns the caller's properties, plus defaults for a small cluster. Internal topics get few
+    /// partitions, so that they are created quickly. Their replication factor does not exceed the
+    /// broker count.
     fn properties_with_defaults(&self) -> Vec<(String, String)> {
         let replicas = self.brokers.min(3);
         let defaults = [

@@ -1,7 +1,8 @@
 //! The controllers of an embedded cluster.
 //!
-//! A single controller is a standalone dynamic quorum. Several controllers form a static quorum,
-//! whose addresses are not stored in the metadata log, so a reused directory can use new ports.
+//! A single controller runs as a standalone dynamic quorum. Several controllers form a static
+//! quorum. A static quorum does not store its addresses in the metadata log, so the cluster can
+//! restart from the same directory on new ports.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -149,7 +150,7 @@ impl EmbeddedCluster {
         self.properties(id, &own)
     }
 
-    /// The property with which every node finds the controllers.
+    /// Returns the `server.properties` line that lists the controllers' addresses for every node.
     pub(super) fn quorum_property(&self) -> String {
         if self.controllers.len() == 1 {
             let port = self.controllers[&CONTROLLER].port;

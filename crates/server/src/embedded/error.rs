@@ -15,8 +15,8 @@ use crate::controller::Fatal;
 use crate::format::FormatError;
 use crate::node::{BrokerFatal, StartError};
 
-/// An error of an embedded cluster. Messages suggest changes to the builder's options, not to
-/// configuration keys that the cluster sets itself.
+/// An error from an embedded cluster. Any advice in the message refers to the builder's options. It
+/// does not refer to config keys that the cluster manages itself.
 #[derive(Debug, Error)]
 pub enum EmbeddedError {
     /// The number of brokers is out of range.
@@ -121,7 +121,8 @@ pub enum EmbeddedError {
     /// A node exited without an error.
     #[error("node {0} has stopped")]
     Ended(BrokerId),
-    /// The cluster has no such node, or the node has the other role.
+    /// The cluster has no node with this ID, or a broker's ID was given for a controller or vice
+    /// versa.
     #[error("the cluster has no node {0} in the required role")]
     Unknown(BrokerId),
     /// Both sides of a network partition are the same node.
@@ -156,8 +157,8 @@ impl From<FormatError> for EmbeddedError {
 }
 
 impl EmbeddedError {
-    /// Converts a node's startup error, replacing messages that refer to configuration keys that
-    /// the embedded cluster sets itself.
+    /// Converts a node's startup error. Some startup messages tell the user to change a config key
+    /// that the embedded cluster manages itself. Those messages are replaced.
     pub(super) fn start(id: BrokerId, error: StartError) -> Self {
         match error {
             StartError::Bind {

@@ -16,8 +16,8 @@ use tokio::time::timeout;
 
 use super::CONTROLLER;
 
-/// The simulated connectivity between embedded nodes. Connections are blocked on the connecting
-/// side, which stops traffic in both directions.
+/// The simulated network between embedded nodes. A network partition is enforced at the node that
+/// opened the connection, and blocks traffic in both directions.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Links(watch::Sender<State>);
 

@@ -16,8 +16,8 @@ const SECURITY_DIR: &str = "security";
 const TRUST_STORE: &str = "ca.pem";
 const KEY_STORE: &str = "node.pem";
 const PASSWORD: &str = "password";
-/// The name of the file that stores the non-loopback host, if any, for which the certificate was
-/// generated.
+/// The name of the file that records which non-loopback host the certificate covers. The file is
+/// empty if the certificate covers only loopback.
 const HOST: &str = "host";
 const VALIDITY_DAYS: i32 = 3650;
 
@@ -147,7 +147,8 @@ pub(super) fn add_super_user(properties: &mut Properties) {
     );
 }
 
-/// Creates the security directory with all of its files, or not at all.
+/// Generates the certificates and the password, and atomically creates the security directory that
+/// holds them.
 fn generate(data_dir: &Path, other_host: Option<&str>) -> io::Result<()> {
     let certificates = LoopbackCertificates::generate("klamm", other_host, VALIDITY_DAYS)?;
     fs::create_dir_all(data_dir)?;

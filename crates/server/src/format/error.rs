@@ -8,8 +8,8 @@ use klamm_metadata::MetadataVersion;
 use klamm_protocol::{BrokerId, Uuid};
 use thiserror::Error;
 
-/// Formatting failed. An error from `Plan::new` means that nothing was written; after one from
-/// `Plan::carry_out`, some directories may be formatted.
+/// An error from formatting storage. If `Plan::new` fails, nothing has been written. If
+/// `Plan::carry_out` fails, some directories may already be formatted.
 #[derive(Debug, Error)]
 #[expect(missing_docs, reason = "the error messages describe the fields")]
 pub enum FormatError {

@@ -43,8 +43,8 @@ impl FromStr for FeatureLevel {
 #[derive(Debug)]
 pub(super) struct Levels {
     pub(super) version: MetadataVersion,
-    /// The non-zero feature levels, sorted by name. Excludes `metadata.version`, and
-    /// `kraft.version`, which is stored in control records.
+    /// The non-zero feature levels, sorted by name. The list excludes `metadata.version`. It also
+    /// excludes `kraft.version`, which is stored in control records.
     pub(super) others: Vec<(&'static str, i16)>,
 }
 

@@ -28,8 +28,9 @@ impl<K: Ord, E: PartialEq> LogLimiter<K, E> {
         Self { max, logged }
     }
 
-    /// Returns `None` to suppress the event. Otherwise returns the number of repetitions that were
-    /// suppressed since it was last logged.
+    /// Decides whether to log an event. `None` means that the caller must not log it. `Some(n)`
+    /// means that the caller should log it, and that `n` repeats were suppressed since the last log
+    /// line.
     pub(crate) fn admit(&mut self, key: K, event: E, now: Duration) -> Option<u64> {
         if self.logged.len() >= self.max && !self.logged.contains_key(&key) {
             self.logged.clear();

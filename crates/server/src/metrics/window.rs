@@ -105,8 +105,8 @@ impl Window {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Idle {
     waited: Duration,
-    /// A `(time, total idle time so far)` pair for the start of the current interval, and another
-    /// for the start of the previous one. The two intervals form the sliding window.
+    /// Readings taken at the start of the current interval and of the previous one. Each reading
+    /// holds the time and the cumulative idle time. The two intervals form the sliding window.
     marks: [(Duration, Duration); 2],
 }
 

@@ -1,8 +1,9 @@
 //! A running broker.
 //!
-//! Each broker has its own tokio runtime, so dropping it stops it like a crash; tests kill brokers
-//! this way. Dropping a broker, or cancelling its start, waits for its threads, because the caller
-//! may delete or reuse its directories next.
+//! Each broker has its own tokio runtime. Dropping a broker therefore stops it as if it had
+//! crashed, which is how tests kill brokers. The drop blocks until the broker's threads exit,
+//! because the caller may delete or reuse the directories next. Cancelling a broker's startup
+//! blocks in the same way.
 
 mod observer_thread;
 mod start;
@@ -38,19 +39,20 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 /// blocks the dropping thread.
 const DROP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The minimum number of worker threads with `Workers::All`. Connections and fetchers do file I/O
-/// directly on the workers, because a page cache access costs less than a thread handoff. A slow
-/// disk can therefore block a worker, and the minimum leaves others to serve requests.
+/// The minimum number of worker threads with `Workers::All`. The minimum keeps some workers serving
+/// requests while a slow disk blocks others. Workers can block because connections and fetchers do
+/// file I/O directly on them. A page cache access costs less than a handoff to another thread.
 const MIN_WORKERS: usize = 4;
 
 /// How many threads a broker runs on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Workers {
-    /// One per core but at least `MIN_WORKERS`, for a broker that has the machine to itself.
+    /// One worker thread per core, and at least `MIN_WORKERS`. This suits a broker that has the
+    /// machine to itself.
     All,
-    /// The cores are divided equally among the given number of brokers, and this broker gets
-    /// threads for its share. More threads would only add wakeups, because the brokers compete for
-    /// the same cores.
+    /// The given number of brokers share the machine, and each gets worker threads for an equal
+    /// share of the cores. More threads would only add wakeups, because the brokers compete for the
+    /// same cores.
     OneOf(usize),
 }
 
@@ -86,7 +88,8 @@ pub struct BrokerNode {
     threads: Threads,
 }
 
-/// The broker's runtime. Dropping it also cleans up after a cancelled start.
+/// Owns the broker's tokio runtime. Dropping this value shuts the runtime down, even if the
+/// broker's startup was cancelled.
 #[derive(Debug)]
 struct Threads {
     /// The broker's tokio runtime; `None` after shutdown.
@@ -145,8 +148,8 @@ impl BrokerNode {
         Self::start_on(secured, Network::default(), Workers::All).await
     }
 
-    /// Starts a broker with the given network access and worker threads, which an embedded cluster
-    /// overrides.
+    /// Starts a broker with a custom network layer and worker thread count. An embedded cluster
+    /// uses this to override the defaults.
     pub(crate) async fn start_on(
         secured: Secured<BrokerSettings>,
         network: Network,
@@ -245,7 +248,8 @@ impl BrokerNode {
             || self.components.observer_exit.is_terminated()
     }
 
-    /// Disables controlled shutdown, for when no controller is left to move leadership.
+    /// Makes the broker stop without a controlled shutdown. Use this when no controller is
+    /// available to move partition leadership.
     pub(crate) fn skip_controlled_shutdown(&mut self) {
         self.shutdown_timeout = None;
     }

@@ -37,7 +37,7 @@ pub(crate) struct LocalBroker {
     pub(crate) listener_registry: ListenerRegistry,
 }
 
-/// A running controller. Dropping it stops it like a crash.
+/// A running controller. Dropping this value stops the controller as if it had crashed.
 #[derive(Debug)]
 pub struct ControllerNode {
     addresses: Vec<SocketAddr>,

@@ -90,7 +90,8 @@ pub(crate) struct LockedDirs {
     pub(crate) metadata: Arc<LockedDir>,
     /// Directories that hold only partitions.
     pub(crate) others: Vec<LockedDir>,
-    /// Directories that failed with an I/O error. A failed metadata directory is fatal instead.
+    /// The log directories that failed to open with an I/O error. The metadata directory is never
+    /// listed here, because its failure stops the node.
     pub(crate) unusable: Vec<PathBuf>,
 }
 

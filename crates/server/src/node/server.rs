@@ -33,8 +33,8 @@ pub enum ServerFatal {
 /// Dropping the node stops it like a crash.
 #[derive(Debug)]
 pub struct ServerNode {
-    /// The node's broker, if any. Dropped first, because it needs the controller until it has
-    /// stopped.
+    /// The node's broker, if any. This field is dropped before the controller, because the broker
+    /// needs the controller while shutting down.
     broker: Option<BrokerNode>,
     controller: Option<ControllerNode>,
 }

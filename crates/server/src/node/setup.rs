@@ -87,7 +87,8 @@ pub(crate) fn open_store(
     Ok((store, start))
 }
 
-/// The voters in `controller.quorum.voters`, which have one endpoint and no directory ID.
+/// Builds the voter set from `controller.quorum.voters`. Each of these voters has one endpoint and
+/// no directory ID.
 pub(crate) fn static_voters(node: &NodeSettings, listener: &str) -> VoterSet {
     let voters = node.quorum.static_voters.iter();
     let voter = |voter: &settings::Voter| Voter {
@@ -107,7 +108,8 @@ fn endpoint(address: &ServerAddress) -> Endpoint {
     Endpoint { host, port }
 }
 
-/// The Raft settings of an observer. A controller adds its own endpoints.
+/// Builds the node's Raft settings without any endpoints. An observer uses them as they are. A
+/// controller must add its own endpoints.
 pub(crate) fn raft_settings(node: &NodeSettings, locked: &LockedDir) -> klamm_raft::Settings {
     let quorum = &node.quorum;
     let names = &node.controller_listener_names;

@@ -1,5 +1,5 @@
-//! Divides the process's file descriptor limit (`RLIMIT_NOFILE`) into budgets that all its nodes
-//! share.
+//! Divides the process's file descriptor limit (`RLIMIT_NOFILE`) into budgets. All nodes in the
+//! process share these budgets.
 
 use std::sync::{Arc, LazyLock};
 
@@ -13,9 +13,9 @@ const MAX_LIMIT: u64 = 1 << 20;
 const OPEN_MAX: u64 = 10_240;
 /// An open file limit below this causes a warning.
 const LOW_LIMIT: u64 = 4_096;
-/// The number of file descriptors set aside before the open file limit is divided into budgets,
-/// capped at half of that limit. They cover event loops, listeners and their reserved connections,
-/// outbound connections, briefly opened files and the metadata log.
+/// The number of file descriptors reserved for general use, outside of any budget. They cover event
+/// loops, listeners, each listener's reserved connections, outbound connections, briefly opened
+/// files and the metadata log. At most half of the open file limit is reserved.
 const RESERVED: usize = 128;
 /// The maximum number of cached log file handles.
 const MAX_OPEN_FILES: usize = 2_048;
@@ -52,7 +52,7 @@ fn limit() -> u64 {
     current.map_or(MAX_LIMIT, |current| current.min(MAX_LIMIT))
 }
 
-/// The shares of the process's open file limit for connections, zero-copy transfers and log files.
+/// The process's file descriptor budgets for connections, zero-copy transfers and log files.
 #[derive(Clone, Debug)]
 pub(crate) struct Descriptors {
     /// One permit per accepted connection.
@@ -73,8 +73,9 @@ impl Descriptors {
         &OF_PROCESS
     }
 
-    /// Divides an open file limit. Of the unreserved descriptors, connections get half, log files
-    /// up to a quarter, and zero-copy transfers up to a sixteenth.
+    /// Divides an open file limit into budgets, after subtracting a reserve for general use.
+    /// Connections get half of the remainder. Log files get up to a quarter, and zero-copy
+    /// transfers get up to a sixteenth.
     pub(crate) fn within(limit: usize) -> Self {
         let counted = limit - RESERVED.min(limit / 2);
         let max_file_regions = (counted / 16).min(MAX_FILE_REGIONS);

@@ -20,7 +20,8 @@ use crate::format::METADATA_DIR;
 pub(crate) enum DiskEvent {
     /// This append and all earlier ones have reached the configured [`Durability`].
     Flushed(AppendId),
-    /// A snapshot of `len` bytes is durable. The log and snapshots before `trim_to` can be deleted.
+    /// Snapshot `id`, of `len` bytes, is now durable. If `trim_to` names a snapshot, the log
+    /// records and snapshots older than that snapshot can be deleted.
     SnapshotWritten {
         id: SnapshotId,
         len: u64,
@@ -41,7 +42,8 @@ impl DiskEvent {
 /// When an append is reported as durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Durability {
-    /// An append is reported after fsync, because a voter's log counts towards the high watermark.
+    /// An append is reported as durable only after fsync. Voters need this, because their logs
+    /// count towards the high watermark.
     Flushed,
     /// An append is reported as durable after the write, without fsync. This is safe for an
     /// observer, whose log does not count towards the high watermark. After a power failure the
@@ -57,7 +59,8 @@ enum Job {
     Barrier(SyncSender<()>),
 }
 
-/// The log writer thread. Appends that arrive during an fsync share the next one.
+/// A handle to the thread that writes the metadata log. Appends that arrive during an fsync are
+/// flushed together by the next fsync.
 #[derive(Debug)]
 pub(crate) struct Disk {
     jobs: Option<Sender<Job>>,
@@ -100,7 +103,9 @@ impl Disk {
         self.start_barrier().recv().map_err(|_| self.failure())
     }
 
-    /// Like [`Disk::barrier`], but returns a channel for another thread to wait on.
+    /// Returns a channel that signals once all earlier appends have reached the configured
+    /// durability. Unlike [`Disk::barrier`], this does not block, so another thread can do the
+    /// waiting.
     pub(super) fn start_barrier(&self) -> Receiver<()> {
         let (done, is_done) = sync_channel(1);
         self.send(Job::Barrier(done));

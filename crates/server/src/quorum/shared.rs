@@ -39,7 +39,8 @@ impl ActiveController {
     }
 }
 
-/// The committed state of the metadata log.
+/// The committed offset and `kraft.version` that a combined node's controller shares with the local
+/// broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Progress {
     /// Records before this offset are committed and flushed locally, so the broker can read them
@@ -49,8 +50,8 @@ pub(crate) struct Progress {
     pub(crate) kraft_version: i16,
 }
 
-/// Publishes the committed metadata offset and the quorum leader from a combined node's controller
-/// to its broker.
+/// The handle through which a combined node's controller notifies the local broker. It publishes
+/// the committed metadata offset and the quorum leader.
 #[derive(Debug)]
 pub(crate) struct LocalLogPublisher {
     node: BrokerId,

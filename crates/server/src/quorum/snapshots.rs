@@ -35,7 +35,8 @@ pub(crate) enum SnapshotError {
     /// An operation on the snapshot file failed.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// Failed to flush the metadata log, or to read the log and its snapshots for retention.
+    /// The metadata log could not be flushed, or the retention check could not read the log or its
+    /// snapshots.
     #[error(transparent)]
     Store(#[from] StoreError),
     /// A record cannot be encoded.
@@ -58,11 +59,10 @@ pub(crate) struct SnapshotJob {
     pub(super) id: SnapshotId,
     pub(super) image: Frozen,
     pub(super) control: Vec<ControlRecord>,
-    /// The creation time, which is at or after the last record's timestamp.
+    /// The snapshot's creation time. It is never earlier than the timestamp of the last record.
     pub(super) timestamp_ms: i64,
-    /// Signals that the records that the snapshot covers have been written to the local log. The
-    /// job must wait for this, because other voters can commit records before this node writes
-    /// them.
+    /// Signals once the local log contains every record that the snapshot covers. The job must wait
+    /// for this signal, because other voters can commit records before this node writes them.
     pub(super) log_written: Receiver<()>,
     pub(super) store: Arc<Store>,
     pub(super) events: UnboundedSender<DiskEvent>,
@@ -131,9 +131,9 @@ impl SnapshotJob {
 }
 
 impl Store {
-    /// Applies the retention size and time: returns the snapshot before which the log and older
-    /// snapshots should be deleted, if any. The latest snapshot and the log after it are always
-    /// kept.
+    /// Decides how much metadata to delete under the retention size and time limits. Returns the
+    /// oldest snapshot to keep, or `None` if nothing should be deleted. Older snapshots and log
+    /// records can then be deleted. The latest snapshot and the log after it are always kept.
     fn trim_to(
         &self,
         settings: &MetadataLogSettings,

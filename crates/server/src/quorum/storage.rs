@@ -51,8 +51,8 @@ impl LogStorage {
         })
     }
 
-    /// Returns the records for a Fetch or FetchSnapshot response if they are cached in memory, or
-    /// else the file read that the caller must perform.
+    /// Finds the records for a Fetch or FetchSnapshot response. Cached records are returned
+    /// directly. Otherwise the result describes a file read that the caller must perform.
     pub(super) fn locate(&self, read: Read) -> Records {
         if let Read::Log { from, max_bytes } = read
             && let Some(records) = self.tail.read(from, max_bytes as usize)

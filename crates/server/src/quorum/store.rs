@@ -235,9 +235,9 @@ impl Store {
         }
     }
 
-    /// Reads the Raft control records, with their offsets, from snapshot `from` and from the log
-    /// after it. A record from the snapshot is paired with the last offset that the snapshot
-    /// covers.
+    /// Reads the Raft control records in snapshot `from` and in the log after that snapshot.
+    /// Returns each record with its log offset. Records from the snapshot all get the last offset
+    /// that the snapshot covers.
     pub(super) fn control(
         &self,
         from: SnapshotId,

@@ -8,19 +8,21 @@ use klamm_raft::{Append, AppendId};
 
 use super::replay::batches;
 
-/// Bytes of written records that stay in memory for followers that are caught up.
+/// How many bytes of records stay cached after they are written to disk. Caught-up followers fetch
+/// from this cache.
 const KEPT_BYTES: usize = 4 << 20;
 /// The maximum number of bytes that a read copies to concatenate several cached appends. Larger
 /// appends are returned one at a time without copying, so all followers share the same buffer.
 const MAX_JOINED_BYTES: usize = 256 << 10;
 
-/// An in-memory cache of metadata log appends: all that are not on disk yet, and the most recent
-/// ones that are.
+/// An in-memory cache of the end of the metadata log. It holds every append that is not on disk
+/// yet, plus the most recently written appends.
 #[derive(Debug, Default)]
 pub(crate) struct Tail {
     chunks: VecDeque<Append>,
     bytes: usize,
-    /// Everything up to this append is in the log's files.
+    /// The latest append that has been written to the log files. All earlier appends are written
+    /// too.
     written: Option<AppendId>,
 }
 
@@ -48,9 +50,11 @@ impl Tail {
         }
     }
 
-    /// Empties the cache when the log is truncated. All cached appends must already be on disk.
-    /// Older appends are dropped too, because dropping only a partly truncated append would leave a
-    /// gap in the cached offsets.
+    /// Empties the whole cache when the log is truncated. All cached appends must already be on
+    /// disk.
+    ///
+    /// The truncation offset can fall in the middle of an append. Dropping that append but keeping
+    /// the appends before it would leave a gap in the cached offsets.
     pub(crate) fn clear(&mut self) {
         self.chunks.clear();
         self.bytes = 0;

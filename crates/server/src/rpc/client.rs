@@ -16,8 +16,8 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Whether the client may send delegation token requests. It must be authenticated, and not
-    /// with a token, or it could renew that token forever.
+    /// Whether the client may send delegation token requests. Anonymous clients may not. A client
+    /// that logged in with a token may not either, because it could renew that token forever.
     pub(crate) fn may_manage_tokens(&self) -> bool {
         self.principal != ANONYMOUS && !self.by_token
     }

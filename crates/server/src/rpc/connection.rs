@@ -268,9 +268,9 @@ impl<S: Service> Connection<S> {
         Ok(Received { frame, reservation })
     }
 
-    /// Completes when the connection must be closed for holding request memory too long while that
-    /// memory is exhausted. A peer could otherwise block other connections with a long poll or by
-    /// not reading a response.
+    /// Completes when request memory is exhausted and this connection has held its share for too
+    /// long. The caller must then close the connection. Without this timeout, a long poll or an
+    /// unread response could block other connections.
     async fn memory_timeout(&self) -> CloseReason {
         self.memory.expired().await;
         CloseReason::BadRequest(format!(

@@ -1,4 +1,5 @@
-//! ApiVersions and SASL, which set up a connection and are the same on every node.
+//! Handlers for the connection setup APIs, ApiVersions and SASL. Brokers and controllers share
+//! these handlers.
 
 use bytes::Bytes;
 use klamm_metadata::{Feature, Features, MetadataVersion};

@@ -7,7 +7,8 @@ use std::task::Poll;
 
 use super::Pipelining;
 
-/// The most requests in progress on one connection. Matches the limit of an idempotent producer.
+/// The maximum number of requests in progress on one connection. It matches the in-flight request
+/// limit of an idempotent producer.
 const MAX_IN_FLIGHT: usize = 5;
 
 /// Responses that have not been written yet, in request order.
@@ -34,9 +35,9 @@ impl<F: Future> InFlight<F> {
         self.waiting.is_empty()
     }
 
-    /// Whether the next request may start now. It always may if nothing is in flight. Otherwise it
-    /// and all in-flight requests must be `Pipelining::Overlapping`, and fewer than `MAX_IN_FLIGHT`
-    /// requests may be in flight.
+    /// Whether the next request may start now. A request can always start on an idle connection.
+    /// Requests run concurrently only if all of them are `Pipelining::Overlapping`, and at most
+    /// `MAX_IN_FLIGHT` run at once.
     pub(super) fn admits(&self, next: Pipelining) -> bool {
         let overlaps = self.last == Pipelining::Overlapping && next == Pipelining::Overlapping;
         self.is_empty() || overlaps && self.waiting.len() < MAX_IN_FLIGHT
@@ -55,8 +56,8 @@ impl<F: Future> InFlight<F> {
 
     /// Waits for the oldest request's response. Cancel safe.
     ///
-    /// Later requests are not polled until they are the oldest; the events that they wait for, such
-    /// as replication, occur regardless.
+    /// Only the oldest request is polled. This does not stall later requests, because they wait for
+    /// events that happen without polling, such as replication.
     pub(super) async fn oldest(&mut self) -> F::Output {
         if let Some(Entry::Pending(response)) = self.waiting.front_mut() {
             let output = response.as_mut().await;

@@ -37,8 +37,9 @@ pub(crate) struct Origin {
 pub(crate) enum Pipelining {
     /// The request starts after all earlier responses are sent, and later requests wait for it.
     Exclusive,
-    /// The request may run concurrently with other `Overlapping` requests. Order is preserved,
-    /// because its handler does its work on the first poll and then only waits for the result.
+    /// The request may run concurrently with other `Overlapping` requests. Each handler does its
+    /// work on the first poll and then only waits for the result, so the requests still take effect
+    /// in order.
     Overlapping,
 }
 

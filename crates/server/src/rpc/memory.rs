@@ -20,9 +20,10 @@ pub(super) const SMALL_REQUEST_BYTES: usize = 32 << 10;
 /// then.
 pub(super) const HOLD_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The APIs whose requests use a separate memory pool. The cluster depends on them, and their
-/// requests grow with the number of partitions. With a shared pool, Produce requests could hold all
-/// memory and block the follower fetches that they are waiting for.
+/// The replication APIs, which get their own pool of request memory. The cluster depends on these
+/// requests, and their size grows with the number of partitions. With a shared pool, Produce
+/// requests could hold all memory while they wait for replication. That would block the follower
+/// fetches that they need.
 const REPLICATION_APIS: [ApiKey; 4] = [
     ApiKey::FETCH,
     ApiKey::OFFSET_FOR_LEADER_EPOCH,
@@ -80,8 +81,9 @@ impl RequestMemory {
     }
 }
 
-/// Tracks one connection's reservations of request memory. Each reservation, granted or still
-/// waiting, holds a reference to its memory pool.
+/// Tracks whether one connection is using each pool of request memory. Every granted or waiting
+/// reservation holds a clone of one of these `Arc`s, so the reference count shows whether the pool
+/// is in use.
 #[derive(Debug)]
 pub(super) struct Account {
     general: Arc<Pool>,
@@ -103,9 +105,9 @@ impl Account {
         Reservation { pool, _permit }
     }
 
-    /// Waits until the connection has held request memory for too long: [`HOLD_TIMEOUT`] has
-    /// passed, and the connection has a reservation in an exhausted memory pool. Never completes if
-    /// the connection has no reservation at the first poll.
+    /// Waits until the connection has held request memory for too long. That is the case once
+    /// [`HOLD_TIMEOUT`] has passed and a pool that the connection uses is exhausted. If the
+    /// connection has no reservation when the future is first polled, the future never completes.
     pub(super) async fn expired(&self) {
         let pools = [&self.general, &self.replication];
         let is_used = |pool: &Arc<Pool>| Arc::strong_count(pool) > 1;

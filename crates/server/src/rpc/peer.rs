@@ -22,9 +22,9 @@ impl Peer {
         self.is_closed.store(true, Ordering::Release);
     }
 
-    /// The connection's id, or `None` once the connection has closed. This keeps the controller
-    /// from treating a broker as connected when it handles a queued request from a closed
-    /// connection.
+    /// Returns the connection's id, or `None` once the connection has closed. A queued request can
+    /// outlive its connection. The controller must not take such a request as a sign that the
+    /// broker is still connected.
     pub(crate) fn id_if_open(&self) -> Option<ConnectionId> {
         (!self.is_closed.load(Ordering::Acquire)).then_some(self.id)
     }

@@ -87,8 +87,9 @@ impl From<Segments> for Response {
 }
 
 impl Response {
-    /// Builds a response from an encoding that left out record bytes, and the file ranges that
-    /// supply those bytes, in order.
+    /// Builds a response whose records are sent directly from files. `gapped` is the encoded
+    /// response without the record bytes. `regions` lists the file ranges that hold those bytes, in
+    /// order.
     pub(crate) fn with_regions(gapped: Gapped, regions: Vec<Box<dyn FileRegion>>) -> Self {
         let Gapped { gaps, last } = gapped;
         let gap_lens = gaps.iter().map(|(_, len)| *len);
@@ -130,8 +131,8 @@ impl Response {
     }
 }
 
-/// Sets or clears `TCP_CORK`, so that the few bytes between `sendfile` calls are not sent as
-/// separate packets that each wake the peer.
+/// Sets or clears `TCP_CORK`. Without corking, each small write between two `sendfile` calls would
+/// become a separate packet and wake the peer.
 #[cfg(target_os = "linux")]
 fn set_cork(sink: &impl ResponseSink, cork: bool) {
     if let Some(socket) = sink.plain_socket()

@@ -29,7 +29,7 @@ pub(super) struct Authenticator<'a> {
 }
 
 enum State<'a> {
-    /// Expects SaslHandshake, which one ApiVersions request may precede.
+    /// The server is waiting for SaslHandshake. The client may send one ApiVersions request first.
     Handshake {
         allows_api_versions: bool,
     },

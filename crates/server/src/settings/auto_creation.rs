@@ -5,7 +5,8 @@ use klamm_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConf
 
 use super::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC, flag, int};
 
-/// In CreateTopics, selects the controller's default partition count or replication factor.
+/// The CreateTopics value that asks the controller to use its default partition count or
+/// replication factor.
 const CONTROLLER_DEFAULT: i32 = -1;
 
 /// The definitions of automatically created topics.

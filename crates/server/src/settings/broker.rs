@@ -112,9 +112,9 @@ impl BrokerSettings {
         self.reparse(|reading| AutoCreationSettings::new(reading.values()))
     }
 
-    /// Runs `parse` on the stored, already validated `server.properties` entries, to read a setting
-    /// that has no field in this struct. Adding a field would be a breaking change, because all
-    /// fields are public.
+    /// Reads a setting that has no field in this struct. `parse` receives the stored
+    /// `server.properties` entries, which are already validated. The struct cannot gain fields
+    /// without a breaking change, because all of its fields are public.
     pub(super) fn reparse<T>(&self, parse: impl FnOnce(&mut Reading<'_>) -> T) -> T {
         let mut properties = Properties::empty();
         for (key, value) in &self.configs.properties {

@@ -24,7 +24,8 @@ pub(crate) struct HostConfig {
     pub(crate) load_buffer_size: usize,
 }
 
-/// A broker's settings for running the group and transaction coordinators, and for transactions.
+/// A broker's transaction settings, and its settings for hosting the group and transaction
+/// coordinators.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CoordinatorSettings {
     pub(crate) group_host: HostConfig,

@@ -13,8 +13,8 @@ use super::logs::{CLEANER_RATE, check_cleaner_rate};
 use super::other_keys::SILENT;
 use super::{NodeSettings, Role};
 
-/// The broker configs that set topic defaults and take effect in klamm. This list also determines
-/// which topic configs take effect: exactly those whose broker-level synonyms are listed.
+/// The broker-level topic defaults that klamm applies. A topic config takes effect if and only if
+/// its broker-level synonym is in this list.
 pub(super) const TOPIC_DEFAULTS: &[&str] = &[
     "compression.gzip.level",
     "compression.type",

@@ -6,8 +6,9 @@ use klamm_protocol::VersionRange;
 /// The levels of `kraft.version` that klamm supports.
 pub(crate) const KRAFT_VERSIONS: VersionRange = VersionRange::new(0, 1);
 
-/// Every feature with the levels that this release supports. Brokers accept `share.version` and
-/// `streams.version`, which Kafka enables by default, although they do not serve those groups.
+/// Lists every feature and the levels that this release supports. The list includes `share.version`
+/// and `streams.version`, which Kafka enables by default. However, klamm's brokers do not serve
+/// share groups or streams groups.
 pub(crate) fn supported_features() -> impl Iterator<Item = (&'static str, VersionRange)> {
     let versions = VersionRange {
         min: MetadataVersion::MINIMUM.level(),

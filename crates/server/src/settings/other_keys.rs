@@ -23,9 +23,9 @@ pub(super) const UNUSED: &[&str] = &[
     "unstable.api.versions.enable",
 ];
 
-/// Apache Kafka 4.4.0 keys that klamm's controllers ignore: broker-only configs, and thread and
-/// buffer tuning. They cause no warning when storage is formatted. `effects::check_file` warns
-/// about them when a controller-only node starts.
+/// The Apache Kafka 4.4.0 keys for brokers and for thread and buffer tuning, which klamm's
+/// controllers ignore. Formatting storage does not warn about these keys. Starting a
+/// controller-only node does, in `effects::check_file`.
 pub(super) const SILENT: &[&str] = &[
     "add.partitions.to.txn.retry.backoff.max.ms",
     "add.partitions.to.txn.retry.backoff.ms",

@@ -108,8 +108,9 @@ impl NodeSecurity {
             .any(|mechanism| matches!(mechanism.verifier, Verifier::Scram(_)))
     }
 
-    /// Loads the node's TLS and SASL settings. Also updates `warnings`: the general config parser's
-    /// warnings about security keys are replaced with those that still apply after loading.
+    /// Loads the node's TLS and SASL settings. `warnings` holds the warnings of the general config
+    /// parser. This function removes the ones about security keys, and adds the security warnings
+    /// that still apply after loading.
     fn load(
         properties: &Properties,
         node: &NodeSettings,
@@ -161,8 +162,9 @@ impl NodeSecurity {
     }
 }
 
-/// Checks that the SASL mechanism that this node uses as a client is enabled on its own listener.
-/// Peers are assumed to have the same listener settings, so they would otherwise reject its logins.
+/// Checks that the node's own listener enables the SASL mechanism with which the node logs in to
+/// peers. Peers are assumed to have the same listener settings, so a mismatch means that they would
+/// reject the login.
 fn check_mechanism_is_enabled(
     client: &ClientSecurity,
     listener: &ListenerSecurity,

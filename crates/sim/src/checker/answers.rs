@@ -14,8 +14,8 @@ use klamm_protocol::{Offset, Uuid};
 use super::model::{Model, State, place};
 use crate::requests::{Request, Response};
 
-/// The topic creations and deletions that controllers acknowledged, kept to check that they are
-/// never lost.
+/// Remembers the topic creations and deletions that controllers acknowledged. The checker verifies
+/// that none of these changes is lost.
 #[derive(Debug, Default)]
 pub(crate) struct Answers {
     /// Topics reported as created. They must exist until a client requests deletion.
@@ -27,8 +27,8 @@ pub(crate) struct Answers {
 }
 
 impl Answers {
-    /// Checks that topics reported as created or deleted are still in that state. `may_be_deleted`
-    /// identifies topics whose deletion was requested.
+    /// Checks that no acknowledged topic creation or deletion was undone. `may_be_deleted` returns
+    /// true if a client has asked to delete the named topic, which is then allowed to be missing.
     pub(crate) fn stand(
         &self,
         model: &Model,
@@ -168,7 +168,8 @@ impl Answers {
     }
 }
 
-/// Looks up a topic by name. Names are reused, so it may be a recreated topic.
+/// Looks up the topic that currently has this name. The result may be a newer topic that reuses the
+/// name of a deleted one.
 fn by_name<'a>(model: &'a Model, name: &str) -> Option<(Uuid, &'a str)> {
     let found = model.topics.iter().find(|(_, known)| **known == *name);
     found.map(|(id, name)| (*id, name.as_str()))
@@ -207,7 +208,8 @@ fn altered(
             })
 }
 
-/// Checks that a successful election wrote a record.
+/// Checks that every successful election in an ElectLeaders response has a committed partition
+/// change. `arrived` is the metadata log end offset when the request arrived.
 fn elected(response: &ElectLeadersResponse, arrived: Offset, model: &Model) -> bool {
     response.replica_election_results.iter().all(|topic| {
         let Some((id, _)) = by_name(model, &topic.topic) else {
@@ -246,8 +248,9 @@ fn reassigned(place: Place, asked: &ReassignablePartition, arrived: Offset, mode
     })
 }
 
-/// Checks that each listed reassignment was active at some point during the request, and that those
-/// active throughout are listed.
+/// Checks a ListPartitionReassignments response. Every listed reassignment must have been active at
+/// some point during the request. Every reassignment that was active for the whole request must be
+/// listed.
 fn listed(response: &ListPartitionReassignmentsResponse, arrived: Offset, model: &Model) -> bool {
     let mut told = BTreeMap::new();
     for topic in &response.topics {

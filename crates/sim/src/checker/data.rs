@@ -25,7 +25,7 @@ struct Partition {
     acknowledged: BTreeMap<Offset, (Entry, LeaderEpoch)>,
     /// Every batch that some replica had below its high watermark.
     committed: Vec<Entry>,
-    /// The number of committed batches already verified for each replica.
+    /// For each replica, how many of its committed batches the checker has already verified.
     seen: BTreeMap<BrokerId, usize>,
     /// The last committed sequence number of each producer id.
     sequences: BTreeMap<i64, i32>,
@@ -43,8 +43,8 @@ struct Partition {
 }
 
 impl Partition {
-    /// Whether writes in this leader epoch must survive. They need not after a permitted data loss,
-    /// such as a later unclean election.
+    /// Whether the checker requires the writes of leader epoch `epoch` to survive. Returns false
+    /// after a permitted data loss, such as an unclean election in a later epoch.
     fn counts(&self, epoch: LeaderEpoch) -> bool {
         !self.is_lost && epoch >= self.from_epoch
     }
@@ -192,8 +192,8 @@ impl Data {
         }
     }
 
-    /// Permits data loss after an unclean election: forgets the partition's history and checks only
-    /// leader epochs from `epoch` on.
+    /// Records an unclean election, which is allowed to lose data. The checker forgets the
+    /// partition's history and ignores leader epochs before `epoch`.
     pub(crate) fn forgive(&mut self, place: Place, epoch: LeaderEpoch) {
         let partition = self.partitions.entry(place).or_default();
         *partition = Partition {
@@ -203,7 +203,8 @@ impl Data {
         };
     }
 
-    /// Records a data loss that the protocol cannot prevent.
+    /// Records that a partition lost data in a way that replication cannot prevent. This suspends
+    /// the partition's durability checks.
     pub(crate) fn lost(&mut self, place: Place) {
         let partition = self.partitions.entry(place).or_default();
         partition.is_lost = true;

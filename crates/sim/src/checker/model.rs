@@ -49,16 +49,16 @@ pub(crate) struct Model {
     pub(crate) deleted: BTreeSet<Uuid>,
     /// Every state of each partition, with the offset of the metadata batch that produced it.
     pub(crate) history: BTreeMap<Place, Vec<(Offset, State)>>,
-    /// The broker id and epoch of every registration. `unfenced` holds those that were ever
-    /// unfenced.
+    /// The broker id and broker epoch of every registration so far. The `unfenced` field holds the
+    /// subset that has been unfenced at least once.
     pub(crate) registrations: BTreeSet<(i32, i64)>,
     pub(crate) unfenced: BTreeSet<(i32, i64)>,
     /// The offset of each broker's last unregistration.
     pub(crate) unregistered: BTreeMap<i32, Offset>,
     pub(crate) configs: BTreeMap<(i8, String, String), String>,
     pub(crate) elr_enabled: bool,
-    /// Replicas moved after a directory failure. They may lack records, so the controller is not
-    /// required to elect them.
+    /// The replicas that moved to another log directory after their directory failed. These
+    /// replicas may lack records, so the controller is not required to elect them.
     moved: BTreeSet<(Place, i32)>,
 }
 
@@ -69,7 +69,8 @@ impl Model {
         broker.is_some_and(|broker| !broker.fenced && !broker.stopping)
     }
 
-    /// Whether a replica may lead: its broker is active, its directory online.
+    /// Whether replica `id` may be the leader. Its broker must be active, and its log directory
+    /// must be online.
     pub(crate) fn is_live(&self, state: &State, id: i32) -> bool {
         self.is_active(id) && self.is_in_online_dir(state, id)
     }
@@ -242,9 +243,10 @@ impl Model {
         Ok(self.became(place, Some(before), state, at))
     }
 
-    /// Adds to `moved` the replicas that a partition change moves from an offline to an online log
-    /// directory. If the leader epoch, ISR or replica list changed, removes the partition's
-    /// replicas from `moved` instead.
+    /// Updates `moved` after a partition change. That set holds replicas that may lack records, so
+    /// the controller need not elect them. A replica is added when it moves from an offline log
+    /// directory to an online one. A change of the leader epoch, ISR or replica list clears the
+    /// partition's entries instead.
     fn note_moved(&mut self, place: Place, before: &State, after: &State) {
         let led = |state: &State| {
             (

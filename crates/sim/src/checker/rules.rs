@@ -8,12 +8,13 @@ use klamm_protocol::{LeaderEpoch, Offset};
 
 use super::model::{Changed, Model, Registered, State};
 
-/// The facts that the checker needs to validate a partition change but that are not in the metadata
-/// log, such as the elections and ISR changes that were requested.
+/// The extra facts that the checker needs to validate a partition change, such as the requested
+/// elections and ISR changes. The metadata log does not record these facts.
 #[derive(Debug, Default)]
 pub(crate) struct Asked {
-    /// Identifies the metadata batches that result from clients' requests for unclean elections.
-    /// Each entry is the quorum epoch and log end offset at the time a request was handled.
+    /// The metadata log position at which each client request for an unclean election was handled.
+    /// A position is a quorum epoch and a log end offset. It identifies the batch that the request
+    /// wrote.
     pub(crate) unclean: BTreeSet<(LeaderEpoch, Offset)>,
     /// The epoch and start offset of the metadata batch being checked.
     pub(crate) batch: (LeaderEpoch, Offset),
@@ -46,8 +47,8 @@ impl Asked {
 }
 
 impl Model {
-    /// Validates a partition change against the cluster state after its metadata batch, and returns
-    /// the kind of election that the change represents.
+    /// Validates a partition change, and returns the kind of election that it represents. The model
+    /// must already include the whole metadata batch that contains the change.
     pub(crate) fn judge(&self, changed: &Changed, asked: &Asked) -> Result<Election, String> {
         let (place, after) = (changed.place, &changed.after);
         let fail = |what: &str| Err(format!("{place}: {what}: {changed:?}"));
@@ -145,8 +146,8 @@ impl Model {
         config == Some("true")
     }
 
-    /// Whether a leaderless partition has a replica that the controller must elect without an admin
-    /// request.
+    /// Whether the controller must automatically elect a leader for this leaderless partition,
+    /// because an eligible replica is available.
     pub(crate) fn can_be_led(&self, place: Place, state: &State) -> bool {
         let is_live = |id: &i32| self.is_live(state, *id);
         let clean = match state.isr.is_empty() {
@@ -188,7 +189,7 @@ impl Model {
             .iter()
             .all(|list| is_set(list) && within(list, &state.replicas))
         {
-            return Err("a broker list has a non-replica or a duplicate");
+            return Err("the partition lists a broker twice, or a broker that is not a replica");
         }
         if state.isr.iter().any(|id| state.elr.contains(id)) {
             return Err("in the ISR and in the ELR");
@@ -229,8 +230,8 @@ impl Model {
     }
 }
 
-/// Whether a client cancelled a reassignment while the ISR held only replicas that were being
-/// added, which loses records.
+/// Whether this partition change cancels a reassignment uncleanly. That is the case if every ISR
+/// member was a replica being added. The cancellation removes those replicas, so records are lost.
 fn gives_up(before: &State, after: &State) -> bool {
     let is_added = |id: &i32| before.adding.contains(id);
     after.adding.is_empty()

@@ -27,8 +27,8 @@ pub(super) struct Controller {
     closed: BTreeSet<ConnectionId>,
     /// When the last heartbeat of each broker id and epoch was handled.
     heartbeats: BTreeMap<(i32, i64), Duration>,
-    /// The metadata offset that this controller had applied when the simulator last checked its
-    /// standby image.
+    /// This controller's applied metadata offset at the last standby check. That check compares a
+    /// standby's metadata image with the committed log.
     pub(super) applied: Offset,
 }
 
@@ -80,8 +80,8 @@ impl Cluster {
         *self.controller(id) = Controller::default();
     }
 
-    /// Queues a request on a controller. In runs with slow messages, it can stay queued for longer
-    /// than the broker session timeout.
+    /// Queues a request on a controller. If the run simulates slow messages, the request can stay
+    /// queued for longer than the broker session timeout.
     pub(super) fn receive_request(
         &mut self,
         id: BrokerId,

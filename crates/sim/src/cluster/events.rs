@@ -9,8 +9,8 @@ use super::mail::Mail;
 use super::network::Delivery;
 use super::probes::ProbeResult;
 
-/// A scheduled simulation event. It is ignored if its `generation` shows that the node has
-/// restarted since.
+/// A scheduled simulation event. A `generation` field holds the node's start count when the event
+/// was scheduled. The event is ignored if the node has restarted since then.
 #[derive(Clone, Debug)]
 pub(super) enum Event {
     Start(BrokerId),
@@ -39,7 +39,7 @@ pub(super) enum Event {
     Client,
     /// A producer writes a batch.
     Produce,
-    /// A consumer reads.
+    /// A consumer reads from a random partition.
     Read,
     /// A broker's connections are reset.
     Reset,
@@ -49,8 +49,8 @@ pub(super) enum Event {
     DirectoryFails,
 }
 
-/// A node's timer event. On a controller, it ends a simulated delay in handling requests. On a
-/// broker, it runs the periodic tasks.
+/// A timer event for one node. A controller's timer ends a simulated request backlog. A broker's
+/// timer runs the broker's periodic tasks.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Alarm {
     Controller { node: BrokerId, generation: u64 },

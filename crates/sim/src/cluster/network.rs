@@ -167,7 +167,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Fails a request to node `at` with a refused or closed connection.
+    /// Fails a Raft request as if its recipient, node `at`, had refused or closed the connection.
     pub(super) fn refuse(&mut self, at: BrokerId, request: &RaftRequest) {
         let delivery = Delivery::Response {
             to: request.by,

@@ -39,7 +39,8 @@ pub(super) struct RaftRequest {
     pub(super) by: BrokerId,
     pub(super) generation: u64,
     pub(super) request: RequestId,
-    /// The sending broker's connection counter, which changes on each reset; 0 for other senders.
+    /// Identifies the connection that a broker sent the request on. The number changes whenever the
+    /// broker's connections are reset. It is 0 if the sender is not a broker.
     pub(super) connection: u64,
     pub(super) frame: Frame,
 }

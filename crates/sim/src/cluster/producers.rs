@@ -11,8 +11,9 @@ use super::Cluster;
 use super::events::Event;
 use super::mail::Mail;
 
-/// The size of a producer's send window in batches, starting at its oldest unacknowledged batch. It
-/// must not exceed five, because a leader deduplicates only a producer's last five batches.
+/// The maximum number of batches that a producer has in flight, counted from its oldest
+/// unacknowledged batch. The value must not exceed five, because a leader deduplicates only a
+/// producer's last five batches.
 const IN_FLIGHT: u64 = 4;
 
 /// The producers, one for each partition.
@@ -34,8 +35,8 @@ struct Producer {
     sent: VecDeque<(u64, RecordBatch)>,
     /// The latest leader epoch in which one of this producer's batches was acknowledged.
     epoch: LeaderEpoch,
-    /// How many times the partition may have lost records before this producer was created. If the
-    /// count has grown since, the leader may have lost this producer's sequence numbers.
+    /// The partition's count of possible data losses when this producer was created. If that count
+    /// has since grown, the leader may have lost this producer's sequence numbers.
     losses: u32,
 }
 
@@ -51,8 +52,9 @@ impl Producer {
         }
     }
 
-    /// Whether the producer may have another batch in flight. The first batch is sent alone,
-    /// because a leader accepts any sequence number from an unknown producer.
+    /// Whether the producer may have another batch in flight. The first batch must be acknowledged
+    /// before more are sent. A leader accepts any sequence number from an unknown producer, so it
+    /// would not notice if the second batch arrived first.
     fn may_send_more(&self) -> bool {
         let is_known = self.epoch.0 >= 0;
         let first = self.sent.front();
@@ -61,7 +63,8 @@ impl Producer {
 }
 
 impl Cluster {
-    /// Produces to the leader named by a random broker's metadata.
+    /// Produces a batch to a random partition. The producer looks up the leader in a random
+    /// broker's metadata.
     pub(super) fn producer_writes(&mut self) {
         if self.healed {
             return;
@@ -162,8 +165,9 @@ impl Cluster {
                     return;
                 }
                 if losses == producer.losses {
-                    let what =
-                        format!("{place}: epoch {epoch} rejects the next batch: {producer:?}");
+                    let what = format!(
+                        "{place}: the leader of epoch {epoch} rejected the next batch: {producer:?}"
+                    );
                     return self.fail_with(Err(what));
                 }
                 self.producers.by_place.remove(&place);
@@ -172,7 +176,8 @@ impl Cluster {
         }
     }
 
-    /// Reads committed records from the leader named by a random broker's metadata.
+    /// Reads committed records from a random partition. The consumer looks up the leader in a
+    /// random broker's metadata.
     pub(super) fn consumer_reads(&mut self) {
         if self.healed {
             return;

@@ -9,8 +9,8 @@ use klamm_protocol::{BrokerId, LeaderEpoch, Offset};
 use super::Cluster;
 use crate::checker::State;
 
-/// How long the cluster may take after the faults stop to commit a record on all nodes and
-/// converge.
+/// The time limit for recovery after fault injection stops. Within this time, the cluster must
+/// commit a record on all nodes and converge.
 const RECOVERY: Duration = Duration::from_secs(60);
 /// The interval between convergence checks.
 const LOOK: Duration = Duration::from_millis(500);
@@ -57,8 +57,9 @@ impl Cluster {
         }
     }
 
-    /// Runs the simulation until `left`, which describes any unmet condition, returns `None`. The
-    /// run fails if a condition is still unmet at time `end`.
+    /// Runs the simulation until the `left` callback returns `None`. The callback describes a
+    /// condition that is still unmet. If a condition is unmet at time `end`, the run fails with
+    /// that description.
     fn wait(&mut self, end: Duration, left: impl Fn(&mut Self) -> Option<String>) {
         while self.failed.is_none()
             && let Some(what) = left(self)
@@ -163,9 +164,9 @@ impl Cluster {
         (is_left && can_end).then_some("is still being reassigned")
     }
 
-    /// Describes why the cluster has not fully recovered: the test topic `LAST_TOPIC` does not
-    /// exist yet, or a partition is not led by its live, in-sync preferred replica. Returns `None`
-    /// otherwise.
+    /// Returns the reason why the cluster has not fully recovered, or `None` if it has. The test
+    /// topic `LAST_TOPIC` must exist. Every preferred replica that is live and in sync must also
+    /// lead its partition.
     fn away(&mut self) -> Option<String> {
         if self.truth.image().topics().by_name(LAST_TOPIC).is_none() {
             return Some("the topic requested after the faults stopped does not exist".into());

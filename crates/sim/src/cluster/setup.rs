@@ -18,7 +18,7 @@ pub(super) fn voter_ids(plan: &Plan) -> impl Iterator<Item = BrokerId> + use<> {
     (1..=plan.voters as i32).map(BrokerId)
 }
 
-/// The ids of the observers, which may be brokers.
+/// The node ids of the Raft observers. In runs with brokers, each observer is a broker.
 pub(super) fn observer_ids(plan: &Plan) -> impl Iterator<Item = BrokerId> + use<> {
     (101..101 + plan.observers as i32).map(BrokerId)
 }

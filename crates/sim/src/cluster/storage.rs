@@ -37,8 +37,8 @@ pub(super) struct NodeStorage<'a> {
 }
 
 impl NodeStorage<'_> {
-    /// Records a disk write in the event trace, or fails if the node is scheduled to crash before
-    /// it.
+    /// Starts a disk write and records it in the event trace. Fails if the node is scheduled to
+    /// crash before this write.
     fn begin(&mut self, write: std::fmt::Arguments<'_>) -> Result<(), Halt> {
         self.cluster.node(self.id).step()?;
         if self.cluster.trace.is_some() {
@@ -53,8 +53,8 @@ impl NodeStorage<'_> {
     }
 
     /// Fails if a controller replays metadata records that it already applied as a standby. The
-    /// check is skipped if the node may have been the sole voter, because a sole voter keeps no
-    /// checkpoint of its metadata to resume from.
+    /// check is skipped if the node may have been the only voter. Such a node has to replay,
+    /// because it keeps no metadata checkpoint to resume from.
     fn check_incremental(&self, from: Offset) -> Result<(), String> {
         let (id, applied) = (self.id, self.cluster.controllers[&self.id].applied);
         let plan = &self.cluster.plan;

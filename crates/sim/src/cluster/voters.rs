@@ -58,9 +58,9 @@ impl Cluster {
         self.deliver(Delivery::Request { to, asked });
     }
 
-    /// Whether the quorum can survive the loss of one disk. There must be at least three
-    /// controllers, and the latest voter set on each must be flushed, be committed and include them
-    /// all.
+    /// Whether the quorum can survive the loss of one disk. This requires at least three
+    /// controllers. In every controller's log, the latest voter set must list all controllers. That
+    /// voter set must also be flushed and committed.
     fn tolerates_disk_loss(&self) -> bool {
         let knows_all = |disk: &Disk| {
             disk.logged_voters().is_some_and(|(offset, voters)| {

@@ -64,7 +64,8 @@ impl Consumer {
         }
     }
 
-    /// Gives up the partitions once the coordinator may have expired the session.
+    /// Checks the consumer's session deadline. Once the deadline passes, the coordinator may have
+    /// expired the session, so the consumer gives up its partitions and rejoins.
     pub(super) fn check_session(&mut self, now: Duration) {
         if matches!(self.phase, Phase::Consuming) && now >= self.session_deadline {
             self.rejoin();
@@ -267,7 +268,8 @@ impl Consumer {
     }
 }
 
-/// Assigns the partitions round-robin. Only the leader's response lists the members.
+/// Assigns the partitions round-robin to the members in a JoinGroup response. Only the group leader
+/// receives the member list, so the result is empty for other members.
 fn assign(response: &JoinGroupResponse) -> Vec<SyncGroupRequestAssignment> {
     let members = response
         .members

@@ -46,8 +46,9 @@ impl Log {
         self.entries.split_off(end.0 as usize).len()
     }
 
-    /// Removes superseded records, and sometimes tombstones, from a committed prefix. Returns the
-    /// number of removed records.
+    /// Compacts the log below the high watermark, and returns the number of removed records.
+    /// Superseded records are always removed. A random choice decides whether tombstones are
+    /// removed too.
     pub(super) fn compact(&mut self, rng: &mut Rng) -> usize {
         let have_tombstones_expired = rng.bool();
         let mut later_keys = BTreeSet::new();

@@ -1,5 +1,6 @@
-//! Tracks acknowledged offset commits. A simulated producer commits offsets in transactions, and
-//! at random times checks the fetched offsets against the acknowledged ones.
+//! Tracks acknowledged offset commits. A simulated producer commits offsets in transactions. At
+//! random times, it also fetches the group's offsets and compares them with the acknowledged
+//! commits.
 
 use std::collections::BTreeSet;
 

@@ -17,7 +17,8 @@ pub(super) struct Buckets {
     bucket: Duration,
     /// Records acknowledged in each bucket.
     acked: Vec<u64>,
-    /// Median and maximum latency of the acknowledged records sent in each bucket.
+    /// The median and maximum produce latency in each time bucket. Records are bucketed by send
+    /// time, and only acknowledged records count.
     waits_ms: Vec<Option<(f64, f64)>>,
 }
 

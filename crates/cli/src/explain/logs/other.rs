@@ -16,7 +16,7 @@ const MAX_TEXT_BYTES: u64 = 16 << 20;
 const TEXT_BYTES: usize = 64 << 10;
 
 impl Explain<'_> {
-    /// Prints an index's entry count, and its entries if `lists` is set.
+    /// Prints the number of entries in an index file. If `lists` is true, also prints each entry.
     pub(super) fn index(&self, source: Source, form: Form, lists: bool) -> Result<Exit, EarlyExit> {
         let Some(kind) = form.index_kind() else {
             return Ok(Exit::Done);

@@ -9,9 +9,8 @@ use crate::explain::args::Format;
 use crate::explain::input::{Source, unreadable};
 use crate::explain::run::{EarlyExit, Explain};
 
-/// The maximum number of trailing bytes to read after a segment's last record batch. A whole Kafka
-/// segment is smaller than this, even when preallocated, so the limit only stops input such as
-/// `/dev/zero`.
+/// The maximum number of trailing bytes to read after a segment's last record batch. The limit
+/// stops endless input such as `/dev/zero`. No real segment reaches it, even when preallocated.
 const MAX_TAIL_BYTES: u64 = 2 << 30;
 /// The size of one read.
 const CHUNK_BYTES: usize = 1 << 20;

@@ -16,8 +16,10 @@ use crate::retry::Deadline;
 use crate::types::{TopicPartition, by_topic};
 use crate::{Bootstrap, ClientError};
 
-/// How many times a cluster-wide election that is rejected as too large falls back to an explicit
-/// partition list built from metadata. One attempt may miss partitions, because a broker's metadata
+/// The maximum number of attempts to split up a cluster-wide election.
+///
+/// If the controller rejects the election as too large, the client looks up the partitions in
+/// metadata and lists them explicitly. One attempt may miss partitions, because a broker's metadata
 /// can be stale.
 const MAX_LOOKUPS: usize = 3;
 

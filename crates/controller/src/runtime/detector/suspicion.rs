@@ -5,9 +5,10 @@ use std::time::Duration;
 use crate::Now;
 use crate::runtime::{Probe, ProbeOutcome};
 
-/// The delay between a refused liveness probe and the second probe that confirms the refusal. The
-/// failure detector also waits at least this long before fencing a disconnected broker, so that it
-/// can notice when many brokers disconnect at once.
+/// How long to wait after a refused liveness probe before sending a second probe to confirm it.
+///
+/// This is also the minimum wait before a disconnected broker is fenced. The wait gives the failure
+/// detector time to notice when many brokers disconnect at once.
 pub(super) const CONFIRMATION_DELAY: Duration = Duration::from_millis(30);
 /// The response timeout for a liveness probe to a broker that has stopped fetching and
 /// heartbeating.
@@ -38,7 +39,8 @@ pub(super) struct Suspicion {
     /// The outcome of the latest probe, and when it was reported.
     latest: Option<(ProbeOutcome, Now)>,
     consecutive_refusals: u32,
-    /// The send time of the first probe in the current streak of unanswered liveness probes.
+    /// The time since which liveness probes have gone unanswered. It is the send time of the first
+    /// such probe.
     unanswered_since: Option<Now>,
     last_response: Now,
 }
@@ -55,7 +57,7 @@ impl Suspicion {
         self.postpone_probe(now);
     }
 
-    /// Ensures that the next probe does not start immediately.
+    /// Delays the broker's next liveness probe until at least `MIN_BACKOFF` after `now`.
     pub(super) fn postpone_probe(&mut self, now: Now) {
         self.next_probe = self.next_probe.max(now.after(MIN_BACKOFF));
     }
@@ -100,31 +102,31 @@ impl Suspicion {
     }
 
     /// Resets the probe results and the backoff when the broker makes contact or disconnects. The
-    /// earliest time for the next probe is kept, to rate-limit probes to a broker that repeatedly
-    /// reconnects.
+    /// time of the next probe is not reset, so a broker that reconnects repeatedly cannot cause a
+    /// flood of probes.
     pub(super) fn clear(&mut self) {
         self.discard_evidence();
         self.backoff = Duration::ZERO;
     }
 
-    /// Returns the time at which the latest liveness probe finished, or `None` unless its result
-    /// was `outcome`.
+    /// If the latest liveness probe ended with `outcome`, returns the time at which it finished.
     pub(super) fn finished_with(&self, outcome: ProbeOutcome) -> Option<Now> {
         let (latest, at) = self.latest?;
         (latest == outcome).then_some(at)
     }
 
-    /// Returns the time at which the latest liveness probe was refused, or `None` unless the last
-    /// two probes were both refused.
+    /// If the last two liveness probes were both refused, returns the time of the second refusal.
     pub(super) fn refused_at(&self) -> Option<Now> {
         self.finished_with(ProbeOutcome::Refused)
             .filter(|_| self.consecutive_refusals >= 2)
     }
 
-    /// Returns the time at which to declare the broker unresponsive, or `None` if no probe is
-    /// unanswered. The broker must first send nothing for `silence`, measured from the later of
-    /// `last_contact` and its last probe response. It then has `RESPONSE_TIMEOUT` to respond to a
-    /// probe.
+    /// Returns the time at which to declare the broker unresponsive. Returns `None` if there is no
+    /// unanswered probe.
+    ///
+    /// Two periods must pass in turn. First, the broker sends nothing for `silence`, counted from
+    /// `last_contact` or its last probe response, whichever is later. Then a probe goes unanswered
+    /// for `RESPONSE_TIMEOUT`.
     pub(super) fn unresponsive_at(&self, last_contact: Now, silence: Duration) -> Option<Now> {
         let silent_at = last_contact.max(self.last_response).after(silence);
         Some(

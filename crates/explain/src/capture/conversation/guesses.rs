@@ -23,8 +23,8 @@ const MAX_GUESSES: usize = 8;
 pub(super) struct Guess {
     frame: Frame,
     scan: Scan,
-    /// The number of bytes between the point where the frame boundary was lost and the start of
-    /// this candidate response.
+    /// The number of bytes that the search for a frame boundary skipped before it found this
+    /// possible response.
     skipped: u64,
 }
 
@@ -116,8 +116,9 @@ impl Conversation {
         }
     }
 
-    /// Handles a capture gap of `len` bytes during the search for a response boundary. Candidate
-    /// responses that end within the gap are dropped; the others skip over it.
+    /// Handles `len` bytes that are missing from the capture while searching for the start of a
+    /// response. A possible response that would end within the missing bytes is discarded. The
+    /// others continue after the gap.
     pub(super) fn missing_in_guesses(&mut self, from: Side, len: u64, shared: &mut Shared) {
         let incoming = self.incoming(from);
         for mut guess in std::mem::take(&mut incoming.guesses) {
@@ -174,8 +175,9 @@ impl Guess {
         taken
     }
 
-    /// Whether this candidate is a complete and plausible response. Bytes after its last field are
-    /// tolerated only if the frame ends at a TCP segment boundary (`ends_with_segment`).
+    /// Whether the bytes scanned for this guess form a complete and plausible response. Trailing
+    /// bytes after the last field are allowed only if `ends_with_segment` is true, meaning that the
+    /// frame ends at a TCP segment boundary.
     fn is_response(&self, ends_with_segment: bool) -> bool {
         if self.frame.left > 0 {
             return false;

@@ -129,9 +129,10 @@ impl Conversation {
         self.waiting.iter().position(has_id)
     }
 
-    /// Completes a request: copies the fields in `found`, such as the client ID, into `message` and
-    /// into the in-flight request queue. `time` is when the request's last byte arrived; response
-    /// latency is measured from then.
+    /// Handles the end of a request. `found` holds the fields extracted from it, such as the client
+    /// ID. They are copied into `message` and into the request's in-flight entry.
+    ///
+    /// `time` is when the request's last byte arrived. Response latency is measured from then.
     pub(super) fn requested(&mut self, message: &mut Message, mut found: Extracted, time: Time) {
         message.client_id = found.client_id.take().filter(|id| !id.is_empty());
         message.inner = found.inner;

@@ -41,7 +41,8 @@ pub(super) enum Op {
     Unknown,
 }
 
-/// The scanner operations for one message version.
+/// The instructions for scanning one version of a message, compiled from its schema. Each
+/// instruction tells the scanner what to extract or skip next.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::capture) struct Plan {
     pub(super) ops: Vec<Op>,
@@ -62,15 +63,16 @@ impl Plan {
         plan
     }
 
-    /// The scanner operations for a message whose body has no schema.
+    /// Creates a plan that scans only the header. Used when the message body has no schema.
     pub(in crate::capture) fn header_only(header: (&Schema, i16)) -> Self {
         let mut plan = Self::new(&[header]);
         plan.ops.push(Op::Unknown);
         plan
     }
 
-    /// Adapts the scanner operations for an ApiVersions response to an unknown version. Scanning
-    /// stops after the error code, whose position is the same in every version.
+    /// Shortens a plan for an ApiVersions response so that scanning stops after the error code.
+    /// Used when the response version is unknown: the error code has the same position in every
+    /// version.
     pub(in crate::capture) fn of_unknown_version(mut self) -> Self {
         let code = self.ops.iter().position(|op| *op == Op::UnlessUnsupported);
         self.ops.truncate(code.map_or(0, |code| code + 1));
@@ -164,7 +166,8 @@ impl Planner<'_> {
         ops.push(Op::End);
     }
 
-    /// The value that the scanner extracts from this field; `None` if the field is skipped.
+    /// Identifies `field` as one that the scanner extracts, such as the client ID. Returns `None`
+    /// if the scanner skips the field.
     fn kept(&self, field: &Field) -> Option<Target> {
         match (self.schema.kind, field.name.as_str()) {
             (Kind::Response, name) if field.ty == Type::Int16 && name.ends_with("ErrorCode") => {
@@ -190,8 +193,8 @@ fn skip(len: u32, ops: &mut Vec<Op>) {
     }
 }
 
-/// Relocates a scanner operation: if `op` holds the index of another operation, adds `offset` to
-/// that index.
+/// Adds `offset` to the jump target of a scanner instruction, if it has one. Needed when
+/// instructions move within their list.
 fn moved(op: Op, offset: usize) -> Op {
     match op {
         Op::Array(form, end) => Op::Array(form, end + offset),

@@ -44,7 +44,7 @@ pub(super) struct Filter {
     delete_horizon_ms: i64,
     /// The epoch and last data offset of each active producer.
     pub(super) producers: BTreeMap<i64, (i16, Option<Offset>)>,
-    /// The producers with a transactional batch since their last marker.
+    /// The ids of the producers that have an open transaction in the batches read so far.
     in_transaction: BTreeSet<i64>,
 }
 
@@ -62,8 +62,8 @@ impl Filter {
         self.in_transaction.contains(&marker.producer_id)
     }
 
-    /// Records that `batch` starts or ends its producer's transaction. [`Filter::apply`] already
-    /// calls this method.
+    /// Updates the set of open transactions: a transactional data batch opens its producer's
+    /// transaction, and a marker closes it. Not needed for batches passed to [`Filter::apply`].
     pub(super) fn track_transaction(&mut self, batch: &BatchHeader) {
         if batch.attributes.is_control() {
             self.in_transaction.remove(&batch.producer_id);

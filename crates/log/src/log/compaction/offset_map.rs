@@ -8,7 +8,8 @@ use klamm_protocol::records::{BatchHeader, RecordBatch, RecordsError};
 
 use crate::segment::STORED_BATCH_LIMIT;
 
-/// The peak memory per hash table bucket: 25 bytes, and half as much again while the table grows.
+/// The peak memory per hash table bucket, in bytes. A bucket takes 25 bytes, and the table needs
+/// 50% more while it is being resized.
 const BUCKET_BYTES: usize = 38;
 
 /// Maps each record key to its latest offset.

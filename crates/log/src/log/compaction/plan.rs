@@ -40,8 +40,8 @@ impl Log {
     /// Plans a compaction pass, if `policy` calls for one. The active segment and the records at or
     /// after `last_stable` are never compacted.
     ///
-    /// `first_dirty` is the previous pass's [`Compaction::cleaned_to`], or 0. The caller must lower
-    /// it when it truncates the log below it.
+    /// `first_dirty` is the previous pass's [`Compaction::cleaned_to`], or 0. If the log is
+    /// truncated below that offset, the caller must lower `first_dirty` to match.
     pub fn plan_compaction(
         &self,
         policy: &CompactionPolicy,

@@ -28,8 +28,9 @@ pub struct CleanedSegment {
     pub(super) segment: Segment,
     /// The number of old segments that this compacted segment replaces.
     replaces: usize,
-    /// Whether renaming the `.cleaned` files to `.swap` has begun. Drop must then keep the files:
-    /// recovery treats a swap with no `.cleaned` file left as committed, even if it is incomplete.
+    /// Whether renaming the `.cleaned` files to `.swap` has begun. If so, `drop` must not delete
+    /// the remaining `.cleaned` files. Without them, recovery would mistake the incomplete swap for
+    /// a committed one.
     is_swapping: bool,
 }
 
@@ -108,9 +109,9 @@ impl Log {
     }
 }
 
-/// Recovers from a crash while compacted segments were replacing old ones. Completes each committed
-/// replacement and deletes the `.swap` files of uncommitted ones. Returns whether any `.swap` file
-/// was found.
+/// Recovers from a crash that interrupted the replacement of old segments with compacted ones.
+/// Completes each committed replacement and deletes the `.swap` files of uncommitted ones. Returns
+/// whether any `.swap` file was found.
 pub(in crate::log) fn recover(files: &LogFiles, names: &[String]) -> Result<bool, LogError> {
     let swaps = with_suffix(names, SWAP);
     let uncommitted = with_suffix(names, CLEANED).first().map(|(base, _)| *base);

@@ -42,8 +42,8 @@ pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, Fault> {
     }
 }
 
-/// Rejects a gzip member whose extra field is longer than the input, because the decoder allocates
-/// the declared size (up to 64 KiB) before reading it.
+/// Fails if the gzip header declares an "extra" field that is longer than the input. Without this
+/// check, the decoder would allocate the declared size (up to 64 KiB) before it reads the field.
 fn check_extra_field(member: &[u8]) -> Result<(), Fault> {
     const FLAGS_AT: usize = 3;
     const HAS_EXTRA: u8 = 4;
@@ -59,7 +59,8 @@ fn check_extra_field(member: &[u8]) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Compresses `input` as one gzip member, after `head` zero bytes reserved for a header.
+/// Compresses `input` as one gzip member. The output starts with `head` zero bytes, which are
+/// reserved for the batch header.
 pub(super) fn compress(input: &[u8], level: Option<i32>, head: usize) -> Result<Vec<u8>, String> {
     let level = level.map_or_else(flate2::Compression::default, |level| {
         flate2::Compression::new(level.unsigned_abs())

@@ -1,8 +1,8 @@
 //! The LZ4 frame format around the block codec of `lz4_flex`.
 //!
-//! That crate's own frame decoder is not used: it allocates the block size that a header claims
-//! (up to 4 MiB, several times) before it has seen a block, and it cannot be told to accept the
-//! header checksum of Kafka's old message sets.
+//! The frame decoder of `lz4_flex` is not used, for two reasons. First, it allocates several
+//! buffers of the declared block size (up to 4 MiB) before it has read any block. Second, it
+//! rejects the incorrect header checksum in Kafka's old message sets.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -24,7 +24,7 @@ const CONTENT_SIZE: u8 = 0x08;
 const DICTIONARY: u8 = 0x01;
 /// The flag in an LZ4 block's length field that marks the block as uncompressed.
 const UNCOMPRESSED: u32 = 1 << 31;
-/// The maximum back-reference distance.
+/// The LZ4 window size: how many bytes back in the output a match may refer.
 const WINDOW_LEN: usize = 64 << 10;
 /// The maximum LZ4 compression ratio: each byte of a match length adds at most 255 output bytes.
 const MAX_RATIO: usize = 255;

@@ -7,14 +7,15 @@ use snap::raw::{Decoder, Encoder, decompress_len, max_compress_len};
 
 use super::{Fault, broken, buffer, grow};
 
-/// The snappy-java stream magic. The Java client writes such streams; several other clients write
-/// one raw block.
+/// The magic bytes that start snappy-java's stream format. The Java client uses this format.
+/// Several other clients write a single raw Snappy block instead.
 const MAGIC: [u8; 8] = *b"\x82SNAPPY\0";
 /// The snappy-java stream header: the magic, the version (1) and the oldest compatible version (1).
 const STREAM_HEADER: [u8; 16] = *b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
 /// The maximum uncompressed block size of snappy-java.
 const BLOCK_LEN: usize = 32 << 10;
-/// The maximum compression ratio: a 3-byte element expands to at most 64 bytes.
+/// An upper bound on Snappy's compression ratio. In the best case, 3 compressed bytes expand to 64
+/// bytes.
 const MAX_RATIO: usize = 22;
 
 pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, Fault> {

@@ -10,8 +10,8 @@ use zstd::zstd_safe::{CCtx, DCtx, compress_bound, get_error_name, get_frame_cont
 
 use super::{Fault, broken, buffer};
 
-/// Caps the initial output allocation at this multiple of the compressed size, in case a zstd frame
-/// declares a bogus uncompressed size.
+/// The highest compression ratio that is assumed when first allocating the output buffer. The limit
+/// guards against a zstd frame that declares a bogus uncompressed size.
 const MAX_TRUSTED_RATIO: usize = 64;
 /// The minimum output allocation in bytes.
 const MIN_CAPACITY: usize = 4 << 10;

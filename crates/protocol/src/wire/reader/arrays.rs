@@ -8,9 +8,9 @@ use super::{Reader, truncated};
 use crate::wire::DecodeError;
 
 impl Reader<'_> {
-    /// Reads an array of `count` elements, each with a minimum encoded size of `least` bytes. Each
-    /// element starts as `T::default()` and `read` fills it in place, which avoids moving large
-    /// structs.
+    /// Reads an array of `count` elements. `least` is the minimum encoded size of one element, in
+    /// bytes. The `read` callback fills in a `T::default()` that is already in the vector, which
+    /// avoids moving large structs.
     #[inline]
     pub fn array<T: Default>(
         &mut self,
@@ -32,8 +32,9 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Checks that the remaining input can hold `count` elements of at least `least` bytes each, so
-    /// that a bogus count cannot cause a huge allocation.
+    /// Validates an array's length, so that a bogus `count` cannot cause a huge allocation. `least`
+    /// is the minimum encoded size of one element. The remaining input must hold `count * least`
+    /// bytes.
     ///
     /// Those bytes are then reserved, so that nested arrays cannot count them again.
     /// `Reader::begin_element` releases one element's share.
@@ -57,9 +58,9 @@ impl Reader<'_> {
         }
     }
 
-    /// Starts reading an array element. `begin_array` set aside `least` input bytes per element
-    /// when it validated the array's length; this makes the element's share available to its nested
-    /// arrays.
+    /// Starts reading an array element by releasing the `least` input bytes that `begin_array`
+    /// reserved for it. Arrays nested in this element can then count those bytes when their lengths
+    /// are validated.
     #[inline]
     pub(in crate::wire) fn begin_element(&mut self, least: usize) {
         self.promised = self.promised.saturating_sub(least);
@@ -101,8 +102,9 @@ fn many_i32s(chunks: &[[u8; 4]]) -> Vec<i32> {
     values.collect()
 }
 
-/// Decodes `chunks` as big-endian integers and pads the result with zeros to length `N`. This is
-/// the slow path for an array too close to the end of the frame to read `N` integers at once.
+/// Decodes `chunks` as big-endian integers, and pads the result with zeros to length `N`. This is
+/// the slow path near the end of a frame. The fast path always loads `N` integers, which would read
+/// past the end.
 #[inline(never)]
 fn last_i32s<const N: usize>(chunks: &[[u8; 4]]) -> [i32; N] {
     let mut values = [0; N];

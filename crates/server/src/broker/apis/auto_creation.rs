@@ -21,14 +21,13 @@ use crate::os::Clock;
 use crate::rpc::Client;
 use crate::settings::AutoCreationSettings;
 
-/// The maximum time that a request waits for a topic to be auto-created, which normally takes
-/// milliseconds. Responding without waiting, as Apache Kafka does, makes librdkafka back off for a
-/// second before it retries.
+/// The maximum time that a request waits for a topic to be auto-created. Creation normally takes
+/// milliseconds. Apache Kafka does not wait at all, and librdkafka then backs off for a second
+/// before it retries.
 const MAX_WAIT: Duration = Duration::from_secs(1);
 /// The most topics being created at once. Further topics are created when their clients retry.
 const MAX_IN_FLIGHT: usize = 1_000;
-/// The maximum number of distinct error codes tracked to rate-limit the logging of failed topic
-/// creations.
+/// The maximum number of distinct error codes in the log rate limiter for failed topic creations.
 const MAX_LOGGED_CODES: usize = 32;
 
 /// The state of a broker's topic auto-creation.
@@ -65,7 +64,8 @@ impl AutoCreation {
         }
     }
 
-    /// Marks topics as in flight, and returns the definitions of those that were not already.
+    /// Marks the named topics as being created, and returns their CreateTopics entries. Skips
+    /// topics whose creation is already in progress.
     fn begin(&self, names: &[&str]) -> Vec<CreatableTopic> {
         let mut begun = Vec::new();
         self.in_flight.send_modify(|in_flight| {
@@ -77,7 +77,8 @@ impl AutoCreation {
         begun
     }
 
-    /// Logs the failures of a request, and allows its topics to be requested again.
+    /// Handles the result of a CreateTopics request and logs any failures. The topics no longer
+    /// count as being created, so a later request can try again.
     fn finish(&self, topics: &[CreatableTopic], result: Result<CreateTopicsResponse, SendError>) {
         match result {
             Err(error) => self.log_failure(&topics[0].name, None, &error.to_string()),
@@ -105,9 +106,9 @@ impl AutoCreation {
 }
 
 impl ApiContext {
-    /// Creates topics, and waits up to `MAX_WAIT` until they appear in this broker's metadata or
-    /// their creation fails. The controller authorizes the creation against the principal of
-    /// `client`. If `client` is `None`, as for internal topics, this broker's principal is used.
+    /// Auto-creates the named topics. Waits up to `MAX_WAIT` for each topic to appear in this
+    /// broker's metadata or to fail. The controller authorizes the creation as `client`. Internal
+    /// topics pass `None`, which uses this broker's own principal.
     pub(crate) async fn auto_create(self: &Arc<Self>, names: &[&str], client: Option<&Client>) {
         let topics = self.auto_creation.begin(names);
         if !topics.is_empty() {

@@ -29,8 +29,8 @@ pub(super) trait Handler: Request {
 }
 
 impl Call {
-    /// Calls `read` with a `View` of this broker's current metadata. The controller's request
-    /// handlers read metadata through the same type.
+    /// Calls `read` with a `View` of this broker's current metadata. `View` is the read-only
+    /// metadata interface that the controller's request handlers also use.
     pub(super) fn with_view<T>(
         &self,
         read: impl FnOnce(&View<'_>) -> T,
@@ -48,8 +48,8 @@ impl Call {
     }
 }
 
-/// Builds the route of an API that the broker serves itself, and that either needs no authorization
-/// or is authorized by its handler.
+/// Builds the route for an API that the broker serves without forwarding. The route does no
+/// authorization, so the API must be open to all clients or authorize in its handler.
 pub(super) const fn local<R: Handler>(authorization: Authorization) -> Route<Call> {
     assert!(matches!(
         authorization,

@@ -23,8 +23,9 @@ impl<'a> ClusterView<'a> {
         brokers.filter_map(move |broker| Some((broker, broker.listeners.get(self.listener)?)))
     }
 
-    /// The broker to report to clients as the controller. Every broker forwards admin requests, so
-    /// this broker (`own`) reports itself, or the first unfenced broker if it is fenced.
+    /// Chooses the broker id that clients are given as the controller id. Any broker will do,
+    /// because every broker forwards admin requests. Normally the result is this broker, `own`. If
+    /// this broker is fenced, the result is the first unfenced broker.
     pub(super) fn controller(self, own: BrokerId) -> BrokerId {
         let mut alive = self.alive().map(|(broker, _)| broker.id);
         let first = alive.next();
@@ -49,8 +50,9 @@ impl<'a> ClusterView<'a> {
         }
     }
 
-    /// The partition's offline replicas: those in an offline log directory, or on a broker that is
-    /// unregistered, is fenced or lacks this listener.
+    /// Lists the partition's offline replicas. A replica is offline if its log directory is
+    /// offline. It is also offline if its broker is unregistered, is fenced or lacks the client's
+    /// listener.
     pub(super) fn offline(self, partition: &Partition) -> SmallVec<[i32; 4]> {
         let is_offline = |id: BrokerId| match self.image.cluster().broker(id) {
             None => true,

@@ -9,7 +9,7 @@ use super::call::{Call, Handler, Outcome};
 use super::cluster_view::ClusterView;
 use crate::rpc::ErrorResponse;
 
-/// Endpoint types (KIP-919).
+/// The DescribeCluster endpoint type that selects brokers (KIP-919).
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 

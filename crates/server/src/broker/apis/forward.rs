@@ -45,8 +45,9 @@ pub(super) async fn forward<R: ErrorResponse>(call: Call, frame: Bytes) -> Reque
     }
 }
 
-/// Like [`forwarded`], but delays the response until this broker's metadata has the change. Some
-/// clients look up a topic right after creating it, and treat a miss as a deletion.
+/// Like [`forwarded`], but delays the response until the change appears in this broker's metadata.
+/// Some clients look up a topic right after creating it. If the topic is missing, they assume that
+/// it was deleted.
 pub(super) const fn forwarded_and_awaited<R: Change>() -> Route<Call> {
     Route::new::<R>(Authorization::ByController, |call: Call, frame| {
         Box::pin(async move {
@@ -118,10 +119,11 @@ fn relay<R: ErrorResponse>(call: &Call, response: &Bytes) -> RequestResult {
         .map_err(|error| RequestError::Encode { api, error })
 }
 
-/// A request whose effect clients expect to see as soon as they have its response.
+/// A forwarded request that changes metadata. Clients expect this broker to show the change as soon
+/// as they receive the response.
 pub(super) trait Change: ErrorResponse {
-    /// Whether `image` has every change that `response` reports. `before` is the metadata image
-    /// from before the request was forwarded.
+    /// Whether the metadata in `image` already includes every change that `response` reports as
+    /// successful. `before` is the metadata as it was before the request was forwarded.
     fn is_visible(&self, response: &Self::Response, before: &Image, image: &Image) -> bool;
 }
 

@@ -9,7 +9,8 @@ use klamm_protocol::messages::list_config_resources::{
 use super::call::{Call, Handler, Outcome};
 use super::cluster_view::ClusterView;
 
-/// Version 0 lists only client metrics (KIP-714); later versions list every type (KIP-1142).
+/// The ListConfigResources version that lists only client metrics resources (KIP-714). Later
+/// versions list every resource type (KIP-1142).
 const CLIENT_METRICS_ONLY: i16 = 0;
 
 const KINDS: [ConfigResourceKind; 5] = [

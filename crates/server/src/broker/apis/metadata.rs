@@ -14,7 +14,8 @@ use super::call::{Call, Handler, Outcome};
 use super::cluster_view::ClusterView;
 use crate::rpc::Access;
 
-/// From this version on, a null topic list requests all topics; before, an empty list does.
+/// The first Metadata version in which a null topic list means all topics. In version 0, an empty
+/// list means all topics.
 const NULLABLE_TOPICS: i16 = 1;
 /// From this Metadata version on, the replica and ISR lists include unavailable brokers.
 const NAMES_DEAD_REPLICAS: i16 = 1;

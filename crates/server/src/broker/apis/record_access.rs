@@ -71,7 +71,8 @@ fn has_transactional_batch(request: &ProduceRequest) -> bool {
         })
 }
 
-/// The name of a topic in a Produce request, which has either names or ids.
+/// Returns the name of a topic in a Produce request. If the request identifies the topic by id, the
+/// name is looked up in `image`.
 fn topic_name<'a>(topic: &'a TopicProduceData, image: &'a Image) -> Option<&'a str> {
     match topic.topic_id.is_zero() {
         true => Some(&topic.name),

@@ -19,9 +19,9 @@ use crate::rpc::{
     Authorization, ErrorResponse, Route, created_token_in, decode, described_tokens_in, respond,
 };
 
-/// Builds the route of an API that creates, renews or expires delegation tokens. The controller
-/// relies on the broker to check that the client may manage tokens. If the client may, the request
-/// is forwarded. Otherwise the broker's own handler rejects it.
+/// Builds the route for an API that creates, renews or expires delegation tokens. The broker
+/// forwards the request only if the client may manage tokens, and otherwise rejects it locally. The
+/// controller relies on the broker for this check.
 pub(super) const fn forwarded<R: Handler + ErrorResponse>() -> Route<Call> {
     Route::new::<R>(Authorization::ByController, |call: Call, frame| {
         Box::pin(async move {

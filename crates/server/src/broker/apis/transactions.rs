@@ -33,7 +33,7 @@ const INIT_WITH_FENCED: i16 = 4;
 const WITH_FENCED: i16 = 2;
 /// The first EndTxn version that implies transaction version 2.
 const END_TXN_V2: i16 = 5;
-/// The most transactions of one AddPartitionsToTxn request that are handled concurrently.
+/// How many transactions from one AddPartitionsToTxn request the broker handles concurrently.
 const MAX_CONCURRENT_ADDS: usize = 256;
 
 impl Handler for InitProducerIdRequest {
@@ -235,7 +235,7 @@ fn to_wire(result: Result<Reply, ErrorCode>, supports_fenced: bool) -> (ErrorCod
     }
 }
 
-/// Replaces PRODUCER_FENCED for clients that predate it.
+/// Converts PRODUCER_FENCED to INVALID_PRODUCER_EPOCH if the client is too old to know the former.
 fn downgrade(error: ErrorCode, supports_fenced: bool) -> ErrorCode {
     match error {
         ErrorCode::PRODUCER_FENCED if !supports_fenced => ErrorCode::INVALID_PRODUCER_EPOCH,

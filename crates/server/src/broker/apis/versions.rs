@@ -25,8 +25,8 @@ impl Handler for ApiVersionsRequest {
     }
 }
 
-/// The versions that ApiVersions announces. A forwarded API is limited to the versions that the
-/// controller offers, once those are known.
+/// Returns the version range that ApiVersions advertises for an API. `by_controller` is the
+/// controller's range for that API, if known. A forwarded API is limited to that range.
 pub(super) fn announced(route: &Route<Call>, by_controller: Option<VersionRange>) -> VersionRange {
     match by_controller {
         Some(offered) if route.authorization == Authorization::ByController => {

@@ -269,8 +269,8 @@ impl LifecycleManager {
     }
 }
 
-/// Completes when this broker has metadata beyond `reported` while another broker is in controlled
-/// shutdown. The caller then sends a heartbeat early.
+/// Waits until this broker should send a heartbeat early. That is the case when another broker is
+/// in controlled shutdown, and this broker has applied metadata beyond offset `reported`.
 ///
 /// This speeds up the shutdown: the stopping broker may exit only after all brokers have reported,
 /// by heartbeat, that they applied the resulting leader changes.

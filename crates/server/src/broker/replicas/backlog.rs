@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use klamm_metadata::Place;
 
-/// How many replicas are created between two metadata updates.
+/// How many replicas the broker creates at a time, before it checks for new metadata again.
 const BATCH: usize = 16;
 
 /// The partitions that are assigned to this broker but have no local replica yet.

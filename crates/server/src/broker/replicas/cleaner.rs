@@ -18,7 +18,7 @@ use super::{Shared, periodic};
 /// The longest that a throttled cleaner sleeps before it checks for shutdown.
 const MAX_SLEEP_SECONDS: f64 = 0.05;
 
-/// Returns the task that compacts logs, until the replica manager closes.
+/// Returns the log cleaner task, which runs until the replica manager closes.
 pub(super) fn run(shared: &Arc<Shared>) -> impl Future<Output = ()> + use<> {
     let backoff = shared
         .log_settings
@@ -38,8 +38,8 @@ pub(super) fn run(shared: &Arc<Shared>) -> impl Future<Output = ()> + use<> {
 }
 
 /// A guard that cancels the running compaction pass when dropped. Killing a broker drops the
-/// cleaner's task, but the pass runs on a blocking thread and would otherwise continue, keeping the
-/// log directories locked.
+/// cleaner's async task, but not the blocking thread that runs the pass. Without this guard, the
+/// pass would continue and keep the log directories locked.
 struct CloseOnDrop(watch::Sender<bool>);
 
 impl Drop for CloseOnDrop {

@@ -9,7 +9,8 @@ use klamm_protocol::messages::assign_replicas_to_dirs::{
 };
 use tokio::sync::oneshot;
 
-/// A request to the active controller with its response channel, which is dropped on failure.
+/// A request to the active controller, with the channel for its response. If the request fails, the
+/// channel is dropped without a response.
 #[derive(Debug)]
 pub(crate) enum ControllerRequest {
     /// Changes ISRs.

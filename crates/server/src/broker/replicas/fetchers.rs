@@ -108,8 +108,9 @@ impl Fetchers {
         }
     }
 
-    /// Assigns each partition to a fetcher for its leader, replacing any earlier assignment. A
-    /// fetcher receives its partitions at once, so that its next request includes them all.
+    /// Starts replicating each partition from the given leader, replacing any earlier fetcher
+    /// assignment. Each fetcher receives all of its new partitions together, so its next request
+    /// includes them all.
     pub(super) fn follow(
         &self,
         shared: &Arc<Shared>,
@@ -153,8 +154,8 @@ impl Fetchers {
         }
     }
 
-    /// Makes a partition's fetcher recompute its fetch position, after a change that did not come
-    /// from a Fetch response.
+    /// Tells a partition's fetcher to recompute the fetch position. Call this when something other
+    /// than a Fetch response has changed the replica.
     pub(super) fn touch(&self, place: Place) {
         let tasks = self.tasks();
         if let Some(line) = tasks.by_place.get(&place)
@@ -253,8 +254,9 @@ impl Fetcher {
 }
 
 impl Following {
-    /// Takes the partitions that changed or finished backing off, and returns the next backoff
-    /// deadline.
+    /// Returns the partitions whose fetch position must be recomputed, and clears their dirty
+    /// marks. These partitions have changed or have finished a retry backoff. Also returns the time
+    /// at which the next backoff ends.
     fn take_dirty(&mut self, now: Instant) -> (Vec<Revised>, Option<Instant>) {
         let mut due = None;
         for place in &self.failed {

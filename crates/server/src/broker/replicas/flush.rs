@@ -21,7 +21,8 @@ pub(super) struct FlushQueue {
 }
 
 impl FlushQueue {
-    /// Queues a partition's flush, in place of its `previous` deadline.
+    /// Schedules a partition's flush for `deadline`. If a flush was already scheduled for
+    /// `previous`, that flush is cancelled.
     pub(super) fn schedule(&self, place: Place, deadline: Instant, previous: Option<Instant>) {
         let mut deadlines = self.deadlines();
         if let Some(previous) = previous {
@@ -56,7 +57,8 @@ impl FlushQueue {
     }
 }
 
-/// Returns the task that flushes logs at their deadlines, until the replica manager closes.
+/// Returns the task that flushes each log at its flush deadline. The task runs until the replica
+/// manager closes.
 pub(super) fn run(shared: &Arc<Shared>) -> impl Future<Output = ()> + use<> {
     let mut closing = shared.closing.subscribe();
     let queue = Arc::clone(&shared.flushes);
@@ -82,9 +84,9 @@ fn flush_due(shared: &Shared) {
     }
 }
 
-/// Runs one background flush of a replica's log. If a segment roll is waiting for fsyncs, performs
-/// the roll's next flush step. Otherwise flushes the active segment if the topic sets `flush.ms`.
-/// The replica is not locked during the fsyncs.
+/// Runs one background flush of a replica's log. The deferred fsyncs of a segment roll come first,
+/// one step per call. If none are pending and the topic sets `flush.ms`, the active segment is
+/// flushed. The replica is not locked during the fsyncs.
 fn flush(shared: &Shared, hosted: &HostedReplica) -> Result<(), ErrorCode> {
     let (unflushed, is_roll) = shared.with(hosted, &shared.context(), |state| {
         let is_roll = state.log.has_deferred_rolls();

@@ -20,9 +20,9 @@ use super::{Replicas, Shared, ignored_configs};
 use crate::broker::{MetadataDelta, Published};
 use crate::os::random_id;
 
-/// The maximum number of replicas that the broker creates before it exposes a metadata update to
-/// clients. A small topic is thus writable as soon as clients can see it. A larger topic's replicas
-/// are created afterwards, so that they do not delay leader changes.
+/// The maximum number of new replicas that the broker creates while it applies a metadata update.
+/// Clients see the update only afterwards, so a small topic is writable as soon as it is visible. A
+/// larger topic's replicas are created later, so that they do not delay leader changes.
 const MAX_IMMEDIATE_CREATIONS: usize = 64;
 
 impl Replicas {
@@ -155,7 +155,8 @@ impl Shared {
         self.backlog().log_if_finished();
     }
 
-    /// Updates or creates the replicas of those partitions that are still assigned to this broker.
+    /// Creates or updates the local replica of each partition in `places`. Skips partitions that
+    /// are no longer assigned to this broker.
     fn host_all(self: &Arc<Self>, places: Vec<Place>, context: &ReplicaContext) {
         let image = &context.image;
         let mut topics: HashMap<Uuid, Arc<TopicSettings>> = HashMap::new();
@@ -313,9 +314,10 @@ impl Shared {
         open_log(dir, name, &self.open_files, Recover::All, known)
     }
 
-    /// Chooses the log directory for a new replica: the one assigned in the metadata, or else the
-    /// one with the fewest logs. Returns `None` if the assigned directory may be offline, because
-    /// an empty log created elsewhere would replace the replica's existing data.
+    /// Chooses the log directory for a new replica. The directory assigned in the metadata is
+    /// preferred, and the fallback is the directory with the fewest logs. Returns `None` if the
+    /// assigned directory may be offline. An empty log in another directory would then replace the
+    /// replica's existing data.
     fn choose_dir(&self, partition: &Partition) -> Option<Arc<LogDir>> {
         let named = partition.directory(self.broker)?;
         if let Some(dir) = self.dirs.iter().find(|dir| dir.id() == named) {

@@ -6,8 +6,9 @@ use klamm_protocol::BrokerId;
 use crate::broker::MetadataDelta;
 use crate::settings::effects::ignored_reason;
 
-/// Warns about each dynamic config that this broker ignores and whose value is new in `after`. A
-/// config is thus reported once at startup and once per change.
+/// Warns about dynamic configs that this broker ignores. Only values that differ between `before`
+/// and `after` are reported. Each config therefore causes one warning at startup and one per
+/// change.
 pub(super) fn report(broker: BrokerId, before: &Configs, after: &Configs, delta: &MetadataDelta) {
     let topics: Vec<&str> = match delta {
         MetadataDelta::All => after.names(ConfigResourceKind::TOPIC).collect(),

@@ -131,7 +131,8 @@ fn check_size(batch: &RecordBatch, topic: &TopicSettings) -> Result<(), Invalid>
     Ok(())
 }
 
-/// Applies `max.decompressed.message.bytes`, which limits each record without its length prefix.
+/// Checks that no record exceeds `max.decompressed.message.bytes`. A record's length prefix does
+/// not count towards its size.
 fn check_record_sizes(records: &Records, max: usize) -> Result<(), Invalid> {
     let mut reader = records.iter();
     while let rest = &records.body()[reader.position()..]

@@ -18,8 +18,7 @@ use super::fetch::isolation;
 use super::hosted::{HostedReplica, ReplicaContext, State};
 use super::{Replicas, Shared};
 
-/// The special ListOffsets timestamp that requests the latest offset. The constants below select
-/// the other special offsets.
+/// The special ListOffsets timestamp that requests the latest offset.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
@@ -180,8 +179,8 @@ fn answer(
     }
 }
 
-/// Looks up an offset. Clients see only offsets that they may read; brokers (no isolation level)
-/// see the whole log.
+/// Finds the offset for a ListOffsets timestamp. A client sees only the offsets that its isolation
+/// level allows. For a broker, `isolation` is `None` and the whole log is visible.
 fn find(
     state: &mut State,
     timestamp: i64,

@@ -13,8 +13,9 @@ use klamm_protocol::{Offset, Uuid};
 
 use super::cleaner::checkpoint::FirstDirtyOffsets;
 
-/// An empty file which shows that the logs in its directory have complete transaction indexes.
-/// Earlier releases of klamm replicated transactions without indexing them.
+/// The name of an empty marker file. If the file exists, all logs in the log directory have
+/// complete transaction indexes. The marker is needed because earlier klamm releases replicated
+/// transactions without indexing them.
 const TRANSACTIONS_INDEXED: &str = ".klamm_transactions_indexed";
 
 /// A log directory that this node has locked.
@@ -29,8 +30,8 @@ pub(crate) struct LogDir {
     pub(super) first_dirty: FirstDirtyOffsets,
     failed: AtomicBool,
     written: Mutex<CheckpointCache>,
-    /// A counter that is incremented before each log truncation. The checkpoint writer uses it to
-    /// detect that the recovery points it just collected may now be too high.
+    /// Counts log truncations, and is incremented before each one. If the count changes while the
+    /// checkpoint writer collects recovery points, those recovery points may be too high.
     lowered: AtomicU64,
     /// Incremented whenever a checkpointed value changes.
     changes: AtomicU64,
@@ -57,9 +58,9 @@ struct CheckpointCache {
 #[derive(Debug, Default)]
 struct CachedCheckpoint {
     entries: Vec<PartitionOffset>,
-    /// The value of the change counter `LogDir::changes` when `entries` was collected. If the
-    /// counter still has this value, the checkpoint is current and the logs, possibly thousands,
-    /// need not be scanned.
+    /// The value of the counter `LogDir::changes` when `entries` was collected. The checkpoint is
+    /// current as long as the counter is unchanged. This check avoids scanning what may be
+    /// thousands of logs.
     at: Option<u64>,
 }
 
@@ -266,8 +267,8 @@ impl LogDir {
         self.path.join(TRANSACTIONS_INDEXED).exists()
     }
 
-    /// Creates the marker file which shows that all transaction indexes in this directory are
-    /// complete. The marker is not fsynced: if it is lost, the indexes are just rebuilt again.
+    /// Creates a marker file to record that all transaction indexes in this directory are complete.
+    /// The file is not fsynced, because losing it only causes another index rebuild.
     pub(super) fn mark_transaction_indexes(&self) -> Result<(), LogError> {
         let created = self.root.open(TRANSACTIONS_INDEXED, OpenMode::Create);
         created.map(drop).map_err(|source| LogError::Io {

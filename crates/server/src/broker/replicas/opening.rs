@@ -41,7 +41,8 @@ pub(crate) struct ReplicasConfig {
     pub(crate) dirs: Vec<Arc<LogDir>>,
     /// The locks on the log directories, held for as long as any task can write to them.
     pub(crate) locked_dirs: Option<Arc<dyn std::fmt::Debug + Send + Sync>>,
-    /// Configured directories that failed to open. If any, the last shutdown counts as unclean.
+    /// The configured log directories that failed to open. If this list is not empty, the broker
+    /// treats its last shutdown as unclean.
     pub(crate) unusable: Vec<PathBuf>,
     /// The node's clock.
     pub(crate) clock: Clock,
@@ -69,7 +70,8 @@ pub enum OpenError {
     None,
 }
 
-/// A log loaded at startup that metadata has not assigned to this broker yet.
+/// A log that was found on disk at startup. The broker has not yet seen metadata that assigns this
+/// partition to it.
 #[derive(Debug)]
 pub(super) struct UnassignedLog {
     pub(super) name: PartitionDir,
@@ -83,9 +85,9 @@ pub(super) struct Opened {
     pub(super) log: Log,
     pub(super) producers: Producers,
     pub(super) high_watermark: Offset,
-    /// The offset to truncate to if this replica becomes a follower, so that the last batch is
-    /// fetched again. Set only if crash recovery found an offset gap before the last batch, which
-    /// may mean that the batch's base offset is corrupt. See
+    /// The offset to truncate to if this replica becomes a follower. It is set only if crash
+    /// recovery found an offset gap before the last batch. That batch's base offset may be corrupt,
+    /// so a follower fetches the batch again. See
     /// [`Recovery::unsure_from`](klamm_log::Recovery::unsure_from).
     pub(super) unsure_from: Option<Offset>,
 }

@@ -150,7 +150,8 @@ fn shrink_isrs(shared: &Shared) {
     });
 }
 
-/// Applies time and size retention. Followers do so independently, as in Apache Kafka.
+/// Applies time and size retention to all local replicas. As in Apache Kafka, a follower applies
+/// retention independently of its leader.
 pub(super) fn retain(shared: &Shared) {
     let mut suspended: BTreeMap<&str, usize> = BTreeMap::new();
     let context = shared.context();

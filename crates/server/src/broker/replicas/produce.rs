@@ -35,7 +35,8 @@ pub(crate) enum Produced {
     Response(ProduceResponse),
     /// Send no response (acks=0).
     NoResponse,
-    /// Close the connection, the only way to signal an error with acks=0.
+    /// The caller must close the connection. With `acks=0`, this is the only way to report an
+    /// error.
     Close,
 }
 
@@ -70,7 +71,8 @@ pub(super) fn find_topic<'a>(
 }
 
 impl Replicas {
-    /// Like [`Replicas::produce_verified`], for a request that starts no transaction.
+    /// Handles a Produce request without transaction verification. See
+    /// [`Replicas::produce_verified`].
     #[cfg(test)]
     pub(crate) async fn produce(
         &self,

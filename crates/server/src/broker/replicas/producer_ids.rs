@@ -6,7 +6,8 @@ use tokio::sync::{Mutex, oneshot};
 
 use super::{ControllerRequest, Replicas, Shared};
 
-/// The unused producer ids of the range that the controller last allocated to this broker.
+/// The producer ids that this broker can still hand out. They come from the latest block that the
+/// controller allocated to this broker.
 #[derive(Debug, Default)]
 pub(super) struct ProducerIds(Mutex<Block>);
 

@@ -3,8 +3,8 @@
 use klamm_metadata::{Image, Place};
 use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch};
 
-/// Returns the partition's current leader and epoch to include in a response (KIP-951), if `error`
-/// means that the request had the wrong broker or a stale leader epoch.
+/// Returns the partition's current leader and leader epoch, to redirect a client (KIP-951). Returns
+/// `None` unless `error` is NOT_LEADER_OR_FOLLOWER or FENCED_LEADER_EPOCH.
 pub(super) fn leader_hint(
     image: &Image,
     place: Place,

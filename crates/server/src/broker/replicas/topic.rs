@@ -9,14 +9,15 @@ use klamm_metadata::{ConfigResource, Image};
 use klamm_protocol::BrokerId;
 use klamm_protocol::records::{Codec, Compression, DecompressLimit};
 
-/// The keys that decide which records retention deletes.
+/// The topic configs that control retention.
 const RETENTION_KEYS: [&str; 3] = ["cleanup.policy", "retention.ms", "retention.bytes"];
 
 /// The topic configs that set how long records and tombstones are safe from compaction.
 const COMPACTION_KEYS: [&str; 2] = ["min.compaction.lag.ms", "delete.retention.ms"];
 
-/// The default limit on a batch's decompressed size, needed because batches are decompressed in
-/// memory. It equals the default `socket.request.max.bytes`, which limits uncompressed batches.
+/// The default limit on a batch's decompressed size. A limit is needed because batches are
+/// decompressed in memory. The value equals the default `socket.request.max.bytes`, which limits
+/// uncompressed batches.
 const DECOMPRESSED_BATCH_BYTES: usize = 100 << 20;
 
 /// The longest encoding of a record's length prefix.

@@ -1,4 +1,4 @@
-//! Versions, features and controller registration.
+//! The controller's handlers for API versions, features and controller registration.
 
 use klamm_controller::{UpdateFeatures, register_controller, unregister_controller};
 use klamm_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};

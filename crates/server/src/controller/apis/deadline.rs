@@ -1,5 +1,5 @@
-//! Times out controller requests whose records a majority of voters has not acknowledged in time.
-//! The records of a timed-out request may still be committed later.
+//! Applies request timeouts on the controller. A request times out if its metadata records are not
+//! committed in time. Those records may still be committed later.
 //!
 //! A request without a timeout waits until the leader resigns for lack of a majority, and then
 //! fails. In a single-voter quorum requests never time out, because a commit waits only for the

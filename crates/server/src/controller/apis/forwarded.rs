@@ -1,7 +1,7 @@
 //! Envelope (KIP-590): a request that a broker forwards for its client.
 //!
-//! The inner request is dispatched like any other, as the client that the Envelope names. The
-//! forwarding broker and that client are authorized in a single work item on the controller's task.
+//! The inner request is dispatched like any other, using the client principal from the Envelope.
+//! The controller task authorizes both the forwarding broker and that client in one step.
 
 use std::convert::identity;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};

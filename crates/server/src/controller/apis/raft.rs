@@ -135,8 +135,8 @@ fn is_not_leader(response: &klamm_raft::Response) -> bool {
     }
 }
 
-/// Reads the records of a Fetch or FetchSnapshot response. Returns no bytes if the read fails, for
-/// example because they were deleted; the follower then retries.
+/// Reads the records for a Fetch or FetchSnapshot response. The read can fail, for example if the
+/// records were deleted. The result is then empty, and the follower retries.
 async fn read(records: Records) -> Bytes {
     match records {
         Records::Memory(records) => records,

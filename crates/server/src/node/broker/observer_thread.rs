@@ -9,8 +9,8 @@ use crate::node::StartError;
 use crate::quorum::StoreError;
 use crate::quorum::shared::ActiveController;
 
-/// The thread that follows the metadata log. It writes files, so dropping this handle stops and
-/// joins it.
+/// A handle to the thread that follows the metadata log. Dropping the handle stops and joins the
+/// thread, so that no files are written afterwards.
 #[derive(Debug)]
 pub(super) struct ObserverThread {
     /// Signals the thread to stop. `None` once the thread has been joined.
@@ -52,7 +52,8 @@ pub(super) struct MetadataSource {
 }
 
 impl MetadataSource {
-    /// Runs the observer on its own thread, because it blocks on the disk.
+    /// Starts following the metadata log by calling `run` on a new thread. A separate thread is
+    /// needed because this work blocks on disk I/O.
     pub(super) fn start<F: Future<Output = Result<(), StoreError>>>(
         active: watch::Receiver<Option<ActiveController>>,
         run: impl FnOnce(oneshot::Receiver<()>) -> F + Send + 'static,

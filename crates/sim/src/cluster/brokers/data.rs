@@ -154,7 +154,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Handles a consumer's requests for the end offset and for records after its position.
+    /// Simulates a consumer's read on broker `id`. The consumer requests the partition's latest
+    /// offset, and then fetches from its current position.
     pub(in crate::cluster) fn read_asked(
         &mut self,
         id: BrokerId,

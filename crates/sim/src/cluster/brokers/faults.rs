@@ -36,8 +36,9 @@ impl Cluster {
         }
     }
 
-    /// Records that a replica lost data. Without ELR, this suspends the partition's durability
-    /// checks: the replica may be or become the last ISR member, which is elected despite the loss.
+    /// Records that a replica lost data. If ELR is disabled, this suspends the partition's
+    /// durability checks. The replica could end up as the last ISR member, and the controller would
+    /// then elect it despite the loss.
     fn replica_lost(&mut self, place: Place) {
         self.report.lost += 1;
         if !self.truth.model.elr_enabled {

@@ -94,8 +94,9 @@ impl Cluster {
         }
     }
 
-    /// Opens a replica if necessary. Returns whether it had already seen this partition epoch, or
-    /// `None` if its log directory is offline.
+    /// Opens broker `id`'s replica of a partition, unless it is already open. Returns whether the
+    /// replica had already applied the current partition epoch. Returns `None` if its log directory
+    /// is offline.
     fn open(
         &mut self,
         id: BrokerId,
@@ -155,15 +156,16 @@ impl Cluster {
     }
 }
 
-/// `min.insync.replicas` of a topic as a broker applies it.
+/// Returns the effective `min.insync.replicas` of `topic` on broker `id`.
 fn min_isr(image: &Image, topic: &Topic, id: BrokerId) -> usize {
     let key = "min.insync.replicas";
     let value = image.configs().topic_value(topic.name(), id, key);
     value.and_then(|value| value.parse().ok()).unwrap_or(1)
 }
 
-/// Chooses a new replica's log directory: the one assigned in the metadata, or else a random online
-/// one. Returns `None` if the assigned directory may have failed.
+/// Chooses the log directory for a new replica. The directory assigned in the metadata is
+/// preferred, and the fallback is a random online directory. Returns `None` if the assigned
+/// directory may have failed.
 fn choose_dir(broker: &Broker, assigned: Option<Uuid>, pick: usize) -> Option<Uuid> {
     let online: Vec<Uuid> = broker.online_dirs().collect();
     let assigned = assigned.filter(|id| !directory::is_reserved(*id));

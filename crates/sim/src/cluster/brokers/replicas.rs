@@ -60,8 +60,8 @@ impl Cluster {
         }
     }
 
-    /// Handles an output of a replica's state machine, after any log change that it requests has
-    /// been applied.
+    /// Handles one output of a replica's state machine. If the output requests a log change, the
+    /// caller must have applied that change already.
     fn wants(&mut self, id: BrokerId, place: Place, output: Output) -> Result<(), String> {
         if self.trace.is_some() {
             self.log(Some(id), &format!("{place}: {output:?}"));
@@ -152,7 +152,7 @@ impl Cluster {
         }
     }
 
-    /// Expires delayed produce requests.
+    /// Drops the timed-out `acks=all` produce requests on broker `id`.
     pub(super) fn stop_waiting(&mut self, id: BrokerId) {
         let now = self.now;
         let Some(broker) = self.brokers.get_mut(&id) else {

@@ -13,8 +13,8 @@ use crate::rpc::Access;
 /// The topics of a fetch session that the client may not read, with the error for each.
 pub(super) type DeniedTopics = HashMap<TopicKey, ErrorCode>;
 
-/// Returns the fetch session's topics that the client may not read, and marks their partitions so
-/// that the response includes the error.
+/// Authorizes the topics of a fetch session, and returns those that the client may not read. Also
+/// marks the partitions of those topics, so that the response reports the error for each.
 ///
 /// The result is valid only while the session stays locked, because another request can add topics.
 pub(super) fn denied_topics(

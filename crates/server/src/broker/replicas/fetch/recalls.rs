@@ -13,18 +13,20 @@ use tokio::time::Instant;
 
 use super::super::watchers::Watch;
 
-/// The smallest wait limit that `Recalls::begin` imposes on a follower's Fetch. Waits are shortened
-/// when the follower has a new partition to fetch from this broker.
+/// The lower bound on the shortened wait time of a follower's Fetch. `Recalls::begin` shortens the
+/// wait after this broker becomes the leader of another partition that the follower replicates.
 const MIN_WAIT: Duration = Duration::from_millis(5);
 
-/// Tracks followers' waiting Fetch requests, so that they can be completed early ("recalled") when
-/// this broker becomes leader of another of their partitions.
+/// Tracks the followers' long-polling Fetch requests. When this broker becomes a partition's
+/// leader, it responds early to the waiting requests of that partition's followers. This is called
+/// a "recall", and lets each follower add the partition to its next Fetch.
 #[derive(Debug, Default)]
 pub(crate) struct Recalls(Mutex<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// When each follower's waiting Fetch requests were last completed early.
+    /// For each follower, the last time that this broker ended the follower's long-polling Fetch
+    /// requests early.
     at: HashMap<BrokerId, Instant>,
     waiting: Vec<Weak<Watch>>,
 }
@@ -34,10 +36,11 @@ impl Recalls {
     /// follower has a new partition to fetch. Returns the longest time that this Fetch may wait, or
     /// `None` for a consumer or a follower that has never been recalled.
     ///
-    /// The limit is needed because a recalled follower with stale metadata fetches again without
-    /// the new partition. The limit equals the time since the last recall, so successive waits
-    /// double. The follower thus adds the partition within twice its metadata lag, and backs off
-    /// exponentially if it never does.
+    /// A recalled follower may have stale metadata, and then sends another Fetch without the new
+    /// partition. The wait limit keeps that Fetch short. The limit equals the time since the last
+    /// recall, so each wait is twice as long as the previous one. If the follower's metadata
+    /// arrives after time `t`, the follower adds the partition within `2t`. If the metadata never
+    /// arrives, the doubling acts as exponential backoff.
     pub(super) fn begin(&self, watch: &Arc<Watch>, now: Instant) -> Option<Duration> {
         let follower = watch.follower()?;
         let mut inner = self.inner();

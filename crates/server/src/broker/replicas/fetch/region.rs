@@ -3,9 +3,10 @@
 //! Records are copied instead if the range is small, no permit is free, or the platform or file
 //! system lacks `sendfile`. Neither path verifies checksums.
 //!
-//! Truncation is checked before and after each `sendfile`. If it overlaps the region, the
-//! connection is closed mid-response, so that new bytes never follow old ones. Pages already queued
-//! in the kernel can still change; the reader then detects the torn batch by its checksum.
+//! The broker checks for log truncation before and after each `sendfile`. If part of the range
+//! being sent was truncated, the broker closes the connection. This keeps a response from mixing
+//! bytes from before and after the truncation. Pages already queued in the kernel can still change.
+//! The reader detects such a torn batch by its checksum.
 
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -21,17 +22,18 @@ use super::super::hosted::HostedReplica;
 use crate::os::Descriptors;
 use crate::rpc::FileRegion;
 
-/// The minimum size for zero-copy. Smaller ranges cost less to copy into the response than the
-/// extra system calls would.
+/// The smallest file range that is sent by zero-copy. For a smaller range, copying is cheaper than
+/// the extra system calls.
 pub(in crate::broker::replicas) const MIN_REGION_BYTES: usize = 32 * 1024;
 
-/// Limits one Fetch response to 1/`RESPONSE_SHARE` of the permits for zero-copy file ranges, so
-/// that a stalled client cannot take them all. This also limits each connection, because a
-/// connection sends only one response with records at a time.
+/// The divisor that limits a single Fetch response's share of the zero-copy budget. The budget is a
+/// number of open file ranges, and the limit keeps one stalled client from holding them all. A
+/// connection sends only one response with records at a time, so the limit also applies per
+/// connection.
 const RESPONSE_SHARE: usize = 8;
 
-/// Limits how many segment file ranges ("regions") pending Fetch responses hold for zero-copy
-/// transfer.
+/// The budget for zero-copy transfers. It limits the total number of segment file ranges
+/// ("regions") in unsent Fetch responses.
 #[derive(Debug)]
 pub(in crate::broker::replicas) struct RegionBudget {
     /// One permit per file range in a pending response. Each range keeps its file open until it is
@@ -90,9 +92,9 @@ pub(in crate::broker::replicas) struct SegmentRegion {
 }
 
 impl SegmentRegion {
-    /// Prepares a log slice for zero-copy transfer. Returns the slice as the error if it is too
-    /// small, if its file does not support zero-copy, or if pending responses already hold too many
-    /// file ranges.
+    /// Prepares a log slice for zero-copy transfer. Returns `Err(slice)` if the caller must copy
+    /// the records instead. That happens if the slice is too small, its file does not support
+    /// zero-copy, or too many zero-copy transfers are pending.
     pub(in crate::broker::replicas) fn new(
         slice: Slice,
         shared: &Arc<Shared>,

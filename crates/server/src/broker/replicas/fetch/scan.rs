@@ -24,8 +24,8 @@ pub(super) struct Limits {
     pub(super) min_bytes: usize,
 }
 
-/// The results of checking a Fetch's partitions for records, in the fetch session's round-robin
-/// order.
+/// The records and errors found for the partitions of one Fetch. The partitions are in the fetch
+/// session's round-robin order.
 #[derive(Debug, Default)]
 pub(super) struct Scanned {
     pub(super) partitions: Vec<PartitionScan>,
@@ -41,11 +41,12 @@ pub(super) struct PartitionScan {
     /// for a follower outside the ISR, because the leader must check on every fetch whether that
     /// follower can join the ISR.
     is_up_to_date: bool,
-    /// Whether the error in `reply` suggests that the follower has newer metadata than this broker.
-    /// Such an error is transient, so the Fetch keeps waiting.
+    /// Whether the error in `reply` may mean that this broker's metadata is older than the
+    /// follower's. Such an error is transient, so the Fetch keeps waiting instead of responding
+    /// immediately.
     is_early: bool,
-    /// Whether the fetch offset is in an older segment. A response reads one segment, so waiting
-    /// would yield no more records.
+    /// Whether the fetch offset is before the active segment. The Fetch then need not wait for new
+    /// records, because a response reads from only one segment per partition.
     is_behind: bool,
     slice: Option<(Arc<HostedReplica>, Slice)>,
     /// The aborted transactions among the records; `None` unless the reader is `read_committed`.
@@ -92,17 +93,18 @@ impl Scanned {
         self.bytes >= limits.min_bytes || self.partitions.iter().any(has_changed)
     }
 
-    /// Removes from the results the partitions that failed because this broker's metadata is older
-    /// than the follower's. Returning those errors would make the follower back off. Call this only
-    /// for an incremental fetch, because a full response must list every partition.
+    /// Drops the partition errors that arise when this broker's metadata is older than the
+    /// follower's. Those errors would make the follower back off. Call this only for an incremental
+    /// fetch, because a full response must list every partition.
     pub(super) fn keep_waiting(&mut self) {
         self.partitions.retain(|found| !found.is_early);
     }
 }
 
 impl Shared {
-    /// Checks the fetch session's possibly changed partitions for records and errors. The first
-    /// call for a request also records the follower's fetch position.
+    /// Looks for records and errors in the partitions of a fetch session, skipping those that are
+    /// known to be unchanged. The first call for a request (`is_first`) also records the follower's
+    /// fetch position.
     pub(super) fn scan(
         &self,
         session: &mut Session,

@@ -80,7 +80,8 @@ impl Fetcher {
         PositionChanges { places, due }
     }
 
-    /// Returns the replica's next fetch from this leader, if any.
+    /// Returns the position at which a follower replica should fetch next. Returns `None` if the
+    /// replica is not currently fetching from this fetcher's leader.
     pub(super) fn position(
         &self,
         shared: &Shared,
@@ -235,9 +236,9 @@ impl Fetcher {
     }
 }
 
-/// A guard for the partitions that got OFFSET_OUT_OF_RANGE and are waiting for ListOffsets to
-/// return the leader's log start and end offsets. These partitions are not fetched while they wait.
-/// Dropping the guard marks the remaining lookups as failed, so that fetching resumes.
+/// Tracks the ListOffsets lookups for partitions that got OFFSET_OUT_OF_RANGE. Such a partition is
+/// not fetched until the leader returns its log start and end offsets. Dropping this guard fails
+/// the unfinished lookups, so that fetching resumes.
 struct PendingOffsets<'a> {
     fetcher: &'a Fetcher,
     shared: &'a Shared,

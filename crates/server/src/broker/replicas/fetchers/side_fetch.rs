@@ -19,9 +19,9 @@ use super::task::until;
 use super::{Fetcher, Revised};
 use crate::os::or_pending;
 
-/// The retry limit for fetching a newly added partition on the temporary second connection. These
-/// retries cover a short metadata lag on the leader. More consecutive failures suggest another
-/// cause, so the partition then waits for the next regular Fetch.
+/// How often the fetcher retries a newly added partition on its temporary second connection to the
+/// leader. A few retries suffice if the leader's metadata is only slightly behind. After more
+/// consecutive failures, the partition waits for the next regular Fetch.
 const MAX_FAILURES: u32 = 5;
 
 /// Waits for `answer`, the response to the in-flight Fetch. Partitions that are added meanwhile are
@@ -78,8 +78,8 @@ struct LatePartitions {
 }
 
 impl LatePartitions {
-    /// Recomputes the fetch positions of partitions that were added or changed, except those
-    /// already covered by `requested`, the in-flight Fetch.
+    /// Recomputes the fetch positions of added or changed partitions. `requested` lists the
+    /// partitions of the in-flight Fetch. A partition is skipped if that Fetch already covers it.
     ///
     /// Returns whether a new Fetch is needed on the second connection, and the earliest time at
     /// which a failed partition may be retried.
@@ -125,8 +125,9 @@ impl LatePartitions {
     }
 }
 
-/// Sends one sessionless Fetch on the second connection, `other`, opening it if necessary, and
-/// applies the response. Returns the connection for reuse, or `None` after a failure.
+/// Sends one sessionless Fetch on a second connection to the leader, and applies the response.
+/// `other` is that connection, or `None` to open it. Returns the connection for reuse, or `None`
+/// after a failure.
 async fn fetch_once(
     shared: &Shared,
     fetcher: &Fetcher,

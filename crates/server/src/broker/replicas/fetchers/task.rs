@@ -81,8 +81,9 @@ impl Outage {
         }
     }
 
-    /// Whether to log a warning now. Each outage is logged once, after `WARN_AFTER`, so that a
-    /// leader's shutdown or an election causes no warning.
+    /// Whether to warn now that fetches from the leader are failing. Each outage is logged once,
+    /// after it has lasted `WARN_AFTER`. The delay avoids warnings during a normal leader shutdown
+    /// or election.
     fn should_warn(&self) -> bool {
         !self.has_warned && self.since.elapsed() >= WARN_AFTER
     }
