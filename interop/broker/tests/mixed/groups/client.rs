@@ -55,13 +55,29 @@ impl Client {
             ..Default::default()
         });
         let result = &election.replica_election_results[0].partition_result[0];
-        // A stable fetch also waits for the high watermark, which Apache Kafka's reads follow.
-        let fetch = OffsetFetchRequest {
-            require_stable: true,
+        result.error_code == ErrorCode::ELECTION_NOT_NEEDED.0 && self.advance_high_watermark()
+    }
+
+    /// Creates and deletes another group. Returns whether both writes succeeded.
+    ///
+    /// Apache Kafka's coordinator misses a high watermark update that arrives just as it finishes
+    /// loading. Until the next update, its reads are stale and stable offset fetches time out.
+    fn advance_high_watermark(&mut self) -> bool {
+        let commit = OffsetCommitRequest {
+            group_id: "temporary".into(),
+            topics: vec![OffsetCommitRequestTopic {
+                name: TOPIC.into(),
+                partitions: vec![OffsetCommitRequestPartition::default()],
+                ..Default::default()
+            }],
             ..Default::default()
         };
-        result.error_code == ErrorCode::ELECTION_NOT_NEEDED.0
-            && self.wire.call(7, &fetch).error_code == 0
+        let delete = DeleteGroupsRequest {
+            groups_names: vec![commit.group_id.clone()],
+            ..Default::default()
+        };
+        self.wire.call(8, &commit).topics[0].partitions[0].error_code == 0
+            && self.call(&delete).results[0].error_code == 0
     }
 
     pub(super) fn join(&mut self, instance_id: Option<&str>) -> JoinGroupResponse {
