@@ -76,8 +76,10 @@ impl Cluster {
     /// # Panics
     /// If it fails.
     pub fn admin(&self, op: &str, args: Value) -> Value {
-        self.try_admin(op, args)
-            .unwrap_or_else(|e| panic!("{op}: {e}\n{}", self.tails()))
+        self.try_admin(op, args).unwrap_or_else(|e| {
+            let client_log = self.asking.call(|peer| peer.stderr_tail());
+            panic!("{op}: {e}\n{client_log}{}", self.tails())
+        })
     }
 
     pub(crate) fn try_admin(&self, op: &str, args: Value) -> Result<Value, PeerError> {
@@ -119,7 +121,7 @@ impl Asking {
         };
         match self.call(|peer| peer.call(op, args)) {
             // Callers retry errors, but a peer that has exited never recovers.
-            Err(error @ PeerError::Broken { .. }) => panic!("{op}: {error}"),
+            Err(error @ PeerError::Broken { .. }) => panic!("{op}: {error}{}", nodes.tails()),
             result => result,
         }
     }

@@ -54,7 +54,11 @@ impl Peer {
     /// If no JVM can be started.
     pub fn start() -> Self {
         let mut child = Java::prepared()
-            .command("klamm.interop.Peer", 512, &[])
+            .command(
+                "klamm.interop.Peer",
+                512,
+                &["-Dklamm.producer.log.level=WARN"],
+            )
             .process_group(0)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -131,9 +135,14 @@ impl Peer {
         ))
     }
 
-    fn broken(&self, cause: String) -> PeerError {
+    /// The last lines of the JVM's standard error, which include its producers' retries.
+    pub fn stderr_tail(&self) -> String {
         let lines = self.stderr.lock().unwrap_or_else(PoisonError::into_inner);
-        let stderr = lines.iter().map(|line| format!("  {line}\n")).collect();
+        lines.iter().map(|line| format!("  {line}\n")).collect()
+    }
+
+    fn broken(&self, cause: String) -> PeerError {
+        let stderr = self.stderr_tail();
         PeerError::Broken { cause, stderr }
     }
 }

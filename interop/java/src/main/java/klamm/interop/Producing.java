@@ -25,14 +25,16 @@ import org.apache.kafka.common.serialization.LongDeserializer;
 import org.apache.kafka.common.serialization.LongSerializer;
 
 /**
- * Idempotent producers, one a topic, that go on while brokers come and go, and a reader that looks
- * whether what was acknowledged is there: once, and in the order in which it was sent.
+ * One idempotent producer per topic that runs through broker failures, and a consumer that checks
+ * that every acknowledged record was written exactly once and in order.
  */
 final class Producing {
     private static final int MOST_IN_FLIGHT = 200;
     private static final Duration POLL = Duration.ofMillis(200);
     private static final long DEADLINE_MS = 60_000;
     private static final int DELIVERY_MS = 600_000;
+    /** Shorter than the caller's timeout, so that a stuck producer can be reported. */
+    private static final long STOP_TIMEOUT_MS = 150_000;
 
     private final Map<String, Run> runs = new HashMap<>();
 
@@ -84,12 +86,15 @@ final class Producing {
             config.put("acks", "all");
             config.put("enable.idempotence", "true");
             config.put("delivery.timeout.ms", DELIVERY_MS);
+            // Any higher limit applies per connection, not per partition. While a batch waits at
+            // the old leader, later ones can evict it from the new leader's duplicate cache, and
+            // every retry then fails with OUT_OF_ORDER_SEQUENCE_NUMBER.
+            config.put("max.in.flight.requests.per.connection", 1);
             Semaphore inFlight = new Semaphore(MOST_IN_FLIGHT);
             try (Producer<Long, Long> producer =
                     new KafkaProducer<>(config, new LongSerializer(), new LongSerializer())) {
                 int partitions = producer.partitionsFor(topic).size();
-                // A broker takes the first batch of a producer whatever its sequence. Of several in
-                // flight one that hears of a new topic late would refuse the first, and take the next.
+                // Every partition gets a record, however soon the producer is stopped.
                 for (long number = 0; number < partitions; number++) {
                     producer.send(record(number, partitions)).get();
                     acknowledged.add(number);
@@ -123,9 +128,18 @@ final class Producing {
 
         JsonNode finish() throws Exception {
             stopping = true;
-            join();
+            join(STOP_TIMEOUT_MS);
             if (failure.get() != null) {
-                throw new IllegalStateException("a record failed", failure.get());
+                throw new IllegalStateException("failed to produce: " + failure.get());
+            }
+            if (isAlive()) {
+                long oldest = 0;
+                while (acknowledged.contains(oldest)) {
+                    oldest++;
+                }
+                throw new IllegalStateException(
+                    "the producer is stuck: record %d is unacknowledged, %d others are acknowledged"
+                        .formatted(oldest, acknowledged.size()));
             }
             ObjectNode out = Peer.NODES.objectNode();
             out.put("acknowledged", acknowledged.size());

@@ -70,8 +70,11 @@ final class WordCount {
             .to("counts", Produced.valueSerde(Serdes.Long()));
         streams = new KafkaStreams(builder.build(), config);
         streams.start();
+        // A leader that learns of the new topic late could reject the first of several batches in
+        // flight and accept the second. The first would then be out of sequence on every retry.
         input = new KafkaProducer<>(
-            Map.of("bootstrap.servers", bootstrap), new StringSerializer(), new StringSerializer());
+            Map.of("bootstrap.servers", bootstrap, "max.in.flight.requests.per.connection", 1),
+            new StringSerializer(), new StringSerializer());
         output = new KafkaConsumer<>(
             Map.of(
                 "bootstrap.servers", bootstrap,
