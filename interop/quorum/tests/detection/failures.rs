@@ -13,27 +13,33 @@ const VICTIM: u32 = 1;
 
 fn assert_detected(cluster: &Cluster, evidence: &str, fail: impl FnOnce(), repair: impl FnOnce()) {
     wait_for_full_isrs(cluster);
-    let logs = Logs::from_now(cluster);
     let mut survivor = Wire::connect(&cluster.broker(2));
+    let mut is_victim_listed = || {
+        let brokers = survivor.call(12, &MetadataRequest::default()).brokers;
+        brokers.iter().any(|it| it.node_id == VICTIM as i32)
+    };
+    // The survivor may not have applied the recovery from the previous failure yet.
+    cluster.wait("the survivor to list the victim", &mut is_victim_listed);
+    let logs = Logs::from_now(cluster);
     let start = Instant::now();
     fail();
     let line = format!("broker={VICTIM} evidence={evidence}");
     let mut detected_after = None;
-    loop {
-        let metadata = survivor.call(12, &MetadataRequest::default());
+    let detected_after = loop {
+        let is_fenced = !is_victim_listed();
         detected_after =
             detected_after.or_else(|| (logs.count(&line) > 0).then(|| start.elapsed()));
-        if metadata
-            .brokers
-            .iter()
-            .all(|it| it.node_id != VICTIM as i32)
-        {
-            break;
+        // The controller logs asynchronously, so the line may appear after the fencing.
+        if is_fenced && let Some(elapsed) = detected_after {
+            break elapsed;
         }
-        assert!(start.elapsed().as_secs() < 120, "{}", cluster.tails());
+        assert!(
+            start.elapsed().as_secs() < 120,
+            "fenced: {is_fenced}; {line} logged after {detected_after:?}\n{}",
+            cluster.tails()
+        );
         std::thread::sleep(Duration::from_millis(10));
-    }
-    let detected_after = detected_after.unwrap_or_else(|| panic!("no {line}\n{}", cluster.tails()));
+    };
     println!(
         "{evidence} after {detected_after:.2?}, in Metadata after {:.2?}",
         start.elapsed()
