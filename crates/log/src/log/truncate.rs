@@ -30,6 +30,19 @@ impl Log {
         Ok(self.end)
     }
 
+    /// The highest recovery point that may stay checkpointed while a compacted log is truncated to
+    /// `offset`: the base offset of the segment that will be active. A higher one could be in an
+    /// offset gap of that segment, which recovery cannot distinguish from a corrupt base offset.
+    pub fn recovery_point_for_truncation(&self, offset: Offset) -> Offset {
+        match offset < self.end {
+            true => self
+                .segments()
+                .rfind(|base| *base < offset)
+                .unwrap_or(offset),
+            false => offset,
+        }
+    }
+
     fn truncate(&mut self, offset: Offset) -> Result<(), LogError> {
         self.complete_rolls(self.end)?;
         // Producer snapshots must not outlive the records they cover.

@@ -333,6 +333,45 @@ fn failure_and_crash_at_any_step_lose_nothing() {
     }
 }
 
+/// A log with offset gaps at the start and in the middle of its closed segments.
+fn compacted_log() -> Fixture {
+    let mut fixture = Fixture::new();
+    for key in 1..30 {
+        fixture.write(None, Compression::None, &[(0, Some(0)), (0, Some(1))]);
+        fixture.write(None, Compression::None, &[(key, Some(0))]);
+    }
+    fixture.log.roll().unwrap();
+    fixture.compact(0).unwrap();
+    assert_eq!(fixture.layout()[..2], [(2, 1), (5, 1)]);
+    fixture
+}
+
+#[test]
+fn recovery_point_in_a_compaction_gap_loses_nothing() {
+    let Fixture { dir, log, .. } = compacted_log();
+    let expected = all(&log);
+    for point in (0..=log.end().0).map(Offset) {
+        let (recovered, _) = open(&dir, TOPIC, Recover::From(point)).unwrap();
+        assert_eq!(all(&recovered), expected, "recovery point {point}");
+    }
+}
+
+#[test]
+fn compacted_log_recovers_during_and_after_a_truncation() {
+    let template = compacted_log();
+    for target in 0..template.log.end().0 {
+        let Fixture { dir, mut log, .. } = template.copy();
+        let point = log.recovery_point_for_truncation(Offset(target));
+        // The first step leaves a compacted segment active, as an interrupted truncation does.
+        for end in [target + 6, target] {
+            log.truncate_to(Offset(end)).unwrap();
+            let expected = all(&log);
+            (log, _) = open(&dir, TOPIC, Recover::From(point)).unwrap();
+            assert_eq!(all(&log), expected, "truncation to {target}");
+        }
+    }
+}
+
 #[test]
 fn swap_interrupted_in_apache_kafka_is_completed_or_discarded() {
     let name = |base: i64, suffix: &str| format!("{base:020}.{suffix}");

@@ -439,7 +439,11 @@ impl State {
             match output {
                 Output::BeginEpoch { epoch, start } => self.begin_epoch(epoch, start),
                 Output::Truncate(end) => {
-                    hosted.dir.lower_recovery_point(&hosted.name, end)?;
+                    let point = match self.topic.compacts {
+                        true => self.log.recovery_point_for_truncation(end),
+                        false => end,
+                    };
+                    hosted.dir.lower_recovery_point(&hosted.name, point)?;
                     let reason = match self.log.last_epoch() {
                         Some(_) => "diverged from the leader",
                         None => "uncommitted records have no leader epoch",
