@@ -183,14 +183,20 @@ impl Scanner {
         Ok(Step::Batch(found))
     }
 
-    /// Whether the scanner is at a complete message in format v0 or v1 with a valid CRC.
-    pub(crate) fn is_at_legacy_message(&mut self) -> io::Result<bool> {
+    /// Advances past a complete message in format v0 or v1 with a valid CRC. Returns `false` if the
+    /// scanner is not at such a message.
+    pub(crate) fn skip_legacy_message(&mut self) -> io::Result<bool> {
         let prefix = self.bytes(self.position, LENGTH_COUNTS_FROM as usize)?;
         let length = prefix.last_chunk().copied().map_or(0, u32::from_be_bytes);
         let len = (length as usize).min(MAX_LEGACY_BYTES) + LENGTH_COUNTS_FROM as usize;
         let bytes = self.bytes(self.position, len)?.to_vec();
         let first = Batches::new(bytes.into()).next();
-        Ok(matches!(first, Some(Ok(batch)) if batch.magic() < 2 && batch.verify_crc().is_ok()))
+        let is_valid =
+            matches!(first, Some(Ok(batch)) if batch.magic() < 2 && batch.verify_crc().is_ok());
+        if is_valid {
+            self.position += len as u64;
+        }
+        Ok(is_valid)
     }
 
     /// Reads `len` bytes at a position, or fewer at the end of the range.

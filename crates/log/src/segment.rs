@@ -373,7 +373,13 @@ impl Segment {
     }
 
     /// The error for a batch that became corrupt after it was written or recovered.
-    fn bad(&self, files: &LogFiles, position: u64, offset: Offset, damage: Damage) -> LogError {
+    pub(crate) fn bad(
+        &self,
+        files: &LogFiles,
+        position: u64,
+        offset: Offset,
+        damage: Damage,
+    ) -> LogError {
         LogError::Corrupt {
             file: self.path(files),
             position,

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
-use std::ops::Range;
+use std::ops::{Range, RangeBounds};
 
 use bytes::{Buf, BufMut};
 use klamm_protocol::Offset;
@@ -127,15 +127,38 @@ impl TransactionIndex {
         Ok(aborted)
     }
 
-    /// Removes partially written entries, and entries whose abort markers are at or after `offset`.
-    /// `first_base` is the base offset of the segment that contains `offset`.
+    /// Replaces the entries whose markers are in `offsets` with `entries`, in the segment that spans
+    /// `segment`. Later entries are kept if they are valid and belong to that segment.
+    pub(crate) fn replace(
+        &mut self,
+        files: &LogFiles,
+        segment: Range<Offset>,
+        offsets: Range<Offset>,
+        mut entries: Vec<AbortedTxn>,
+    ) -> Result<(), LogError> {
+        let base = segment.start;
+        if let Some(index) = self.0.get(&base) {
+            let first = index.count_before(files, base, offsets.end)?;
+            let later = read(files, base, first, index.entries - first)?;
+            let is_kept =
+                |it: &AbortedTxn| (offsets.end.0..segment.end.0).contains(&it.last_offset);
+            entries.extend(later.into_iter().flatten().filter(is_kept));
+        }
+        self.truncate(files, base..=base, offsets.start)?;
+        entries
+            .iter()
+            .try_for_each(|entry| self.append(files, base, entry))
+    }
+
+    /// Removes partially written entries, and entries whose abort markers are at or after `offset`,
+    /// from the segments whose base offsets are in `bases`.
     pub(crate) fn truncate(
         &mut self,
         files: &LogFiles,
-        first_base: Offset,
+        bases: impl RangeBounds<Offset>,
         offset: Offset,
     ) -> Result<(), LogError> {
-        for (&base, index) in self.0.range_mut(first_base..) {
+        for (&base, index) in self.0.range_mut(bases) {
             let entries = index.count_before(files, base, offset)?;
             if entries < index.entries {
                 files

@@ -1,21 +1,25 @@
 //! Access to the index of aborted transactions.
 
+use std::ops::Range;
+
+use bytes::Bytes;
 use klamm_protocol::Offset;
 use klamm_protocol::data::clients::AbortedTxn;
+use klamm_protocol::records::{RecordBatch, RecordsError};
 
 use super::{Log, Slice};
-use crate::error::LogError;
+use crate::error::{Damage, LogError};
 use crate::index::Index;
 use crate::names::Kind;
 use crate::scan::Step;
-use crate::segment::{LOOKUP_WINDOW, Segment};
+use crate::segment::{LOOKUP_WINDOW, SCAN_WINDOW, Segment};
 
 /// Methods for the index of aborted transactions. The caller supplies the entries, which it derives
 /// from the producer state.
 ///
 /// [`Log::save_producer_snapshot`] ensures that the index is durable up to the snapshot's offset.
-/// After opening a log, the caller truncates the index at a producer snapshot's offset, and
-/// rebuilds the rest by replaying the later batches.
+/// After opening a log, the caller rebuilds the index from a producer snapshot's offset, and
+/// truncates it at the log end offset.
 impl Log {
     /// Indexes a transaction whose abort marker has been appended. Calls must be in marker order.
     pub fn index_aborted_transaction(&mut self, aborted: &AbortedTxn) -> Result<(), LogError> {
@@ -29,8 +33,88 @@ impl Log {
     pub fn truncate_transaction_index(&mut self, offset: Offset) -> Result<(), LogError> {
         self.check()?;
         let base = self.segment_of(offset).base;
-        let truncated = self.transactions.truncate(&self.files, base, offset);
+        let truncated = self.transactions.truncate(&self.files, base.., offset);
         self.or_failed(truncated)
+    }
+
+    /// Rebuilds the index entries whose markers are in `offsets`. `apply` receives each batch of that
+    /// range in order, and returns the transaction that the batch aborts, if any. Messages in format
+    /// v0 or v1 are skipped, since they cannot be transactional.
+    ///
+    /// Fails at the first unreadable batch. The entries before that batch are then rebuilt, and the
+    /// others are unchanged.
+    pub fn rebuild_transaction_index(
+        &mut self,
+        offsets: Range<Offset>,
+        mut apply: impl FnMut(&RecordBatch) -> Result<Option<AbortedTxn>, RecordsError>,
+    ) -> Result<(), LogError> {
+        self.check()?;
+        let mut start = offsets.start.max(self.start);
+        while start < offsets.end.min(self.end) {
+            let segment = self.segment_of(start);
+            let next_base = self.segments().find(|base| *base > start);
+            let span = segment.base..next_base.unwrap_or(self.end);
+            let end = span.end.min(offsets.end);
+            let (mut entries, mut read_to) = (Vec::new(), start);
+            let scanned = self.for_each_batch(segment, span.end, start..end, |batch| {
+                entries.extend(apply(batch)?);
+                read_to = Offset(batch.header().last_offset().0 + 1);
+                Ok(())
+            });
+            let rebuilt = start..if scanned.is_ok() { end } else { read_to };
+            let replaced = self
+                .transactions
+                .replace(&self.files, span, rebuilt, entries);
+            self.or_failed(replaced)?;
+            scanned?;
+            start = end;
+        }
+        Ok(())
+    }
+
+    /// Visits the v2 batches of a segment whose last offsets are in `offsets`.
+    fn for_each_batch(
+        &self,
+        segment: Segment,
+        segment_end: Offset,
+        offsets: Range<Offset>,
+        mut visit: impl FnMut(&RecordBatch) -> Result<(), RecordsError>,
+    ) -> Result<(), LogError> {
+        let position = match self.find(segment, offsets.start) {
+            Ok(Some(found)) if offsets.start > segment.base => found.position,
+            // The scan below reports corruption, and can skip old messages, which a lookup cannot.
+            Ok(_) | Err(LogError::Corrupt { .. }) => 0,
+            Err(error) => return Err(error),
+        };
+        let read_error = self.files.error("read", segment.base, Kind::Log);
+        let mut scanner = segment.scanner(&self.files, position, SCAN_WINDOW)?;
+        let mut next = segment.base;
+        while next < offsets.end {
+            let position = scanner.position();
+            let corrupt = |damage| segment.bad(&self.files, position, next, damage);
+            let found = match scanner.step().map_err(&read_error)? {
+                Step::Batch(found) => found,
+                Step::End => break,
+                Step::Bad(Damage::Magic(0 | 1))
+                    if scanner.skip_legacy_message().map_err(&read_error)? =>
+                {
+                    continue;
+                }
+                Step::Bad(damage) => return Err(corrupt(damage)),
+            };
+            let last = found.header.last_offset();
+            if !(next..segment_end).contains(&last) {
+                return Err(corrupt(Damage::LastOffset(last)));
+            }
+            if offsets.contains(&last) {
+                let bytes = scanner.bytes(position, found.len as usize);
+                RecordBatch::parse(Bytes::copy_from_slice(bytes.map_err(&read_error)?))
+                    .and_then(|batch| visit(&batch))
+                    .map_err(|error| segment.unreadable(&self.files, last, &error))?;
+            }
+            next = Offset(last.0 + 1);
+        }
+        Ok(())
     }
 
     /// Makes the transaction index durable.

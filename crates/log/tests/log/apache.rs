@@ -86,6 +86,26 @@ fn recovery_refuses_old_message_formats_instead_of_truncating_them() {
     }
 }
 
+#[test]
+fn transaction_index_rebuild_reads_the_batches_after_old_messages() {
+    for (magic, start) in [(0, 0), (1, 0), (1, 2)] {
+        let dir = MemDir::default();
+        let mut mixed = legacy_message(magic, 500);
+        mixed.extend([1, 2].map(|base| one_record(Offset(base), true)).concat());
+        dir.put(&segment_name(0), &mixed);
+        dir.put(&segment_name(3), &one_record(Offset(3), true));
+        dir.put("leader-epoch-checkpoint", b"0\n1\n0 1\n");
+        let (mut log, _) = open(&dir, TOPIC, Recover::Closed(None)).unwrap();
+        let mut read = Vec::new();
+        let rebuilt = log.rebuild_transaction_index(Offset(start)..log.end(), |batch| {
+            read.push(batch.header().base_offset.0);
+            Ok(None)
+        });
+        rebuilt.unwrap();
+        assert_eq!(read, Vec::from_iter(start.max(1)..4));
+    }
+}
+
 fn one_record(base_offset: Offset, transactional: bool) -> Bytes {
     let mut builder = BatchBuilder::new(BatchOptions {
         base_offset,

@@ -4,6 +4,7 @@ use klamm_log::testing::{Crash, MemDir};
 use klamm_log::{Log, LogError, Recover};
 use klamm_protocol::Offset;
 use klamm_protocol::data::clients::AbortedTxn;
+use klamm_protocol::records::RecordBatch;
 
 use crate::support::{TOPIC, batch, open};
 
@@ -66,10 +67,10 @@ fn index_follows_truncation_deletion_and_crashes() {
             .unwrap()
             .pop()
             .unwrap_or(log.start());
-        log.truncate_transaction_index(snapshot).unwrap();
-        for aborted in (snapshot.0..log.end().0).filter_map(aborted_at) {
-            log.index_aborted_transaction(&aborted).unwrap();
-        }
+        let apply = |batch: &RecordBatch| Ok(aborted_at(batch.header().base_offset.0));
+        log.rebuild_transaction_index(snapshot..log.end(), apply)
+            .unwrap();
+        log.truncate_transaction_index(log.end()).unwrap();
         assert_complete(&log);
     }
 }

@@ -43,14 +43,14 @@ impl Opening {
                 Step::End => break None,
                 // An intact message must not be truncated as a torn write.
                 Step::Bad(Damage::Magic(magic @ (0 | 1)))
-                    if scanner.is_at_legacy_message().map_err(read_error())? =>
+                    if scanner.skip_legacy_message().map_err(read_error())? =>
                 {
                     return Err(LogError::Unreadable {
                         file: segment.path(&self.files),
                         problem: format!(
                             "the message at byte {} has format v{magic}, and klamm supports only v2; \
                              run Apache Kafka on this directory until the old messages are deleted",
-                            scanner.position()
+                            active.end()
                         ),
                     });
                 }

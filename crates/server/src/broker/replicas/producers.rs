@@ -1,70 +1,80 @@
 //! Loads and snapshots a log's producer state, and rebuilds the transaction index from it.
 
-use klamm_log::{Damage, Log, LogError};
+use std::ops::Range;
+
+use klamm_log::{Log, LogError};
 use klamm_protocol::Offset;
-use klamm_protocol::records::{Batch, Batches};
 use klamm_replica::Producers;
 
-/// How many bytes of the log are read at once when rebuilding producer state.
-const READ_BYTES: usize = 1 << 20;
+/// The number of replayed batches after which the transactions below the high watermark are dropped
+/// from memory.
+const PRUNE_INTERVAL: u64 = 10_000;
 
 /// Rebuilds the producer state by replaying the log from the latest readable producer snapshot.
-///
-/// Also repairs the transaction index, which is known to be complete only up to `indexed_to`. That
-/// replay starts from the latest snapshot at or before `indexed_to`.
+/// Also repairs the transaction index, which is known to be complete only up to `indexed_to`.
 pub(super) fn load(
     log: &mut Log,
     indexed_to: Offset,
     high_watermark: Offset,
 ) -> Result<Producers, LogError> {
     let mut producers = latest_snapshot(log, log.end())?;
-    if indexed_to < producers.end() {
-        // This state serves only the index: it lacks producers whose records have been deleted.
-        let mut earlier = latest_snapshot(log, indexed_to.max(log.start()))?;
-        replay(log, &mut earlier, producers.end(), producers.end())?;
+    let snapshot = producers.end();
+    if indexed_to < snapshot {
+        repair_index(log, indexed_to..snapshot)?;
     }
-    replay(log, &mut producers, log.end(), high_watermark)?;
+    replay(log, &mut producers, snapshot..log.end(), high_watermark)?;
+    log.truncate_transaction_index(log.end())?;
     log.flush_transaction_index()?;
     Ok(producers)
 }
 
-/// Applies the log's batches from `producers.end()` up to `end` to the producer state, and rewrites
-/// the transaction index for that range.
+/// Rebuilds the transaction index for `offsets`, which must end at a producer snapshot.
+///
+/// After a corrupt batch the open transactions are unknown, so the existing entries are kept up to
+/// the next snapshot, where the rebuild resumes.
+fn repair_index(log: &mut Log, offsets: Range<Offset>) -> Result<(), LogError> {
+    // This state serves only the index: it lacks producers whose records have been deleted.
+    let mut producers = latest_snapshot(log, offsets.start.max(log.start()))?;
+    let mut start = producers.end();
+    let mut snapshots = log.producer_snapshots()?;
+    snapshots.retain(|offset| start < *offset && *offset <= offsets.end);
+    for end in snapshots {
+        let Some(snapshot) = read_snapshot(log, end)? else {
+            continue;
+        };
+        match replay(log, &mut producers, start..end, end) {
+            Err(error @ (LogError::Corrupt { .. } | LogError::Unreadable { .. })) => {
+                tracing::error!(
+                    %error, resumed_at = %end,
+                    "failed to rebuild part of the transaction index; read_committed consumers may \
+                     receive aborted records until this replica is restored"
+                );
+                producers = snapshot;
+            }
+            replayed => replayed?,
+        }
+        start = end;
+    }
+    Ok(())
+}
+
+/// Applies the batches in `offsets` to the producer state, and rewrites the transaction index for
+/// that range.
 fn replay(
     log: &mut Log,
     producers: &mut Producers,
-    end: Offset,
+    offsets: Range<Offset>,
     high_watermark: Offset,
 ) -> Result<(), LogError> {
-    let mut next = producers.end();
-    // klamm cannot scan segments that start in message format v0 or v1, so their indexes stay.
-    while next < end
-        && let Err(LogError::Corrupt {
-            damage: Damage::Magic(0 | 1),
-            ..
-        }) = log.read(next, end, 0)
-    {
-        next = log.segments().find(|base| *base > next).unwrap_or(end);
-    }
-    log.truncate_transaction_index(next)?;
-    while next < end {
-        let bytes = log.read(next, end, READ_BYTES)?.bytes()?;
-        let before = next;
-        for batch in Batches::new(bytes) {
-            let batch = batch?;
-            next = Offset(batch.last_offset().0 + 1);
-            if let Batch::V2(batch) = batch
-                && let Some(aborted) = producers.apply(&batch)?
-            {
-                log.index_aborted_transaction(&aborted)?;
-            }
+    let mut batches = 0_u64;
+    log.rebuild_transaction_index(offsets, |batch| {
+        batches += 1;
+        if batches.is_multiple_of(PRUNE_INTERVAL) {
+            producers.high_watermark(high_watermark);
         }
-        producers.high_watermark(high_watermark);
-        if next == before {
-            // Compaction removed the remaining records.
-            break;
-        }
-    }
+        producers.apply(batch)
+    })?;
+    producers.high_watermark(high_watermark);
     Ok(())
 }
 
@@ -72,17 +82,22 @@ fn latest_snapshot(log: &Log, at_most: Offset) -> Result<Producers, LogError> {
     let offsets = log.producer_snapshots()?;
     let usable = |offset: &Offset| (log.start()..=at_most).contains(offset);
     for offset in offsets.into_iter().rev().filter(usable) {
-        let Some(bytes) = log.read_producer_snapshot(offset)? else {
-            continue;
-        };
-        match Producers::from_snapshot(&bytes, offset) {
-            Ok(producers) => return Ok(producers),
-            Err(error) => {
-                tracing::warn!(%offset, %error, "skipping unreadable producer snapshot");
-            }
+        if let Some(producers) = read_snapshot(log, offset)? {
+            return Ok(producers);
         }
     }
     Ok(Producers::new(log.start()))
+}
+
+/// Reads a producer snapshot. Returns `None` if it is missing or corrupt.
+fn read_snapshot(log: &Log, offset: Offset) -> Result<Option<Producers>, LogError> {
+    Ok(log.read_producer_snapshot(offset)?.and_then(|bytes| {
+        Producers::from_snapshot(&bytes, offset)
+            .inspect_err(|error| {
+                tracing::warn!(%offset, %error, "skipping unreadable producer snapshot");
+            })
+            .ok()
+    }))
 }
 
 /// Writes a producer snapshot and deletes older ones that are not at a segment boundary.
@@ -106,9 +121,12 @@ pub(super) fn save(log: &mut Log, producers: &Producers) -> Result<(), LogError>
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use klamm_log::{LogOptions, OpenFiles, OsDir, Recover};
+    use klamm_protocol::LeaderEpoch;
     use klamm_protocol::records::{BatchBuilder, BatchOptions, NewRecord};
-    use klamm_replica::ProducerId;
+    use klamm_replica::{ProducerId, TransactionMarker};
 
     use super::*;
 
@@ -131,12 +149,63 @@ mod tests {
             producer_id: 7,
             producer_epoch: 0,
             base_sequence: sequence,
-            base_offset: log.end(),
+            transactional: true,
             ..BatchOptions::default()
         });
         builder.append(&NewRecord::default()).unwrap();
         let bytes = builder.finish().unwrap().into_bytes();
-        log.append(bytes, 0).unwrap();
+        log.append_assigning(bytes, LeaderEpoch(0), None, 0)
+            .unwrap();
+    }
+
+    /// Appends an abort marker and returns its byte position in the log.
+    fn abort(log: &mut Log) -> usize {
+        let position = log.len() as usize;
+        let marker = TransactionMarker::new(7, 0, 0, false, 0).to_batch(0);
+        log.append_assigning(marker.into_bytes(), LeaderEpoch(0), None, 0)
+            .unwrap();
+        position
+    }
+
+    fn roll(log: &mut Log) {
+        log.roll().unwrap();
+        let producers = load(log).unwrap();
+        save(log, &producers).unwrap();
+    }
+
+    #[test]
+    fn index_rebuild_resumes_after_a_corrupt_batch() {
+        // The base offset, the length, the magic (twice) and the first record's length.
+        for (field, byte) in [(0, 0x7f), (8, 0x7f), (16, 9), (16, 1), (61, 0x7e)] {
+            for (has_index, expected) in [(true, &[0, 2, 4][..]), (false, &[0, 4])] {
+                let temporary = tempfile::tempdir().unwrap();
+                let mut log = log(temporary.path());
+                append(&mut log, 0);
+                abort(&mut log);
+                append(&mut log, 1);
+                let position = abort(&mut log);
+                append(&mut log, 2);
+                roll(&mut log);
+                abort(&mut log);
+                roll(&mut log);
+                if !has_index {
+                    log.truncate_transaction_index(Offset(0)).unwrap();
+                }
+                let segment = temporary.path().join("00000000000000000000.log");
+                let intact = fs::read(&segment).unwrap();
+                let mut corrupt = intact.clone();
+                corrupt[position + field] = byte;
+                fs::write(&segment, corrupt).unwrap();
+
+                super::load(&mut log, Offset(0), Offset(6)).unwrap();
+
+                fs::write(&segment, intact).unwrap();
+                let slice = log.read(Offset(0), log.end(), usize::MAX).unwrap();
+                let aborted = log.aborted_transactions(&slice).unwrap();
+                let first_offsets = Vec::from_iter(aborted.iter().map(|it| it.first_offset));
+                assert_eq!(first_offsets, expected, "byte {field}");
+            }
+        }
     }
 
     #[test]
