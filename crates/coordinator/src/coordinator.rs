@@ -5,6 +5,7 @@ use std::time::Duration;
 use klamm_metadata::Image;
 use klamm_protocol::{Offset, PartitionIndex};
 
+use crate::record::build_batch;
 use crate::{Producer, Record, ReplayError};
 
 /// The state machine for one partition of `__consumer_offsets` or `__transaction_state`.
@@ -15,6 +16,10 @@ pub trait Coordinator: Sized {
     type Response;
     /// A side effect for the broker to perform, such as sending transaction markers.
     type Effect;
+
+    /// Whether the coordinator decides which of its writes are subject to
+    /// [`Context::max_batch_bytes`]. By default, the runtime fails every write that exceeds it.
+    const CHECKS_BATCH_SIZE: bool = false;
 
     /// Applies the record at `offset` to the coordinator's state. For a transactional record,
     /// `transaction` is the producer id, and the record must not take effect before its commit
@@ -62,12 +67,25 @@ pub struct Context<'a> {
     pub now_ms: i64,
     /// The broker's current metadata.
     pub image: &'a Image,
+    /// The `max.message.bytes` of the coordinator's topic.
+    pub max_batch_bytes: usize,
 }
 
 impl<'a> Context<'a> {
-    /// Creates the context of an event.
+    /// Creates the context of an event, without a batch size limit.
     pub fn new(now: Duration, now_ms: i64, image: &'a Image) -> Self {
-        Self { now, now_ms, image }
+        Self {
+            now,
+            now_ms,
+            image,
+            max_batch_bytes: usize::MAX,
+        }
+    }
+
+    /// Whether a batch of `records` is within [`Context::max_batch_bytes`].
+    pub fn fits_in_batch(&self, records: &[Record]) -> bool {
+        build_batch(records, None, self.now_ms)
+            .is_ok_and(|batch| batch.bytes().len() <= self.max_batch_bytes)
     }
 }
 
@@ -87,23 +105,22 @@ pub struct Outbox<C: Coordinator> {
     pub responses: Vec<(RequestId, C::Response)>,
     /// Side effects for the broker to perform, such as sending transaction markers.
     pub effects: Vec<C::Effect>,
-    next_offset: Offset,
 }
 
-impl<C: Coordinator> Outbox<C> {
-    /// Creates an empty outbox for a log that ends at `log_end`.
-    pub fn new(log_end: Offset) -> Self {
+impl<C: Coordinator> Default for Outbox<C> {
+    fn default() -> Self {
         Self {
             batches: Vec::new(),
             responses: Vec::new(),
             effects: Vec::new(),
-            next_offset: log_end,
         }
     }
+}
 
-    /// The offset that the next record written will have.
-    pub fn next_offset(&self) -> Offset {
-        self.next_offset
+impl<C: Coordinator> Outbox<C> {
+    /// Creates an empty outbox.
+    pub fn new(_: Offset) -> Self {
+        Self::default()
     }
 
     /// Writes one atomic batch of records that the coordinator has already applied to its state. If
@@ -129,7 +146,6 @@ impl<C: Coordinator> Outbox<C> {
 
     fn push(&mut self, records: Vec<Record>, producer: Option<Producer>) {
         if !records.is_empty() {
-            self.next_offset.0 += records.len() as i64;
             self.batches.push((records, producer));
         }
     }

@@ -33,7 +33,7 @@ pub enum Output<C: Coordinator> {
     Effect(C::Effect),
     /// Reload the coordinator: an append failed, so its state has changes that are not in the log.
     /// The caller must drop the runtime without passing it another event, fail the pending requests
-    /// with NOT_COORDINATOR, and replay the log.
+    /// with NOT_COORDINATOR, wait for the side effects in progress, and replay the log.
     Reload(ErrorCode),
 }
 
@@ -82,7 +82,7 @@ impl<C: Coordinator> Runtime<C> {
             effects: VecDeque::new(),
             failures: VecDeque::new(),
         };
-        let mut out = Outbox::new(log_end);
+        let mut out = Outbox::default();
         runtime.coordinator.activate(context, &mut out);
         runtime.flush(out, None, context, log);
         runtime
@@ -106,7 +106,7 @@ impl<C: Coordinator> Runtime<C> {
         context: &Context<'_>,
         log: &mut dyn PartitionWriter,
     ) {
-        let mut out = Outbox::new(self.log_end);
+        let mut out = Outbox::default();
         self.coordinator.handle(id, request, context, &mut out);
         self.flush(out, Some(id), context, log);
     }
@@ -137,7 +137,7 @@ impl<C: Coordinator> Runtime<C> {
         context: &Context<'_>,
         log: &mut dyn PartitionWriter,
     ) {
-        let mut out = Outbox::new(self.log_end);
+        let mut out = Outbox::default();
         self.coordinator
             .metadata_changed(previous, context, &mut out);
         self.flush(out, None, context, log);
@@ -159,7 +159,7 @@ impl<C: Coordinator> Runtime<C> {
             self.failures.push_back(timeout);
         }
         if self.coordinator.deadline().is_some_and(is_due) {
-            let mut out = Outbox::new(self.log_end);
+            let mut out = Outbox::default();
             self.coordinator.tick(context, &mut out);
             self.flush(out, None, context, log);
         }
@@ -229,7 +229,12 @@ impl<C: Coordinator> Runtime<C> {
     ) -> Result<(), WriteFailure> {
         let appended = build_batch(records, producer, context.now_ms)
             .map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)
-            .and_then(|batch| log.append(batch));
+            .and_then(|batch| {
+                if !C::CHECKS_BATCH_SIZE && batch.bytes().len() > context.max_batch_bytes {
+                    return Err(ErrorCode::MESSAGE_TOO_LARGE);
+                }
+                log.append(batch)
+            });
         let Some(producer) = producer else {
             self.log_end = appended.map_err(WriteFailure::Diverged)?;
             return Ok(());

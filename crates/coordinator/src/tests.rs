@@ -41,7 +41,7 @@ impl Coordinator for Journal {
         match producer {
             Some(producer) => out.write_transactional(producer, records),
             None => {
-                self.0.push((out.next_offset(), None));
+                self.0.push((Offset(10 + self.0.len() as i64), None));
                 out.write(records);
             }
         }

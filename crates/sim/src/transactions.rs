@@ -49,6 +49,8 @@ pub enum Fault {
     IgnoreHighWatermark,
     /// Partition leaders append even if the coordinator did not confirm the transaction.
     IgnoreVerification,
+    /// The coordinator is reloaded in the same epoch without waiting for its markers in flight.
+    IgnoreMarkersInFlight,
 }
 
 /// Statistics of a run.

@@ -1,5 +1,6 @@
 //! Routes requests and timers to transactions, and persists their transitions.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -88,12 +89,9 @@ impl TransactionCoordinator {
                         id: producer_id,
                         epoch: 0,
                     };
-                    self.store(
-                        id,
-                        Transaction::empty(producer, current, timeout_ms),
-                        context,
-                        out,
-                    );
+                    let transaction = Transaction::empty(producer, current, timeout_ms);
+                    check_size(id, &transaction, context)?;
+                    self.store(id, transaction, context, out);
                     Ok(Reply::Producer(producer))
                 }
                 (Operation::InitProducerId { .. }, None) => Ok(Reply::NeedsProducerId),
@@ -107,12 +105,12 @@ impl TransactionCoordinator {
             operation,
             Operation::AddPartitions { is_v2: false, .. } | Operation::End { is_v2: false, .. }
         );
-        let mut after = before.clone();
+        let mut after = Cow::Borrowed(before);
         let result = match operation {
             Operation::InitProducerId {
                 timeout_ms,
                 current,
-            } => after.init(
+            } => after.to_mut().init(
                 timeout_ms,
                 current,
                 new_producer_id,
@@ -122,7 +120,9 @@ impl TransactionCoordinator {
                 producer,
                 partitions,
                 is_v2,
-            } => after.add_partitions(producer, partitions, is_v2, context.now_ms),
+            } => after
+                .to_mut()
+                .add_partitions(producer, partitions, is_v2, context.now_ms),
             Operation::VerifyPartitions {
                 producer,
                 partitions,
@@ -132,12 +132,19 @@ impl TransactionCoordinator {
                 is_commit,
                 is_v2,
             } => match is_v2 {
-                true => after.end_v2(producer, is_commit, new_producer_id, context.now_ms),
-                false => after.end_v1(producer, is_commit),
+                true => after
+                    .to_mut()
+                    .end_v2(producer, is_commit, new_producer_id, context.now_ms),
+                false => after.to_mut().end_v1(producer, is_commit),
             },
             Operation::Describe => Ok(self.describe(id, before)),
         };
-        if after != *before || (must_confirm && result.is_ok()) {
+        if let Cow::Owned(after) = after
+            && (after != *before || (must_confirm && result.is_ok()))
+        {
+            if after.partitions.len() > before.partitions.len() {
+                check_size(id, &after, context)?;
+            }
             self.store(id, after, context, out);
         }
         result
@@ -282,6 +289,8 @@ impl Coordinator for TransactionCoordinator {
     type Response = Result<Reply, ErrorCode>;
     type Effect = Effect;
 
+    const CHECKS_BATCH_SIZE: bool = true;
+
     fn replay(&mut self, _: Offset, record: &Record, _: Option<i64>) -> Result<(), ReplayError> {
         // Other record types come from a later Kafka release, and may be skipped (KIP-915).
         if record.record_type()? == record::RECORD_TYPE {
@@ -355,6 +364,16 @@ impl Coordinator for TransactionCoordinator {
     /// Retries markers without waiting for their backoff, since a partition may have a new leader.
     fn metadata_changed(&mut self, _: &Image, context: &Context<'_>, out: &mut Outbox<Self>) {
         self.send_all_markers(context, out);
+    }
+}
+
+/// Checks a new transactional id, or a transaction with added partitions, against
+/// `max.message.bytes`. Other writes are exempt so that every transaction can end: its Prepare
+/// record can be larger than its Ongoing record, and the limit may have been lowered.
+fn check_size(id: &str, transaction: &Transaction, context: &Context<'_>) -> Result<(), ErrorCode> {
+    match context.fits_in_batch(&[record::encode(id, transaction, feature_level(context))]) {
+        true => Ok(()),
+        false => Err(ErrorCode::MESSAGE_TOO_LARGE),
     }
 }
 

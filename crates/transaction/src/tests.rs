@@ -34,6 +34,7 @@ struct Fixture {
     image: Image,
     is_v2: bool,
     now: Duration,
+    max_batch_bytes: usize,
     log: Vec<Record>,
     markers: Vec<MarkerRequest>,
 }
@@ -71,6 +72,7 @@ impl Fixture {
             image,
             is_v2: level == 2,
             now: Duration::ZERO,
+            max_batch_bytes: usize::MAX,
             log: vec![record::encode("id", &transaction, level)],
             markers: Vec::new(),
         };
@@ -82,8 +84,9 @@ impl Fixture {
         &mut self,
         run: impl FnOnce(&mut TransactionCoordinator, &Context<'_>, &mut Outbox<TransactionCoordinator>),
     ) -> Option<Outcome> {
-        let context = Context::new(self.now, self.now.as_millis() as i64, &self.image);
-        let mut out = Outbox::new(Offset(0));
+        let mut context = Context::new(self.now, self.now.as_millis() as i64, &self.image);
+        context.max_batch_bytes = self.max_batch_bytes;
+        let mut out = Outbox::default();
         run(&mut self.coordinator, &context, &mut out);
         self.log
             .extend(out.batches.into_iter().flat_map(|batch| batch.0));
@@ -323,6 +326,27 @@ fn invalid_requests_write_nothing() {
         Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
     );
     assert_eq!(fixture.log.len(), 1);
+}
+
+#[test]
+fn size_limit_rejects_growth_but_not_an_abort() {
+    let too_large = Err(ErrorCode::MESSAGE_TOO_LARGE);
+    for level in 0..=2 {
+        let mut fixture = Fixture::new(level, 0);
+        fixture.add(producer(1, 0), 0).unwrap();
+        fixture.max_batch_bytes = 1;
+        let init = Operation::InitProducerId {
+            timeout_ms: 1,
+            current: None,
+        };
+        assert_eq!(fixture.execute("new", init), too_large);
+        assert_eq!(fixture.add(producer(1, 0), 1), too_large);
+        assert_eq!(fixture.log.len(), 2);
+        assert_eq!(fixture.describe(), "Ongoing [0]");
+        fixture.advance(70);
+        fixture.respond(ErrorCode::NONE);
+        assert_eq!(fixture.describe(), "CompleteAbort []");
+    }
 }
 
 #[test]

@@ -16,6 +16,7 @@ use klamm_metadata::Image;
 use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch, PartitionIndex, Uuid};
 use klamm_transaction::TopicPartition;
 use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinSet;
 
 use super::Published;
 use super::replicas::Replicas;
@@ -37,8 +38,9 @@ pub(crate) trait Driver<C: Hosted>: Send + Sync + 'static {
     fn create(&self, partition: PartitionIndex, epoch: LeaderEpoch) -> C;
 
     /// Starts a side effect that the coordinator has requested, without blocking. The result can be
-    /// sent back to the coordinator through `shard`.
-    fn perform(&self, effect: C::Effect, shard: &Shard<C>);
+    /// sent back to the coordinator through `shard`. Asynchronous work must be spawned in `tasks`,
+    /// which finish before the coordinator is reloaded in the same leader epoch.
+    fn perform(&self, effect: C::Effect, shard: &Shard<C>, tasks: &mut JoinSet<()>);
 }
 
 /// A handle to all of this broker's group coordinators, or to all of its transaction coordinators.

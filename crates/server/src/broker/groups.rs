@@ -6,6 +6,7 @@ use std::sync::Arc;
 use klamm_group::{GroupCoordinator, GroupSettings};
 use klamm_protocol::{LeaderEpoch, PartitionIndex};
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 
 use super::Published;
 use super::coordinator::{Driver, Host, Shard};
@@ -39,7 +40,7 @@ impl Driver<GroupCoordinator> for GroupDriver {
         GroupCoordinator::new(Arc::clone(&self.0), seed)
     }
 
-    fn perform(&self, effect: Infallible, _: &Shard<GroupCoordinator>) {
+    fn perform(&self, effect: Infallible, _: &Shard<GroupCoordinator>, _: &mut JoinSet<()>) {
         match effect {}
     }
 }

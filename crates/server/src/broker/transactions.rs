@@ -9,6 +9,7 @@ use std::sync::Arc;
 use klamm_protocol::{ErrorCode, LeaderEpoch, PartitionIndex};
 use klamm_transaction::{Config, Effect, Operation, Reply, Request, TransactionCoordinator};
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 
 use super::coordinator::{Driver, Host, Shard};
 use super::replicas::Replicas;
@@ -71,13 +72,20 @@ impl Transactions {
                 operation: operation.clone(),
                 new_producer_id,
             };
-            match self.host.call(id, request).await {
-                Ok(Ok(Reply::NeedsProducerId)) => {
+            match self.host.call(id, request).await.flatten() {
+                Ok(Reply::NeedsProducerId) => {
                     new_producer_id = Some(self.replicas.next_producer_id().await?);
                 }
                 // The oversized record is the coordinator's, not the producer's.
-                Err(ErrorCode::MESSAGE_TOO_LARGE) => return Err(ErrorCode::UNKNOWN_SERVER_ERROR),
-                result => return result?,
+                Err(error @ (ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE)) => {
+                    tracing::warn!(
+                        transactional_id = ?id, %error,
+                        "transaction state is too large; raise max.message.bytes or segment.bytes \
+                         of __transaction_state"
+                    );
+                    return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
+                }
+                result => return result,
             }
         }
     }
@@ -99,11 +107,16 @@ impl Driver<TransactionCoordinator> for TransactionDriver {
         TransactionCoordinator::new(self.config, epoch)
     }
 
-    fn perform(&self, effect: Effect, shard: &Shard<TransactionCoordinator>) {
+    fn perform(
+        &self,
+        effect: Effect,
+        shard: &Shard<TransactionCoordinator>,
+        tasks: &mut JoinSet<()>,
+    ) {
         match effect {
             Effect::WriteMarkers(request) => {
                 let (markers, shard) = (Arc::clone(&self.markers), shard.clone());
-                tokio::spawn(async move {
+                tasks.spawn(async move {
                     let errors = markers.send(&request).await;
                     // If the coordinator was unloaded, its successor sends the markers again.
                     let _ = shard.call(Request::MarkersWritten(request, errors)).await;

@@ -7,6 +7,9 @@ use klamm_protocol::messages::add_offsets_to_txn::AddOffsetsToTxnRequest;
 use klamm_protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic,
 };
+use klamm_protocol::messages::alter_configs::{
+    AlterConfigsRequest, AlterConfigsResource, AlterableConfig,
+};
 use klamm_protocol::messages::create_acls::{AclCreation, CreateAclsRequest};
 use klamm_protocol::messages::describe_transactions::{
     DescribeTransactionsRequest, TransactionState,
@@ -43,6 +46,7 @@ struct Fixture {
 impl Fixture {
     async fn start(timeout_ms: i32) -> Self {
         let mut cluster = Cluster::new();
+        cluster.tolerate_slow_brokers();
         let class = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
         cluster.set("authorizer.class.name", class);
         cluster.set("allow.everyone.if.no.acl.found", "true");
@@ -301,6 +305,32 @@ async fn abandoned_transaction_gets_an_abort_marker() {
             .ends_with("Abort")
     );
     assert_eq!(fixture.commit(4).await, ErrorCode::PRODUCER_FENCED);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn transaction_above_max_message_bytes_commits_but_cannot_grow() {
+    let fixture = Fixture::start(600_000).await;
+    assert_eq!(fixture.produce(12, 0).await, ErrorCode::NONE);
+    let limit = AlterConfigsRequest {
+        resources: vec![AlterConfigsResource {
+            resource_type: klamm_metadata::ConfigResourceKind::TOPIC.0,
+            resource_name: "__transaction_state".into(),
+            configs: vec![AlterableConfig {
+                name: "max.message.bytes".into(),
+                value: Some("1".into()),
+                ..Default::default()
+            }],
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let altered = fixture.call(2, limit, |it| it.responses[0].error_code);
+    assert_eq!(altered.await, ErrorCode::NONE);
+    // A broker that knows this topic has also applied the limit.
+    fixture.cluster.create(2, "later", &[LEADER]).await;
+    assert_eq!(fixture.add("later").await, ErrorCode::UNKNOWN_SERVER_ERROR);
+    assert_eq!(fixture.commit(5).await, ErrorCode::NONE);
+    assert_eq!(fixture.aborted_before(2).await, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]

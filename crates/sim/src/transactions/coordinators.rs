@@ -178,12 +178,21 @@ impl World {
     fn reload(&mut self, position: usize) {
         let Instance { id, log, epoch, .. } = self.unload(position);
         if position == 0 {
-            // The reload sends the markers again in the same epoch, making these duplicates.
-            if !self.is_v2 {
-                self.network
-                    .retain(|_, it| !matches!(it, Message::Markers(from, _) if *from == Some(id)));
+            if self.fault != Some(Fault::IgnoreMarkersInFlight) {
+                self.finish_markers(id);
             }
             self.load_coordinator(log.batches, epoch);
+        }
+    }
+
+    /// Delivers the markers that a coordinator has in flight, which a broker waits for before it
+    /// reloads that coordinator.
+    fn finish_markers(&mut self, instance: u64) {
+        for (arrival, message) in std::mem::take(&mut self.network) {
+            match message {
+                Message::Markers(Some(sender), _) if sender == instance => self.deliver(message),
+                _ => _ = self.network.insert(arrival, message),
+            }
         }
     }
 

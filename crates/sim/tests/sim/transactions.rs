@@ -18,7 +18,11 @@ fn transactions_are_atomic_and_never_hang() {
 
 #[test]
 fn injected_driver_bugs_are_detected() {
-    for fault in [Fault::IgnoreHighWatermark, Fault::IgnoreVerification] {
+    for fault in [
+        Fault::IgnoreHighWatermark,
+        Fault::IgnoreVerification,
+        Fault::IgnoreMarkersInFlight,
+    ] {
         assert!(
             (0..100).any(|seed| run(seed, Some(fault)).is_err()),
             "{fault:?}"

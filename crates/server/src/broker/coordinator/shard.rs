@@ -12,6 +12,7 @@ use klamm_protocol::records::RecordBatch;
 use klamm_protocol::{ErrorCode, Offset};
 use klamm_replica::VerificationGuard;
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinSet;
 use tokio::time::{sleep, sleep_until};
 
 use super::load::{LoadError, Loaded, load};
@@ -54,6 +55,7 @@ impl<C: Hosted> Shard<C> {
                 leadership,
                 shard: shard.clone(),
                 events,
+                effects: JoinSet::new(),
             }
             .run(),
         );
@@ -132,6 +134,8 @@ struct Task<C: Hosted> {
     leadership: Leadership,
     shard: Shard<C>,
     events: mpsc::Receiver<Box<Event<C>>>,
+    /// The side effects in progress.
+    effects: JoinSet<()>,
 }
 
 impl<C: Hosted> Task<C> {
@@ -169,7 +173,14 @@ impl<C: Hosted> Task<C> {
                 CORRUPT_BACKOFF
             }
         };
-        self.reject_during(sleep(backoff), Duration::ZERO, ErrorCode::NOT_COORDINATOR)
+        // A successor in the same leader epoch does not fence this coordinator's markers. Before
+        // transaction version 2, one that arrived late would end the producer's next transaction.
+        let mut effects = std::mem::take(&mut self.effects);
+        let unloading = async {
+            sleep(backoff).await;
+            while effects.join_next().await.is_some() {}
+        };
+        self.reject_during(unloading, Duration::ZERO, ErrorCode::NOT_COORDINATOR)
             .await;
         drop(self);
         // Starts a successor, unless this broker is no longer the leader.
@@ -212,7 +223,7 @@ impl<C: Hosted> Task<C> {
             loaded.coordinator,
             loaded.log_end,
             self.host.0.config.commit_timeout,
-            &context(clock, &image),
+            &context(clock, &image, &writer.log)?,
             &mut writer,
         );
         let mut waiting = Waiting::new();
@@ -238,7 +249,7 @@ impl<C: Hosted> Task<C> {
             };
             // A request must see metadata at least as recent as its handler did.
             let previous = std::mem::replace(&mut image, self.image_while_leader()?);
-            let context = context(clock, &image);
+            let context = context(clock, &image, &writer.log)?;
             if !Arc::ptr_eq(&previous, &image) {
                 runtime.metadata_changed(&previous, &context, &mut writer);
                 self.drain(&mut runtime, &mut waiting)?;
@@ -271,10 +282,11 @@ impl<C: Hosted> Task<C> {
     }
 
     fn drain(
-        &self,
+        &mut self,
         runtime: &mut Runtime<C>,
         waiting: &mut Waiting<C::Response>,
     ) -> Result<(), ErrorCode> {
+        while self.effects.try_join_next().is_some() {}
         while let Some(output) = runtime.poll_output() {
             match output {
                 Output::Response(id, response) => {
@@ -285,7 +297,10 @@ impl<C: Hosted> Task<C> {
                     respond(waiting.requests.remove(&id), Err(error));
                     respond(waiting.markers.remove(&id), Err(error));
                 }
-                Output::Effect(effect) => self.host.0.driver.perform(effect, &self.shard),
+                Output::Effect(effect) => {
+                    let driver = &self.host.0.driver;
+                    driver.perform(effect, &self.shard, &mut self.effects);
+                }
                 Output::Reload(error) => return Err(error),
             }
         }
@@ -323,7 +338,7 @@ struct Writer {
 
 impl PartitionWriter for Writer {
     fn append(&mut self, batch: RecordBatch) -> Result<Offset, ErrorCode> {
-        Ok(self.log.append(batch, self.guard)?.end)
+        self.log.append(batch, self.guard)
     }
 
     fn append_marker(&mut self, marker: Marker) -> Result<Offset, ErrorCode> {
@@ -331,7 +346,9 @@ impl PartitionWriter for Writer {
     }
 }
 
-fn context(clock: Clock, image: &Image) -> Context<'_> {
+fn context<'a>(clock: Clock, image: &'a Image, log: &LeaderLog) -> Result<Context<'a>, ErrorCode> {
     let now = clock.now();
-    Context::new(now.elapsed, now.timestamp_ms, image)
+    let mut context = Context::new(now.elapsed, now.timestamp_ms, image);
+    context.max_batch_bytes = log.max_batch_bytes()?;
+    Ok(context)
 }

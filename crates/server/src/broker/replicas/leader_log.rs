@@ -14,7 +14,7 @@ use klamm_replica::{
 use tokio::sync::oneshot::error::TryRecvError;
 
 use super::fetch::unreadable;
-use super::hosted::{Commitment, HostedReplica, ReplicaContext, State};
+use super::hosted::{Commitment, HostedReplica, ReplicaContext, State, Written};
 use super::{Replicas, Shared};
 
 /// A partition that this broker leads. Every operation fails with NOT_LEADER_OR_FOLLOWER once the
@@ -65,17 +65,16 @@ impl Replicas {
 }
 
 impl LeaderLog {
-    /// Appends a coordinator's batch. Below `min.insync.replicas` the batch is still appended, and
-    /// its commit waits for the ISR to grow.
+    /// Appends a coordinator's batch and returns the new log end offset. The caller enforces
+    /// `max.message.bytes`. Below `min.insync.replicas` the batch is still appended, and its commit
+    /// waits for the ISR to grow.
     pub(crate) fn append(
         &self,
         batch: RecordBatch,
         guard: Option<VerificationGuard>,
-    ) -> Result<PendingCommit, ErrorCode> {
-        if batch.bytes().len() > self.max_batch_bytes()? {
-            return Err(ErrorCode::MESSAGE_TOO_LARGE);
-        }
-        self.write(batch, Acks::Leader, AppendOrigin::Coordinator(guard))
+    ) -> Result<Offset, ErrorCode> {
+        let written = self.write(batch, Acks::Leader, AppendOrigin::Coordinator(guard))?;
+        Ok(written.end)
     }
 
     /// Appends a transaction marker, unless its producer epoch or coordinator epoch is fenced.
@@ -87,7 +86,12 @@ impl LeaderLog {
         if ProducerId::of(batch.header()).is_none() {
             return Err(ErrorCode::INVALID_RECORD);
         }
-        self.write(batch, Acks::All, AppendOrigin::Marker(marker))
+        let written = self.write(batch, Acks::All, AppendOrigin::Marker(marker))?;
+        Ok(PendingCommit {
+            end: written.end,
+            log: self.clone(),
+            commitment: written.committed,
+        })
     }
 
     fn write(
@@ -95,22 +99,10 @@ impl LeaderLog {
         batch: RecordBatch,
         acks: Acks,
         origin: AppendOrigin,
-    ) -> Result<PendingCommit, ErrorCode> {
-        let written = self.with(|state, context| {
+    ) -> Result<Written, ErrorCode> {
+        self.with(|state, context| {
             let written = state.produce(batch, acks, origin, context, &self.hosted)?;
-            Ok(written
-                .map_err(|refused| refused.report(&self.hosted))
-                .and_then(|mut written| {
-                    if acks != Acks::All {
-                        written.committed = state.await_commit(written.end)?;
-                    }
-                    Ok(written)
-                }))
-        })?;
-        Ok(PendingCommit {
-            end: written.end,
-            log: self.clone(),
-            commitment: written.committed,
+            Ok(written.map_err(|refused| refused.report(&self.hosted)))
         })
     }
 

@@ -6,6 +6,7 @@ mod cluster;
 mod compaction;
 mod configs;
 mod controller;
+mod coordinator;
 mod directories;
 mod elections;
 mod following;

@@ -47,7 +47,6 @@ impl Replicas {
         request: &ProduceRequest,
         version: i16,
     ) -> Verifications {
-        let bumps_epoch = version >= WITH_IMPLICIT_ADD;
         let mut verifications = Verifications {
             version,
             ..Verifications::default()
@@ -55,6 +54,7 @@ impl Replicas {
         if request.transactional_id.is_none() {
             return verifications;
         }
+        let bumps_epoch = verifications.is_v2();
         let needs_coordinator = self.needs_coordinator(bumps_epoch);
         let image = self.0.image();
         for data in &request.topic_data {
@@ -103,6 +103,11 @@ impl Replicas {
 }
 
 impl Verifications {
+    /// Whether the Produce request uses transaction version 2.
+    pub(crate) fn is_v2(&self) -> bool {
+        self.version >= WITH_IMPLICIT_ADD
+    }
+
     /// The producer id and epoch to verify, or `None` if no partition awaits the coordinator.
     pub(crate) fn producer(&self) -> Option<(i64, i16)> {
         self.partitions().next().and(self.producer)

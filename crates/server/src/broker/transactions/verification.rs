@@ -24,8 +24,6 @@ use crate::settings::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 
 /// The first AddPartitionsToTxn version that brokers send and clients may not.
 pub(crate) const ADD_PARTITIONS_FROM_BROKER: i16 = 4;
-/// The first Produce version that implies transaction version 2.
-const PRODUCE_V2: i16 = 12;
 /// The first TxnOffsetCommit version with TRANSACTION_ABORTABLE.
 const OFFSET_COMMIT_WITH_ABORTABLE: i16 = 4;
 /// The first TxnOffsetCommit version that implies transaction version 2.
@@ -110,7 +108,7 @@ impl Transactions {
                 transactional_id,
                 producer,
                 partitions,
-                version >= PRODUCE_V2,
+                verifications.is_v2(),
             ))
             .await;
             for (topic, index, error) in errors(&results) {

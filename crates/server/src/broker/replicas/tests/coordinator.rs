@@ -1,0 +1,86 @@
+//! Hosting a coordinator on a replica's log.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use klamm_coordinator::{Context, Coordinator, Outbox, Record, ReplayError, RequestId};
+use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionIndex};
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinSet;
+use tokio::time::{pause, sleep};
+
+use super::cluster::{Cluster, TOPIC};
+use crate::broker::coordinator::{Driver, Host, Shard};
+use crate::settings::HostConfig;
+
+/// Requests one side effect when it is activated, and writes each request as a record's key.
+struct KeyWriter;
+
+impl Coordinator for KeyWriter {
+    type Request = Vec<u8>;
+    type Response = ();
+    type Effect = ();
+
+    fn replay(&mut self, _: Offset, _: &Record, _: Option<i64>) -> Result<(), ReplayError> {
+        Ok(())
+    }
+
+    fn activate(&mut self, _: &Context<'_>, out: &mut Outbox<Self>) {
+        out.effects.push(());
+    }
+
+    fn handle(&mut self, id: RequestId, key: Vec<u8>, _: &Context<'_>, out: &mut Outbox<Self>) {
+        let key = key.into();
+        out.write(vec![Record { key, value: None }]);
+        out.respond(id, ());
+    }
+
+    fn deadline(&self) -> Option<Duration> {
+        None
+    }
+
+    fn tick(&mut self, _: &Context<'_>, _: &mut Outbox<Self>) {}
+}
+
+/// Holds each side effect until it is notified, and then reports it to the coordinator.
+struct GatedDriver(Arc<Notify>);
+
+impl Driver<KeyWriter> for GatedDriver {
+    fn create(&self, _: PartitionIndex, _: LeaderEpoch) -> KeyWriter {
+        KeyWriter
+    }
+
+    fn perform(&self, (): (), shard: &Shard<KeyWriter>, tasks: &mut JoinSet<()>) {
+        let (gate, shard) = (Arc::clone(&self.0), shard.clone());
+        tasks.spawn(async move {
+            gate.notified().await;
+            let _ = shard.call(Vec::new()).await;
+        });
+    }
+}
+
+#[tokio::test]
+async fn reload_in_the_same_epoch_waits_for_side_effects() {
+    let cluster = Cluster::start(1, "message.max.bytes=100").await;
+    cluster.create(&[&[1]]);
+    cluster.hosts(1, 0).await;
+    let config = HostConfig {
+        broker: BrokerId(1),
+        topic: TOPIC,
+        commit_timeout: Duration::from_secs(60),
+        load_buffer_size: 1,
+    };
+    let (_publisher, published) = watch::channel(cluster.controller.inner().published());
+    let gate = Arc::new(Notify::new());
+    let driver = GatedDriver(Arc::clone(&gate));
+    let host = Host::start(config, cluster.replicas(1).clone(), published, driver);
+    let write = |len| host.call("id", vec![0; len]);
+
+    pause();
+    assert_eq!(write(100).await, Err(ErrorCode::MESSAGE_TOO_LARGE));
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(write(1).await, Err(ErrorCode::NOT_COORDINATOR));
+    gate.notify_one();
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(write(1).await, Ok(()));
+}
