@@ -15,6 +15,7 @@ use klamm_server::format::{InitialQuorum, Plan, Request as FormatRequest};
 use klamm_server::settings::{BrokerSettings, ControllerSettings, NodeSettings, ServerSettings};
 use klamm_server::{BrokerNode, ControllerNode, ServerNode, StartError};
 use tempfile::TempDir;
+use tokio::net::TcpSocket;
 use tokio::time::Instant;
 
 /// The timeout for conditions, which normally hold within milliseconds.
@@ -36,6 +37,7 @@ pub(crate) const WITHOUT: [&str; 2] = ["share.version=0", "streams.version=0"];
 pub(crate) struct Cluster {
     dir: TempDir,
     port: u16,
+    _reservation: TcpSocket,
     controller: Option<ControllerNode>,
     brokers: Vec<(i32, Node)>,
     more: String,
@@ -59,9 +61,11 @@ impl Node {
 impl Cluster {
     /// Creates a cluster with no running nodes.
     pub(crate) fn new() -> Self {
+        let (port, _reservation) = reserve_port();
         Self {
             dir: tempfile::tempdir().expect("a temporary directory"),
-            port: 0,
+            port,
+            _reservation,
             controller: None,
             brokers: Vec::new(),
             more: String::new(),
@@ -113,8 +117,6 @@ impl Cluster {
     /// Starts the combined node and waits until it is ready.
     pub(crate) async fn start_combined(&mut self) {
         let mut node = self.begin_combined().await.expect("a node");
-        // Reuse the address after a restart.
-        self.port = node.controller_addresses()[0].port();
         node.ready().await.expect("it serves");
         self.brokers
             .push((COMBINED, Node::Combined(Box::new(node))));
@@ -146,6 +148,13 @@ impl Cluster {
         self.more.push_str(&format!("{key}={value}\n"));
     }
 
+    /// Keeps slow brokers from losing leadership or leaving ISRs before their sessions expire.
+    /// Applies to the nodes that are started from now on.
+    pub(crate) fn tolerate_slow_brokers(&mut self) {
+        self.set("klamm.broker.silence.timeout.ms", "0");
+        self.set("replica.lag.time.max.ms", "3600000");
+    }
+
     /// Starts a broker, and waits until it serves.
     pub(crate) async fn start(&mut self, id: i32) {
         let mut node = self.begin(id).await;
@@ -169,8 +178,6 @@ impl Cluster {
         let (settings, warnings) = ControllerSettings::read(&file(&text)).expect("settings");
         assert_only_role_warnings(&warnings);
         let node = ControllerNode::start(settings).await.expect("a controller");
-        // Reuse the address after a restart.
-        self.port = node.addresses()[0].port();
         self.controller = Some(node);
     }
 
@@ -391,6 +398,15 @@ impl Cluster {
             last = self.partition(at, topic).await;
         }
     }
+}
+
+/// Picks a free port, and keeps other tests from getting it until the socket is dropped. The socket
+/// does not listen, so a node can still bind the port.
+pub(crate) fn reserve_port() -> (u16, TcpSocket) {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    (socket.local_addr().unwrap().port(), socket)
 }
 
 /// Whether a file is there.

@@ -36,6 +36,10 @@ async fn broker_without_a_controller_is_healthy_but_not_ready() {
 #[tokio::test(flavor = "multi_thread")]
 async fn metrics_count_replicas_and_shrunken_isrs() {
     let mut cluster = Cluster::of(0).await;
+    // The controller needs these settings too.
+    cluster.stop_controller().await;
+    cluster.tolerate_slow_brokers();
+    cluster.start_controller().await;
     cluster.set("klamm.http.listener", "127.0.0.1:0");
     cluster.add(1).await;
     cluster.add(2).await;

@@ -1,6 +1,5 @@
 //! A cluster that is killed and started again.
 
-use std::net::TcpListener;
 use std::path::Path;
 use std::time::Duration;
 
@@ -14,6 +13,8 @@ use klamm_server::settings::{BrokerSettings, ControllerSettings, NodeSettings};
 use klamm_server::{BrokerNode, ControllerNode};
 use tempfile::TempDir;
 use tokio::time::Instant;
+
+use crate::cluster::reserve_port;
 
 /// The timeout for conditions, which normally hold within milliseconds.
 const PATIENCE: Duration = Duration::from_secs(90);
@@ -36,7 +37,7 @@ impl Cluster {
             .map(|_| tempfile::tempdir().unwrap())
             .collect();
         // Choose the port first, because the broker configs need it.
-        let controller_port = free_port();
+        let (controller_port, _reservation) = reserve_port();
         let controller = properties(&format!(
             "node.id={CONTROLLER}\nprocess.roles=controller\n\
              listeners=CONTROLLER://127.0.0.1:{controller_port}\n\
@@ -179,11 +180,6 @@ impl Cluster {
         let BrokerId(leader) = partitions[index].leader.unwrap();
         leader
     }
-}
-
-fn free_port() -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    listener.local_addr().unwrap().port()
 }
 
 fn common(dir: &Path, controller_port: u16) -> String {
