@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use klamm_client::{
     Admin, Bootstrap, BrokerId, ClientConfig, Consumer, ConsumerOptions, ElectLeadersOptions,
-    ElectionScope, ElectionType, NewTopic, OffsetReset, Placement, Producer, ProducerOptions,
-    ProducerRecord, ServerAddress, TopicPartition, TopicSelection,
+    ElectionScope, ElectionType, ErrorCode, NewTopic, OffsetReset, Placement, Producer,
+    ProducerOptions, ProducerRecord, ServerAddress, TopicPartition, TopicSelection,
 };
 use klamm_server::{BrokerFatal, EmbeddedCluster, EmbeddedError, LifecycleError};
 
@@ -41,7 +41,10 @@ async fn create(admin: &Admin) {
         .await
         .unwrap()
     {
-        created.unwrap();
+        // The broker resends the request if the active controller changes.
+        if let Err(error) = created {
+            assert_eq!(error.code, ErrorCode::TOPIC_ALREADY_EXISTS, "{error}");
+        }
     }
 }
 

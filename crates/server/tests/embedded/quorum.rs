@@ -6,6 +6,7 @@ use klamm_protocol::ErrorCode;
 use klamm_protocol::messages::add_raft_voter::{AddRaftVoterRequest, Listener};
 use klamm_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use klamm_protocol::messages::describe_cluster::DescribeClusterRequest;
+use klamm_protocol::messages::describe_quorum::ReplicaState;
 use klamm_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use klamm_protocol::messages::metadata::MetadataRequest;
 use klamm_protocol::messages::remove_raft_voter::RemoveRaftVoterRequest;
@@ -13,7 +14,7 @@ use klamm_protocol::messages::update_features::{FeatureUpdateKey, UpdateFeatures
 use klamm_server::ServerNode;
 use klamm_server::format::InitialQuorum;
 
-use fixture::{Quorum, call, describe_quorum, set_config};
+use fixture::{Quorum, call, call_with_retries, describe_quorum, set_config};
 
 async fn wait_for_registrations(quorum: &Quorum, count: usize) {
     let request = DescribeClusterRequest {
@@ -45,7 +46,6 @@ async fn failover_does_not_wait_for_the_fetch_timeout() {
     quorum.start_static(3).await;
     wait_for_registrations(&quorum, 3).await;
     for is_graceful in [false, true, false] {
-        quorum.write().await;
         let leader = quorum.caught_up(3).await.leader_id;
         match is_graceful {
             true => quorum.stop(leader).await,
@@ -146,11 +146,13 @@ async fn static_voter_of_format_1_is_upgraded_joined_by_two_others_and_removed()
     quorum.set("controller.quorum.voters", "");
     for id in [2, 3] {
         quorum.start_observer(id).await;
-        let status = quorum.status(|status| !status.observers.is_empty()).await;
+        let is_new = |observer: &ReplicaState| observer.replica_id == id;
+        let status = quorum.status(|it| it.observers.iter().any(is_new)).await;
+        let observer = status.observers.into_iter().find(is_new).unwrap();
         let addition = AddRaftVoterRequest {
             cluster_id: None,
             voter_id: id,
-            voter_directory_id: status.observers[0].replica_directory_id,
+            voter_directory_id: observer.replica_directory_id,
             listeners: vec![Listener {
                 name: "CONTROLLER".into(),
                 host: "127.0.0.1".into(),
@@ -159,9 +161,11 @@ async fn static_voter_of_format_1_is_upgraded_joined_by_two_others_and_removed()
             }],
             ..Default::default()
         };
-        quorum
-            .until(&addition, |response| response.error_code == 0)
-            .await;
+        // After a leader change, a retry may find that the first attempt has taken effect.
+        let code = call_with_retries(&broker, &addition, |it| it.error_code).await;
+        let is_retry = code == ErrorCode::DUPLICATE_VOTER
+            && quorum.status(|_| true).await.leader_epoch > status.leader_epoch;
+        assert!(code.is_ok() || is_retry, "{code}");
     }
 
     let status = quorum.caught_up(3).await;
@@ -171,9 +175,12 @@ async fn static_voter_of_format_1_is_upgraded_joined_by_two_others_and_removed()
         voter_directory_id: status.current_voters[0].replica_directory_id,
         ..Default::default()
     };
-    assert_eq!(call(&broker, &removal).await.error_code, 0);
+    let code = call_with_retries(&broker, &removal, |it| it.error_code).await;
+    // The broker resends the request if the leader changes before it has the response.
+    assert!(code.is_ok() || code == ErrorCode::VOTER_NOT_FOUND, "{code}");
     let response = call(&broker, &describe_quorum()).await;
-    assert_eq!(response.topics[0].partitions[0].current_voters.len(), 2);
+    let voters = response.topics[0].partitions[0].current_voters.iter();
+    assert_eq!(Vec::from_iter(voters.map(|it| it.replica_id)), [2, 3]);
     quorum.kill(1).await;
     quorum.write().await;
 }
@@ -182,12 +189,13 @@ async fn static_voter_of_format_1_is_upgraded_joined_by_two_others_and_removed()
 async fn emptied_leader_rejoins_but_cannot_start_a_second_quorum() {
     let mut quorum = Quorum::new(3);
     quorum.start_dynamic(3).await;
-    quorum.write().await;
     let before = quorum.caught_up(3).await;
     let id = before.leader_id;
     quorum.kill(id).await;
     std::fs::remove_dir_all(quorum.path(id)).unwrap();
     quorum.format(id, InitialQuorum::Standalone);
+    // The startup check ignores controllers that do not respond in time.
+    quorum.set("controller.quorum.request.timeout.ms", "60000");
     let error = ServerNode::start(quorum.settings(id)).await.unwrap_err();
     assert!(
         error.to_string().contains("--no-initial-controllers"),
@@ -214,6 +222,9 @@ async fn emptied_leader_rejoins_but_cannot_start_a_second_quorum() {
 #[tokio::test(flavor = "multi_thread")]
 async fn second_process_with_a_voters_id_does_not_start() {
     let mut quorum = Quorum::new(3);
+    // The startup check needs two timely responses from the same epoch.
+    quorum.set("controller.quorum.request.timeout.ms", "60000");
+    quorum.set("controller.quorum.fetch.timeout.ms", "3600000");
     quorum.start_static(2).await;
     quorum.write().await;
     quorum.set("node.id", "2");
@@ -234,6 +245,14 @@ async fn without_a_majority_writes_time_out_and_brokers_keep_serving() {
     quorum.start_dynamic(2).await;
     quorum.ready().await;
     let leader = quorum.leader().await;
+    let broker = quorum.broker_address(leader);
+    let all_topics = MetadataRequest {
+        topics: None,
+        ..Default::default()
+    };
+    // A broker is ready once it is unfenced, which its own metadata shows a little later.
+    let listed = async { while call(&broker, &all_topics).await.brokers.is_empty() {} };
+    tokio::time::timeout(crate::PATIENCE, listed).await.unwrap();
     quorum.kill(3 - leader).await;
     let request = CreateTopicsRequest {
         topics: vec![CreatableTopic {
@@ -245,7 +264,6 @@ async fn without_a_majority_writes_time_out_and_brokers_keep_serving() {
         timeout_ms: 50,
         ..Default::default()
     };
-    let broker = quorum.broker_address(leader);
     let response = call(&broker, &request).await;
     assert_eq!(
         response.topics[0].error_code,

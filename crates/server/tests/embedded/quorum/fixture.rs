@@ -13,7 +13,7 @@ use klamm_protocol::messages::describe_quorum::{
 use klamm_protocol::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
-use klamm_protocol::{BrokerId, Request, Uuid};
+use klamm_protocol::{BrokerId, ErrorCode, Request, Uuid};
 use klamm_server::ServerNode;
 use klamm_server::format::{self, InitialController, InitialQuorum, Plan};
 use klamm_server::settings::ServerSettings;
@@ -206,20 +206,33 @@ impl Quorum {
         self.status(|_| true).await.leader_id
     }
 
-    /// Waits until there are `count` voters and all have the committed records.
-    pub(crate) async fn caught_up(&self, count: usize) -> ResponsePartitionData {
-        self.status(|status| {
+    /// Waits until there are `count` voters and all have replicated a new write.
+    ///
+    /// DescribeQuorum reports a voter set as soon as the leader appends it. Only a later write in
+    /// the same epoch proves that the set is committed and survives the leader's failure.
+    pub(crate) async fn caught_up(&mut self, count: usize) -> ResponsePartitionData {
+        let deadline = Instant::now() + PATIENCE;
+        let is_caught_up = |status: &ResponsePartitionData| {
             let mut voters = status.current_voters.iter();
             voters.len() == count
                 && voters.all(|voter| voter.log_end_offset >= status.high_watermark)
-        })
-        .await
+        };
+        loop {
+            let before = self.status(is_caught_up).await;
+            self.write().await;
+            let after = self.status(is_caught_up).await;
+            if after.leader_epoch == before.leader_epoch {
+                return after;
+            }
+            assert!(Instant::now() < deadline, "the leader keeps changing");
+        }
     }
 
     /// Commits a new config entry, and asserts that none of the earlier ones is lost.
     pub(crate) async fn write(&mut self) {
         self.writes += 1;
-        let request = set_config(&format!("write.{}", self.writes));
+        let name = format!("write.{}", self.writes);
+        let request = set_config(&name);
         self.until(&request, |response| response.responses[0].error_code == 0)
             .await;
         let request = DescribeConfigsRequest {
@@ -230,8 +243,12 @@ impl Quorum {
             }],
             ..Default::default()
         };
+        // Standby controllers serve DescribeConfigs too, and may not have applied the write yet.
         let response = self
-            .until(&request, |response| response.results[0].error_code == 0)
+            .until(&request, |response| {
+                let mut configs = response.results[0].configs.iter();
+                configs.any(|config| *config.name == *name)
+            })
             .await;
         let configs = response.results[0].configs.iter();
         let written = configs.filter(|config| config.name.starts_with("write."));
@@ -263,6 +280,23 @@ pub(crate) fn describe_quorum() -> DescribeQuorumRequest {
             ..Default::default()
         }],
         ..Default::default()
+    }
+}
+
+/// Repeats a request until it succeeds or fails with an error that is not retriable.
+pub(crate) async fn call_with_retries<R: Request>(
+    address: &ServerAddress,
+    request: &R,
+    error_code: impl Fn(&R::Response) -> i16,
+) -> ErrorCode {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let code = ErrorCode(error_code(&call(address, request).await));
+        if !code.is_retriable() {
+            return code;
+        }
+        assert!(Instant::now() < deadline, "{}: {code}", R::NAME);
+        sleep(Duration::from_millis(10)).await;
     }
 }
 
