@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 
 use crate::support::klamm;
 
@@ -33,9 +33,10 @@ async fn alone(dir: &Path, controller: &str) -> String {
 #[tokio::test]
 async fn a_broker_without_a_controller_says_whom_it_asked() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let gone = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    // A socket that does not listen refuses connections, and keeps other tests off its port.
+    let gone = TcpSocket::new_v4().expect("a socket");
+    gone.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
     let gone_at = gone.local_addr().expect("bound");
-    drop(gone);
     // It accepts connections, as a controller that is stuck does.
     let silent = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let silent_at = silent.local_addr().expect("bound");

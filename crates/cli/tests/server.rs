@@ -1,11 +1,15 @@
 //! `klamm server` as a process: a node that is broker and controller, from the first start on.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Child;
+use tokio::time::timeout;
 
 use crate::support::{Signal, finish, klamm, signal, start};
+
+const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A formatted directory and a configuration.
 struct Home {
@@ -54,16 +58,17 @@ impl Home {
         let mut lines = BufReader::new(stderr).lines();
         let mut address = None;
         let mut feature_warnings = 0;
-        loop {
-            let line = lines.next_line().await.expect("text");
+        let mut is_serving = false;
+        // Separate tasks log these two lines, so they may come in either order.
+        while !is_serving || feature_warnings == 0 {
+            let line = timeout(PATIENCE, lines.next_line()).await;
+            let line = line.expect("a startup line is missing").expect("text");
             let line = line.expect("it says that it serves");
             if let Some((_, told)) = line.split_once("bound broker listener node=1 address=") {
                 address = Some(told.to_owned());
             }
             feature_warnings += usize::from(line.contains("does not serve share groups"));
-            if line.contains("serving node=1") {
-                break;
-            }
+            is_serving |= line.contains("serving node=1");
         }
         assert_eq!(feature_warnings, 1);
         // Keep draining the log.
