@@ -95,11 +95,18 @@ impl ConsumerGroup {
                 for partition in member.current.owned() {
                     self.owned.remove(partition);
                 }
-                records::delete_member(id, scope);
             }
         }
         self.delete_unused_regexes(scope);
+        // The tombstones of many members may not fit in one batch. The epoch is written first, so
+        // that their partitions are reassigned even if a failover loses the later batches.
         self.bump_epoch(scope);
+        for (index, id) in ids.iter().enumerate() {
+            if index > 0 {
+                scope.flush();
+            }
+            records::delete_member(id, scope);
+        }
         // An empty group receives no heartbeat that would compute its assignment.
         if self.members.is_empty() {
             self.assignment_epoch = self.epoch;
@@ -119,6 +126,16 @@ impl ConsumerGroup {
             ..member.current
         };
         self.set_assignment(member_id, released, scope);
+    }
+
+    /// Checks that `group.consumer.max.size` allows one more member.
+    pub(crate) fn check_capacity(&self, scope: &Scope<'_>) -> Result<(), Rejection> {
+        let max = scope.settings.consumer_max_size;
+        if self.members.len() >= max {
+            let message = format!("the group has reached group.consumer.max.size ({max})");
+            return Err(Rejection::new(ErrorCode::GROUP_MAX_SIZE_REACHED, message));
+        }
+        Ok(())
     }
 
     /// Adds a joining member unless it is already present. A static member takes over the state of
@@ -144,11 +161,7 @@ impl ConsumerGroup {
             }
             (Some(_), None) => {}
             (None, None) => {
-                let max = scope.settings.consumer_max_size;
-                if self.members.len() >= max {
-                    let message = format!("the group has reached group.consumer.max.size ({max})");
-                    return Err(Rejection::new(ErrorCode::GROUP_MAX_SIZE_REACHED, message));
-                }
+                self.check_capacity(scope)?;
                 let member = Member::default();
                 member.store_target(member_id, scope);
                 self.members.insert(member_id.clone(), member);

@@ -24,6 +24,9 @@ pub struct GroupCoordinator {
     wakeups: BTreeSet<(Duration, SmallString)>,
     /// The groups in which each producer has pending transactional offsets.
     transactions: BTreeMap<i64, BTreeSet<SmallString>>,
+    /// The topics for which any group may have offsets. A metadata change visits the groups only if
+    /// it deletes one of these topics.
+    offset_topics: BTreeSet<SmallString>,
     next_retention_check: Duration,
     next_member_id: u128,
     /// Caches [`Scope::cluster_hash`] until the metadata changes.
@@ -39,6 +42,7 @@ impl GroupCoordinator {
             groups: BTreeMap::new(),
             wakeups: BTreeSet::new(),
             transactions: BTreeMap::new(),
+            offset_topics: BTreeSet::new(),
             next_retention_check: Duration::ZERO,
             next_member_id: seed,
             cluster_hash: OnceCell::new(),
@@ -64,6 +68,7 @@ impl GroupCoordinator {
             out,
             next_member_id: &mut self.next_member_id,
             cluster_hash: &self.cluster_hash,
+            offset_topics: &mut self.offset_topics,
             batch: Vec::new(),
             wakeup: group.wakeup,
         };
@@ -181,8 +186,20 @@ impl Coordinator for GroupCoordinator {
         out: &mut Outbox<Self>,
     ) {
         self.cluster_hash.take();
+        let deleted = self.offset_topics.iter().filter(|name| {
+            let topic = previous.topics().by_name(name);
+            topic.is_some_and(|it| context.image.topics().by_id(it.id()).is_none())
+        });
+        let deleted: BTreeSet<_> = deleted.cloned().collect();
+        if deleted.is_empty() {
+            return;
+        }
+        self.offset_topics.retain(|name| !deleted.contains(name));
         self.with_each_group(context, out, &|group, scope| {
-            group.offsets.remove_deleted_topics(previous, scope);
+            let stale = group
+                .offsets
+                .select(|(topic, _), _| deleted.contains(topic));
+            group.offsets.delete(stale, scope);
         });
     }
 }

@@ -55,7 +55,7 @@ impl Group {
     }
 
     pub(crate) fn activate(&mut self, scope: &mut Scope<'_>) {
-        self.offsets.remove_unknown_topics(scope);
+        self.offsets.activate(scope);
         match &mut self.membership {
             Membership::Classic(group) => group.activate(scope),
             Membership::Consumer(group) => group.activate(scope),

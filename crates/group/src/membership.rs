@@ -121,10 +121,15 @@ impl Membership {
         match self {
             Self::Classic(group) => group.join(id, request, call, scope),
             Self::Consumer(group) if !group.members.is_empty() => {
-                let response = group.classic_join(request, call, scope)?;
+                let mut response = group.classic_join(request, call, scope)?;
                 // A static member may have replaced the last member that used the new protocol.
-                if request.group_instance_id.is_some() && group.is_stable() {
+                // The downgrade then waits for the JoinGroup request that makes the group stable.
+                if ErrorCode(response.error_code).is_ok() && group.is_stable() {
                     self.downgrade(&BTreeSet::new(), scope);
+                }
+                // A classic group accepts SyncGroup only with the protocol that it selected.
+                if let Self::Classic(group) = self {
+                    response.protocol_name.clone_from(&group.protocol);
                 }
                 scope.respond(id, response);
                 Ok(())
@@ -235,7 +240,7 @@ impl Membership {
     ) -> Result<ConsumerGroupHeartbeatResponse, Rejection> {
         validate_heartbeat(request, call, scope.settings)?;
         if request.member_epoch == JOIN_EPOCH {
-            self.upgrade(scope)?;
+            self.upgrade(request.instance_id.as_ref(), scope)?;
         }
         let Self::Consumer(group) = self else {
             return Err(self.not_found(scope));
@@ -282,8 +287,12 @@ impl Membership {
         }
     }
 
-    /// Creates a consumer group, or converts a classic group into one.
-    fn upgrade(&mut self, scope: &mut Scope<'_>) -> Result<(), Rejection> {
+    /// Creates a consumer group, or converts a classic group into one, for a joining member.
+    fn upgrade(
+        &mut self,
+        instance_id: Option<&SmallString>,
+        scope: &mut Scope<'_>,
+    ) -> Result<(), Rejection> {
         let mut group = match self {
             Self::Classic(group) if group.state != State::Empty => {
                 migration::upgrade(group, scope)?
@@ -291,6 +300,9 @@ impl Membership {
             Self::Classic(_) | Self::None => ConsumerGroup::new(),
             Self::Consumer(_) | Self::Unsupported => return Ok(()),
         };
+        if instance_id.is_none_or(|it| group.members.id_of(it).is_none()) {
+            group.check_capacity(scope)?;
+        }
         self.delete(scope);
         group.store(scope);
         group.activate(scope);
@@ -298,13 +310,16 @@ impl Membership {
         Ok(())
     }
 
-    /// Converts a consumer group into a classic group if only classic members will remain.
+    /// Converts a consumer group into a classic group if only classic members will remain, and if
+    /// the conversion fits in one batch.
     fn downgrade(&mut self, leaving: &BTreeSet<SmallString>, scope: &mut Scope<'_>) {
-        if let Self::Consumer(group) = self
-            && let Some(mut group) = migration::downgrade(group, leaving, scope)
+        if let Self::Consumer(previous) = self
+            && let Some(mut group) = migration::downgrade(previous, leaving, scope)
+            && scope.write_if_fits(|scope| {
+                previous.delete(scope);
+                group.store(scope);
+            })
         {
-            self.delete(scope);
-            group.store(scope);
             group.activate(scope);
             group.remove_members(&[migration::PLACEHOLDER.into()].into(), scope);
             *self = Self::Classic(group);

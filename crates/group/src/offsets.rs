@@ -5,15 +5,13 @@ mod delete;
 pub(crate) mod fetch;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::iter;
-use std::ops::Bound::{Excluded, Unbounded};
 
 use klamm_metadata::{Image, Operation, Topic};
 use klamm_protocol::data::group_coordinator::OffsetCommitValue;
 use klamm_protocol::{ErrorCode, PartitionIndex, SmallString, Uuid};
 
 use crate::GroupCall;
-use crate::record::{BATCH_HEADER_BYTES, Key, size_in_batch};
+use crate::record::{Key, size_in_batch};
 use crate::scope::Scope;
 
 /// A topic name and partition index.
@@ -100,7 +98,7 @@ impl Offsets {
             let tombstone = Key::Offset(partition.0, partition.1).tombstone(scope.group_id);
             if room < size_in_batch(&tombstone) {
                 scope.flush();
-                room = scope.max_batch_bytes().saturating_sub(BATCH_HEADER_BYTES);
+                room = scope.batch_capacity();
             }
             room = room.saturating_sub(size_in_batch(&tombstone));
             scope.batch.push(tombstone);
@@ -108,46 +106,27 @@ impl Offsets {
         scope.flush();
     }
 
-    /// Deletes the offsets of the topics that were deleted since `previous`.
-    pub(crate) fn remove_deleted_topics(&mut self, previous: &Image, scope: &mut Scope<'_>) {
-        let current = scope.image.topics();
-        let topics = self
-            .topics()
-            .filter_map(|name| previous.topics().by_name(name));
-        let deleted = topics.filter(|topic| current.by_id(topic.id()).is_none());
-        let deleted: BTreeSet<_> = deleted.map(Topic::name).collect();
-        if !deleted.is_empty() {
-            let stale = self.select(|(topic, _), offset| {
-                deleted.contains(topic.as_str()) && current.by_id(offset.topic_id).is_none()
-            });
-            self.delete(stale, scope);
-        }
-    }
-
-    /// Deletes the offsets of topics that were deleted while no coordinator was active.
+    /// Deletes the offsets of topics that were deleted while no coordinator was active, and adds
+    /// the remaining topics to [`Scope::offset_topics`].
     ///
     /// The metadata image is at least as recent as this coordinator's election. A topic id that an
     /// earlier coordinator stored and the image lacks must therefore have been deleted.
-    pub(crate) fn remove_unknown_topics(&mut self, scope: &mut Scope<'_>) {
+    pub(crate) fn activate(&mut self, scope: &mut Scope<'_>) {
         let is_unknown = |id: Uuid| !id.is_zero() && scope.image.topics().by_id(id).is_none();
-        let stale = self.select(|_, offset| is_unknown(offset.topic_id));
+        let mut stale = self.select(|_, offset| is_unknown(offset.topic_id));
+        for table in self.pending.values_mut().chain([&mut self.committed]) {
+            table.retain(|_, commit| !is_unknown(commit.value.topic_id));
+        }
+        // A tombstone deletes both the committed and the pending offsets of a partition, and one of
+        // them may belong to a new topic of the same name.
+        stale.retain(|partition| !self.tables().any(|it| it.contains_key(partition)));
         self.delete(stale, scope);
+        let topics = self.tables().flatten().map(|((topic, _), _)| topic.clone());
+        scope.offset_topics.extend(topics);
     }
 
     fn tables(&self) -> impl Iterator<Item = &Commits> {
         self.pending.values().chain([&self.committed])
-    }
-
-    /// Iterates over the topics with committed or pending offsets, without visiting every
-    /// partition. A topic may be returned more than once.
-    fn topics(&self) -> impl Iterator<Item = &SmallString> {
-        let first_partitions = self.tables().flat_map(|table| {
-            iter::successors(table.keys().next(), |(topic, _)| {
-                let mut later = table.range((Excluded((topic.clone(), i32::MAX)), Unbounded));
-                later.next().map(|(partition, _)| partition)
-            })
-        });
-        first_partitions.map(|(topic, _)| topic)
     }
 }
 

@@ -103,7 +103,7 @@ pub(crate) fn encode_versioned(version: i16, message: &impl Message) -> klamm_pr
 /// The size of a record batch without its records.
 pub(crate) const BATCH_HEADER_BYTES: usize = 61;
 
-/// An upper bound on the bytes that an offset record adds to a batch.
+/// An upper bound on the bytes that a record adds to a batch.
 pub(crate) fn size_in_batch(record: &Record) -> usize {
     const FRAMING_BYTES: usize = 16;
     record.key.len() + record.value.as_ref().map_or(0, |value| value.len()) + FRAMING_BYTES

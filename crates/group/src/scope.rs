@@ -1,13 +1,15 @@
 //! The context in which a group handles one event, such as a request or a timeout.
 
 use std::cell::OnceCell;
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use klamm_coordinator::{Outbox, Record, RequestId};
 use klamm_metadata::{ConfigResource, ConfigResourceKind, Image, Topic};
 use klamm_protocol::{Message, SmallString};
 
-use crate::record::Key;
+use crate::record::{BATCH_HEADER_BYTES, Key, size_in_batch};
 use crate::{GroupCoordinator, GroupSettings, Response};
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -23,6 +25,8 @@ pub(crate) struct Scope<'a> {
     pub(crate) out: &'a mut Outbox<GroupCoordinator>,
     pub(crate) next_member_id: &'a mut u128,
     pub(crate) cluster_hash: &'a OnceCell<i64>,
+    /// The topics for which any group of this coordinator may have offsets.
+    pub(crate) offset_topics: &'a mut BTreeSet<SmallString>,
     /// The records to write as one atomic batch once the request or timeout has been handled.
     pub(crate) batch: Vec<Record>,
     /// The earliest time at which the group must check its timeouts.
@@ -36,6 +40,20 @@ impl Scope<'_> {
 
     pub(crate) fn delete(&mut self, key: Key) {
         self.batch.push(key.tombstone(self.group_id));
+    }
+
+    /// Adds the records that `write` produces to the batch, unless they make it too large for the
+    /// log. Returns whether they were added.
+    ///
+    /// An oversized batch would reload the coordinator, which disrupts all of its groups.
+    pub(crate) fn write_if_fits(&mut self, write: impl FnOnce(&mut Self)) -> bool {
+        let len = self.batch.len();
+        write(self);
+        let fits = self.batch.iter().map(size_in_batch).sum::<usize>() <= self.batch_capacity();
+        if !fits {
+            self.batch.truncate(len);
+        }
+        fits
     }
 
     /// Queues the records collected so far for writing as one atomic batch, and starts a new batch.
@@ -87,24 +105,33 @@ impl Scope<'_> {
     }
 
     pub(crate) fn consumer_session_timeout(&self) -> Duration {
-        self.group_config("consumer.session.timeout.ms")
+        let bounds = &self.settings.consumer_session_timeout_bounds;
+        self.group_config("consumer.session.timeout.ms", bounds)
             .unwrap_or(self.settings.consumer_session_timeout)
     }
 
     pub(crate) fn consumer_heartbeat_interval(&self) -> Duration {
-        self.group_config("consumer.heartbeat.interval.ms")
+        let bounds = &self.settings.consumer_heartbeat_interval_bounds;
+        self.group_config("consumer.heartbeat.interval.ms", bounds)
             .unwrap_or(self.settings.consumer_heartbeat_interval)
     }
 
-    fn group_config(&self, key: &str) -> Option<Duration> {
+    /// Reads a group config and clamps it to `bounds`. The config may have been validated on
+    /// another node, or before the bounds changed.
+    fn group_config(&self, key: &str, bounds: &RangeInclusive<Duration>) -> Option<Duration> {
         let group = ConfigResource::new(ConfigResourceKind::GROUP, self.group_id);
-        self.config(&group, key).map(millis)
+        let value = millis(self.config(&group, key)?);
+        Some(value.max(*bounds.start()).min(*bounds.end()))
     }
 
-    pub(crate) fn max_batch_bytes(&self) -> usize {
+    /// The number of bytes that the records of one batch may occupy.
+    pub(crate) fn batch_capacity(&self) -> usize {
+        let broker_config = |resource| self.config(&resource, "message.max.bytes");
         self.config(&ConfigResource::topic(OFFSETS_TOPIC), "max.message.bytes")
-            .or_else(|| self.config(&ConfigResource::all_nodes(), "message.max.bytes"))
+            .or_else(|| broker_config(ConfigResource::node(self.settings.broker)))
+            .or_else(|| broker_config(ConfigResource::all_nodes()))
             .map_or(self.settings.max_batch_bytes, |bytes| bytes as usize)
+            .saturating_sub(BATCH_HEADER_BYTES)
     }
 
     /// Reads a dynamic config, which was validated before it was stored.

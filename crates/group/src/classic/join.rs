@@ -76,8 +76,8 @@ impl ClassicGroup {
         if replaced.is_some()
             && self.state == State::Stable
             && self.select_protocol() == self.protocol
+            && scope.write_if_fits(|scope| self.store(scope))
         {
-            self.store(scope);
             scope.respond(
                 id,
                 self.static_rejoin_response(&member_id, previous_leader, call.version),

@@ -85,21 +85,34 @@ impl ClassicGroup {
         member.awaiting_sync = Some(id);
         member.sync_deadline = None;
         if self.state == State::CompletingRebalance && request.member_id == self.leader {
-            let assignments = request.assignments.iter();
-            let assignments: BTreeMap<_, _> = assignments
-                .map(|it| (&it.member_id, &it.assignment[..]))
-                .collect();
-            for (id, member) in self.members.iter_mut() {
-                let assignment = assignments.get(id).copied().unwrap_or_default();
-                member.assignment = Bytes::copy_from_slice(assignment);
-            }
-            self.transition(State::Stable, scope);
-            self.store(scope);
+            self.complete_sync(request, scope);
         }
         if self.state == State::Stable {
             self.send_assignments(scope);
         }
         Ok(())
+    }
+
+    /// Stores the leader's assignment. If it is too large for the log, fails the waiting SyncGroup
+    /// requests and starts another rebalance.
+    fn complete_sync(&mut self, request: &SyncGroupRequest, scope: &mut Scope<'_>) {
+        let assignments = request.assignments.iter();
+        let assignments: BTreeMap<_, _> = assignments
+            .map(|it| (&it.member_id, &it.assignment[..]))
+            .collect();
+        let mut previous = Vec::new();
+        for (id, member) in self.members.iter_mut() {
+            let next = Bytes::copy_from_slice(assignments.get(id).copied().unwrap_or_default());
+            previous.push(std::mem::replace(&mut member.assignment, next));
+        }
+        self.transition(State::Stable, scope);
+        if !scope.write_if_fits(|scope| self.store(scope)) {
+            for (member, assignment) in self.members.values_mut().zip(previous) {
+                member.assignment = assignment;
+                member.fail_sync(ErrorCode::UNKNOWN_SERVER_ERROR, scope);
+            }
+            self.rebalance(scope);
+        }
     }
 
     fn send_assignments(&mut self, scope: &mut Scope<'_>) {

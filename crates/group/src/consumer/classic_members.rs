@@ -23,6 +23,9 @@ impl ConsumerGroup {
         call: &GroupCall,
         scope: &mut Scope<'_>,
     ) -> Result<JoinGroupResponse, ErrorCode> {
+        if !scope.settings.allows_upgrade && !scope.settings.allows_downgrade {
+            return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
+        }
         let joining = classic::Member {
             instance_id: request.group_instance_id.clone(),
             client_id: call.client_id.clone(),

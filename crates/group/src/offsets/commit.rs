@@ -17,7 +17,7 @@ use super::{TopicPartition, existing_partition, writable_topic};
 use crate::GroupCall;
 use crate::group::Group;
 use crate::membership::Membership;
-use crate::record::{BATCH_HEADER_BYTES, Key, size_in_batch};
+use crate::record::{Key, size_in_batch};
 use crate::scope::Scope;
 
 /// The sender of an offset commit.
@@ -174,7 +174,7 @@ impl Group {
         scope: &mut Scope<'_>,
     ) -> Result<(), ErrorCode> {
         // The log would reject an oversized batch too, but that reloads the whole coordinator.
-        let mut room = scope.max_batch_bytes().saturating_sub(BATCH_HEADER_BYTES);
+        let mut room = scope.batch_capacity();
         let mut records = Vec::new();
         for ((topic, index), value) in &offsets {
             // Only version 1 has an expiry time.
@@ -183,6 +183,7 @@ impl Group {
             room = (room.checked_sub(size_in_batch(&record)))
                 .ok_or(ErrorCode::INVALID_COMMIT_OFFSET_SIZE)?;
             records.push(record);
+            scope.offset_topics.insert(topic.clone());
         }
         if let Some(producer) = producer {
             scope.out.write_transactional(producer, records);

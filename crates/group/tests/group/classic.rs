@@ -41,7 +41,7 @@ pub(crate) fn join(member_id: &str, protocols: &[&str]) -> JoinGroupRequest {
     }
 }
 
-fn static_join(member_id: &str, instance_id: &str) -> Request {
+pub(crate) fn static_join(member_id: &str, instance_id: &str) -> Request {
     Request::JoinGroup(JoinGroupRequest {
         group_instance_id: Some(instance_id.into()),
         ..join(member_id, &["range"])
@@ -50,7 +50,7 @@ fn static_join(member_id: &str, instance_id: &str) -> Request {
 
 impl Harness {
     /// Joins in version 3, which does not require a member id.
-    fn join(&mut self, member_id: &str) -> RequestId {
+    pub(crate) fn join(&mut self, member_id: &str) -> RequestId {
         self.send(Request::JoinGroup(join(member_id, &["range"])), 3)
     }
 
@@ -261,4 +261,27 @@ fn rejected_joins_leave_the_group_stable() {
     check(2, protocol, |it| it.protocol_type = "connect".into());
     check(2, protocol, |it| it.protocols[0].name = "sticky".into());
     check(2, protocol, |it| it.protocols.clear());
+}
+
+#[test]
+fn oversized_assignment_fails_every_sync_and_restarts_the_rebalance() {
+    let mut h = Harness::with(|it| it.max_batch_bytes = 1_000);
+    let [leader, follower] = h.joined_pair();
+    for id in [h.sync(&follower, b""), h.sync(&leader, &[0; 500])] {
+        assert_eq!(h.synced(id), Some(Err(ErrorCode::UNKNOWN_SERVER_ERROR)));
+    }
+    assert_eq!(h.groups(), ["classic PreparingRebalance"]);
+}
+
+#[test]
+fn static_member_that_restarts_with_oversized_metadata_fails_to_sync() {
+    let mut h = Harness::with(|it| it.max_batch_bytes = 1_000);
+    let old = h.call(static_join("", "pod"), 9);
+    h.sync(&old, b"");
+    let mut request = join("", &["range"]);
+    request.group_instance_id = Some("pod".into());
+    request.protocols[0].metadata = vec![0; 1_000].into();
+    let new = h.call(Request::JoinGroup(request), 9);
+    let sync = h.sync(&new, b"");
+    assert_eq!(h.synced(sync), Some(Err(ErrorCode::UNKNOWN_SERVER_ERROR)));
 }

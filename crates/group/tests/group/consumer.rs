@@ -1,15 +1,17 @@
 //! Consumer groups, and conversion between the group types.
 
 use klamm_group::Request;
-use klamm_protocol::data::metadata::{ConfigRecord, RemoveTopicRecord};
+use klamm_metadata::ConfigResourceKind;
+use klamm_protocol::data::metadata::RemoveTopicRecord;
 use klamm_protocol::messages::consumer_group_describe::DescribedGroup;
 use klamm_protocol::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest as Heartbeat, ConsumerGroupHeartbeatResponse,
     RequestTopicPartitions,
 };
+use klamm_protocol::messages::join_group::JoinGroupResponse;
 use klamm_protocol::{ErrorCode, Uuid};
 
-use crate::classic::ASSIGNMENT;
+use crate::classic::{ASSIGNMENT, join, static_join};
 use crate::harness::{GROUP, Harness, ORDERS};
 use crate::offsets::commit;
 
@@ -28,6 +30,13 @@ pub(crate) fn heartbeat(member_id: &str, member_epoch: i32, owned: &[i32]) -> He
         subscribed_topic_names: Some(vec!["orders".into()]),
         topic_partitions: Some(owned.collect()),
         ..Default::default()
+    }
+}
+
+fn static_heartbeat(member_id: &str, member_epoch: i32) -> Heartbeat {
+    Heartbeat {
+        instance_id: Some("pod".into()),
+        ..heartbeat(member_id, member_epoch, &[])
     }
 }
 
@@ -104,19 +113,29 @@ fn member_that_does_not_revoke_is_removed_after_its_rebalance_timeout() {
 }
 
 #[test]
-fn group_config_overrides_the_session_timeout() {
-    let mut h = Harness::new();
-    h.apply(ConfigRecord {
-        resource_type: 32,
-        resource_name: GROUP.into(),
-        name: "consumer.session.timeout.ms".into(),
-        value: Some("55000".into()),
-        ..Default::default()
-    });
-    h.beat(heartbeat("a", 0, &[])).unwrap();
-    h.sleep(54);
-    assert_eq!(h.groups(), ["consumer Stable"]);
-    h.sleep(1);
+fn group_config_overrides_the_session_timeout_within_the_brokers_bounds() {
+    for (configured, effective) in [(10, 45), (55, 55), (90, 60)] {
+        let mut h = Harness::new();
+        let key = "consumer.session.timeout.ms";
+        h.set_config(ConfigResourceKind::GROUP, GROUP, key, configured * 1_000);
+        // The offset keeps the group from being deleted once it is empty.
+        h.commit(commit("", -1, 0, 5), 9);
+        h.beat(heartbeat("a", 0, &[])).unwrap();
+        h.sleep(effective - 1);
+        assert_eq!(h.groups(), ["consumer Stable"]);
+        h.sleep(1);
+        assert_eq!(h.groups(), ["consumer Empty"]);
+    }
+}
+
+#[test]
+fn members_that_expire_together_are_deleted_in_several_batches() {
+    let mut h = Harness::with(|it| it.max_batch_bytes = 1_000);
+    for id in 0..50 {
+        h.beat(heartbeat(&id.to_string(), 0, &[])).unwrap();
+    }
+    h.sleep(45);
+    h.reload();
     assert_eq!(h.groups(), ["consumer Empty"]);
 }
 
@@ -229,5 +248,58 @@ fn refused_upgrade_leaves_the_classic_group_stable() {
             Err(ErrorCode::GROUP_ID_NOT_FOUND)
         );
         assert_eq!(h.heartbeat(&classic), ErrorCode::NONE);
+    }
+}
+
+#[test]
+fn full_group_is_upgraded_only_by_a_restarted_static_member() {
+    let mut h = Harness::with(|it| it.consumer_max_size = 1);
+    h.send(static_join("", "pod"), 9);
+    assert_eq!(
+        h.beat(heartbeat("a", 0, &[])),
+        Err(ErrorCode::GROUP_MAX_SIZE_REACHED)
+    );
+    assert_eq!(h.groups(), ["classic CompletingRebalance"]);
+    h.beat(static_heartbeat("a", 0)).unwrap();
+    assert_eq!(h.groups(), ["consumer Stable"]);
+}
+
+#[test]
+fn deferred_downgrade_completes_with_a_protocol_that_all_members_support() {
+    let mut h = Harness::new();
+    let dynamic_join = || Request::JoinGroup(join("b", &["sticky", "range"]));
+    h.beat(static_heartbeat("a", 0)).unwrap();
+    h.send(dynamic_join(), 9);
+    h.send(static_join("", "pod"), 9);
+    assert_eq!(h.groups(), ["consumer Reconciling"]);
+    let response: JoinGroupResponse = h.call(dynamic_join(), 9);
+    assert_eq!(h.groups(), ["classic Stable"]);
+    assert_eq!(response.protocol_name, Some("range".into()));
+    assert_eq!(h.heartbeat(&response), ErrorCode::NONE);
+}
+
+#[test]
+fn member_can_leave_a_group_that_is_too_large_to_downgrade() {
+    let mut h = Harness::with(|it| it.max_batch_bytes = 1_000);
+    h.beat(heartbeat("a", 0, &[])).unwrap();
+    for _ in 0..20 {
+        h.join("");
+    }
+    h.beat(heartbeat("a", -1, &[])).unwrap();
+    h.reload();
+    let group: DescribedGroup = h.call(Request::ConsumerGroupDescribe(GROUP.into()), 1);
+    assert_eq!(group.members.len(), 20);
+}
+
+#[test]
+fn disabled_migration_rejects_classic_members_until_the_group_is_empty() {
+    let mut h = Harness::with(|it| (it.allows_upgrade, it.allows_downgrade) = (false, false));
+    for (epoch, error) in [
+        (0, ErrorCode::INCONSISTENT_GROUP_PROTOCOL),
+        (-1, ErrorCode::NONE),
+    ] {
+        h.beat(heartbeat("a", epoch, &[])).unwrap();
+        let response: JoinGroupResponse = h.call(static_join("", "pod"), 9);
+        assert_eq!(ErrorCode(response.error_code), error);
     }
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use klamm_coordinator::{Context, Coordinator, Outbox, Record, RequestId};
 use klamm_group::{GroupCall, GroupCoordinator, GroupSettings, Request, Response, TopicAuthorizer};
-use klamm_metadata::{Image, Operation};
-use klamm_protocol::data::metadata::{PartitionRecord, TopicRecord};
+use klamm_metadata::{ConfigResourceKind, Image, Operation};
+use klamm_protocol::data::metadata::{ConfigRecord, PartitionRecord, TopicRecord};
 use klamm_protocol::messages::list_groups::{ListGroupsRequest, ListGroupsResponse};
 use klamm_protocol::{Offset, Uuid};
 
@@ -75,11 +75,25 @@ impl Harness {
         (0..partitions).for_each(|index| self.add_partition(topic_id, index));
     }
 
+    pub(crate) fn topic_id(&self, name: &str) -> Uuid {
+        self.image.topics().by_name(name).unwrap().id()
+    }
+
     pub(crate) fn add_partition(&mut self, topic_id: Uuid, partition_id: i32) {
         self.apply(PartitionRecord {
             topic_id,
             partition_id,
             replicas: vec![1].into(),
+            ..Default::default()
+        });
+    }
+
+    pub(crate) fn set_config(&mut self, kind: ConfigResourceKind, name: &str, key: &str, to: u64) {
+        self.apply(ConfigRecord {
+            resource_type: kind.0,
+            resource_name: name.into(),
+            name: key.into(),
+            value: Some(to.to_string().into()),
             ..Default::default()
         });
     }
@@ -160,8 +174,11 @@ impl Harness {
         let mut out = Outbox::new(Offset(0));
         event(&mut self.coordinator, &context, &mut out);
         for (records, producer) in out.batches {
-            let key_bytes: usize = records.iter().map(|it| it.key.len()).sum();
-            assert!(key_bytes <= self.settings.max_batch_bytes);
+            let fields = records
+                .iter()
+                .flat_map(|it| it.value.iter().chain([&it.key]));
+            let bytes: usize = fields.map(|it| it.len()).sum();
+            assert!(bytes <= self.settings.max_batch_bytes, "oversized batch");
             let transaction = producer.map(|it| it.id);
             for record in records {
                 if transaction.is_some() {

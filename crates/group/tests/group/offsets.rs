@@ -2,13 +2,14 @@
 
 use klamm_coordinator::Coordinator;
 use klamm_group::Request;
+use klamm_metadata::ConfigResourceKind as Kind;
 use klamm_protocol::data::metadata::RemoveTopicRecord;
 use klamm_protocol::messages::delete_groups::DeletableGroupResult;
 use klamm_protocol::messages::offset_commit::*;
 use klamm_protocol::messages::offset_delete::*;
 use klamm_protocol::messages::offset_fetch::{OffsetFetchRequestGroup, OffsetFetchResponseGroup};
 use klamm_protocol::messages::txn_offset_commit::*;
-use klamm_protocol::{ErrorCode, Uuid};
+use klamm_protocol::{BrokerId, ErrorCode, Uuid};
 
 use crate::harness::{GROUP, Harness, ORDERS};
 
@@ -49,7 +50,7 @@ impl Harness {
             group_id: GROUP.into(),
             producer_id: PRODUCER,
             topics: vec![TxnOffsetCommitRequestTopic {
-                topic_id: ORDERS,
+                topic_id: self.topic_id("orders"),
                 partitions: vec![TxnOffsetCommitRequestPartition {
                     committed_offset,
                     ..Default::default()
@@ -87,6 +88,14 @@ impl Harness {
             .flat_map(|it| it.partitions)
             .map(|it| it.committed_offset)
             .collect()
+    }
+
+    fn recreate_orders(&mut self, id: u8) {
+        self.apply(RemoveTopicRecord {
+            topic_id: self.topic_id("orders"),
+            ..Default::default()
+        });
+        self.create_topic("orders", Uuid::from_bytes([id; 16]), 1);
     }
 
     fn delete_offset(&mut self) -> ErrorCode {
@@ -230,12 +239,8 @@ fn retention_in_an_old_request_overrides_the_brokers() {
 fn recreated_topic_has_no_offsets_even_if_the_tombstones_are_lost() {
     let mut h = Harness::new();
     h.commit(commit("", -1, 0, 5), 9);
-    h.apply(RemoveTopicRecord {
-        topic_id: ORDERS,
-        ..Default::default()
-    });
+    h.recreate_orders(2);
     assert_eq!(h.live_records(), 0);
-    h.create_topic("orders", Uuid::from_bytes([2; 16]), 1);
     h.log.pop();
     h.reload();
     assert!(h.offsets().is_empty());
@@ -252,4 +257,54 @@ fn large_group_is_deleted_in_several_batches() {
     h.reload();
     assert_eq!(h.delete_group(GROUP), ErrorCode::GROUP_ID_NOT_FOUND);
     assert_eq!(h.live_records(), 0);
+}
+
+#[test]
+fn topic_deletion_removes_committed_pending_and_loaded_offsets() {
+    let mut h = Harness::new();
+    let cases = [(false, false), (true, false), (false, true), (true, true)];
+    for (id, (is_pending, is_loaded)) in (2..).zip(cases) {
+        match is_pending {
+            true => h.commit_in_transaction(5),
+            false => assert_eq!(h.commit(commit("", -1, 0, 5), 9), ErrorCode::NONE),
+        }
+        if is_loaded {
+            h.reload();
+        }
+        assert_eq!(h.live_records(), 1);
+        h.recreate_orders(id);
+        h.coordinator.replay_marker(PRODUCER, true);
+        assert_eq!((h.offsets(), h.live_records()), (vec![], 0));
+    }
+}
+
+#[test]
+fn loading_an_offset_of_a_deleted_topic_keeps_the_offset_of_the_recreated_topic() {
+    for (is_commit, expected) in [(true, vec![9]), (false, vec![])] {
+        let mut h = Harness::new();
+        h.commit(commit("", -1, 0, 5), 9);
+        h.recreate_orders(2);
+        // Apache Kafka writes no tombstone if the partition has no coordinator at the time.
+        h.log.pop();
+        h.commit_in_transaction(9);
+        h.reload();
+        h.coordinator.replay_marker(PRODUCER, is_commit);
+        assert_eq!(h.offsets(), expected);
+    }
+}
+
+#[test]
+fn most_specific_dynamic_config_limits_the_size_of_a_commit() {
+    let mut h = Harness::with(|it| it.broker = BrokerId(1));
+    let (ok, too_large) = (ErrorCode::NONE, ErrorCode::INVALID_COMMIT_OFFSET_SIZE);
+    let (broker_key, topic_key) = ("message.max.bytes", "max.message.bytes");
+    for (kind, name, key, bytes, error) in [
+        (Kind::BROKER, "2", broker_key, 100, ok),
+        (Kind::BROKER, "", broker_key, 100, too_large),
+        (Kind::BROKER, "1", broker_key, 1_000, ok),
+        (Kind::TOPIC, "__consumer_offsets", topic_key, 100, too_large),
+    ] {
+        h.set_config(kind, name, key, bytes);
+        assert_eq!(h.commit(commit("", -1, 0, 5), 9), error, "{name}");
+    }
 }

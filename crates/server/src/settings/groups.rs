@@ -10,6 +10,7 @@ use super::{BrokerSettings, int, long_millis, millis};
 impl BrokerSettings {
     pub(crate) fn groups(&self) -> GroupSettings {
         let mut settings = self.reparse(parse);
+        settings.broker = self.node.id;
         // `effects::check_file` has validated this topic default.
         let max_bytes = self.configs.properties.get("message.max.bytes");
         if let Some(bytes) = max_bytes.and_then(|bytes| bytes.trim().parse().ok()) {
@@ -25,6 +26,7 @@ pub(super) fn parse(reading: &mut Reading<'_>) -> GroupSettings {
     settings.assignors = assignors(reading);
     let values = reading.values();
     let count = |key| int(values, key).unsigned_abs();
+    let bounds = |min, max| millis(values, min)..=millis(values, max);
     let policy = values.word("group.consumer.migration.policy");
     settings.initial_rebalance_delay = millis(values, "group.initial.rebalance.delay.ms");
     settings.min_session_timeout = millis(values, "group.min.session.timeout.ms");
@@ -32,7 +34,9 @@ pub(super) fn parse(reading: &mut Reading<'_>) -> GroupSettings {
     settings.classic_max_size = count("group.max.size") as usize;
     settings.consumer_max_size = count("group.consumer.max.size") as usize;
     settings.consumer_session_timeout = millis(values, SESSION);
+    settings.consumer_session_timeout_bounds = bounds(MIN_SESSION, MAX_SESSION);
     settings.consumer_heartbeat_interval = millis(values, HEARTBEAT);
+    settings.consumer_heartbeat_interval_bounds = bounds(MIN_HEARTBEAT, MAX_HEARTBEAT);
     settings.regex_refresh_interval = millis(values, "group.consumer.regex.refresh.interval.ms");
     settings.allows_upgrade = matches!(policy, Some("bidirectional" | "upgrade"));
     settings.allows_downgrade = matches!(policy, Some("bidirectional" | "downgrade"));
@@ -43,7 +47,11 @@ pub(super) fn parse(reading: &mut Reading<'_>) -> GroupSettings {
 }
 
 const SESSION: &str = "group.consumer.session.timeout.ms";
+const MIN_SESSION: &str = "group.consumer.min.session.timeout.ms";
+const MAX_SESSION: &str = "group.consumer.max.session.timeout.ms";
 const HEARTBEAT: &str = "group.consumer.heartbeat.interval.ms";
+const MIN_HEARTBEAT: &str = "group.consumer.min.heartbeat.interval.ms";
+const MAX_HEARTBEAT: &str = "group.consumer.max.heartbeat.interval.ms";
 
 fn check_timeouts(reading: &mut Reading<'_>) {
     let ordered = [
@@ -51,10 +59,10 @@ fn check_timeouts(reading: &mut Reading<'_>) {
             "group.min.session.timeout.ms",
             "group.max.session.timeout.ms",
         ),
-        ("group.consumer.min.session.timeout.ms", SESSION),
-        (SESSION, "group.consumer.max.session.timeout.ms"),
-        ("group.consumer.min.heartbeat.interval.ms", HEARTBEAT),
-        (HEARTBEAT, "group.consumer.max.heartbeat.interval.ms"),
+        (MIN_SESSION, SESSION),
+        (SESSION, MAX_SESSION),
+        (MIN_HEARTBEAT, HEARTBEAT),
+        (HEARTBEAT, MAX_HEARTBEAT),
     ];
     for (lower, upper) in ordered {
         let [low, high] = [lower, upper].map(|key| millis(reading.values(), key).as_millis());
@@ -109,7 +117,9 @@ mod tests {
 
     #[test]
     fn key_table_has_the_coordinator_defaults() {
-        assert_eq!(read("").unwrap(), GroupSettings::default());
+        let mut expected = GroupSettings::default();
+        expected.broker = klamm_protocol::BrokerId(1);
+        assert_eq!(read("").unwrap(), expected);
     }
 
     #[test]

@@ -47,7 +47,6 @@ macro_rules! single_group_apis {
 }
 
 single_group_apis! {
-    SyncGroup(sync_group::SyncGroupRequest) requires Read,
     Heartbeat(heartbeat::HeartbeatRequest) requires Read,
     LeaveGroup(leave_group::LeaveGroupRequest) requires Read,
     ConsumerGroupHeartbeat(consumer_group_heartbeat::ConsumerGroupHeartbeatRequest) requires Read,
@@ -62,6 +61,23 @@ impl GroupApi for join_group::JoinGroupRequest {
         // From version 7, a missing protocol name is null instead of empty.
         if caller.call.version >= 7 {
             response.protocol_name.take_if(|name| name.is_empty());
+        }
+        response
+    }
+}
+
+impl GroupApi for sync_group::SyncGroupRequest {
+    async fn handle(self, caller: &Caller) -> Self::Response {
+        let (group, is_leader) = (self.group_id.clone(), !self.assignments.is_empty());
+        let response = caller.send(Operation::Read, Request::SyncGroup(self));
+        let response: Self::Response = body(response.await);
+        // The response has no error message, and the coordinator does not log.
+        if is_leader && response.error_code == ErrorCode::UNKNOWN_SERVER_ERROR.0 {
+            tracing::warn!(
+                group = group.as_str(),
+                "group metadata is too large to store; increase max.message.bytes of \
+                 __consumer_offsets"
+            );
         }
         response
     }
