@@ -63,6 +63,7 @@ impl Replicas {
     ) -> Fetched {
         let reader = reader(&request, version);
         let now = self.0.clock.elapsed();
+        let partitions = self.0.image().topics().partition_count();
         let begun = {
             let mut sessions = lock(&self.0.sessions);
             let uses_ids = version >= WITH_TOPIC_IDS;
@@ -70,7 +71,9 @@ impl Replicas {
                 Reader::Replica { id, .. } => Some(id),
                 Reader::Consumer { .. } => None,
             };
-            sessions.begin(&request, uses_ids, follower, now, || fastrand::i32(..))
+            sessions.begin(&request, uses_ids, follower, partitions, now, || {
+                fastrand::i32(..)
+            })
         };
         let begun = match begun {
             Ok(begun) => begun,

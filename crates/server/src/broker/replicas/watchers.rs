@@ -1,5 +1,6 @@
 //! Wakes waiting fetches when a partition changes.
 
+use std::cmp::Reverse;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
@@ -95,6 +96,10 @@ impl Watchers {
         if self.0.len() == self.0.capacity() {
             // Prune dropped watches, keeping the list within twice the number of live ones.
             self.0.retain(|(watch, _)| watch.strong_count() > 0);
+            // A session that removes and re-adds the partition subscribes again with a higher key.
+            self.0
+                .sort_unstable_by_key(|(watch, name)| (watch.as_ptr(), Reverse(*name)));
+            self.0.dedup_by_key(|(watch, _)| watch.as_ptr());
         }
         self.0.push((Arc::downgrade(watch), name));
     }
@@ -154,5 +159,21 @@ mod tests {
         assert_eq!(followers, [(BrokerId(2), Duration::from_secs(3))]);
         watchers.wake();
         assert_eq!(watchers.followers().count(), 0);
+    }
+
+    #[test]
+    fn superseded_subscriptions_are_pruned() {
+        let mut watchers = Watchers::default();
+        let sessions = [None; 2].map(Watch::new).map(Arc::new);
+        for watch in &sessions {
+            (0..1_000).for_each(|key| watchers.add(watch, key));
+        }
+        assert!(watchers.0.len() < 10, "{}", watchers.0.len());
+        watchers.wake();
+        assert!(
+            sessions
+                .iter()
+                .all(|watch| watch.take_changed().contains(&999))
+        );
     }
 }

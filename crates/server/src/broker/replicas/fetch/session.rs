@@ -69,7 +69,8 @@ impl Session {
     pub(super) fn take(&mut self, request: &FetchRequest, uses_ids: bool) {
         let key = |name: &SmallString, id: Uuid| match uses_ids {
             true => TopicKey::Id(id),
-            false => TopicKey::Name(name.clone()),
+            // A clone of a long name would keep the whole request frame in memory.
+            false => TopicKey::Name(SmallString::from(&**name)),
         };
         for topic in &request.forgotten_topics_data {
             let topic_key = key(&topic.topic, topic.topic_id);
@@ -94,6 +95,11 @@ impl Session {
     }
 
     fn want(&mut self, topic: &TopicKey, asked: &FetchPartition) {
+        // Unknown tagged fields have no size limit, so the session must not retain them.
+        let asked = FetchPartition {
+            unknown_tagged_fields: Default::default(),
+            ..*asked
+        };
         let key = (topic.clone(), asked.partition);
         if let Some(slot) = self.slots.get(&key)
             && let Some(wanted) = self.wanted.get_mut(slot)
@@ -102,7 +108,7 @@ impl Session {
             if wanted.asked.current_leader_epoch != asked.current_leader_epoch {
                 wanted.reported = None;
             }
-            wanted.asked = asked.clone();
+            wanted.asked = asked;
             self.due.insert(wanted.turn, *slot);
             return;
         }
@@ -112,7 +118,7 @@ impl Session {
         self.due.insert(number, slot);
         let wanted = SessionPartition {
             topic: topic.clone(),
-            asked: asked.clone(),
+            asked,
             reported: None,
             is_watched: false,
             turn: number,
@@ -125,6 +131,11 @@ impl Session {
     fn number(&mut self) -> u64 {
         self.next += 1;
         self.next
+    }
+
+    /// The number of partitions in the session.
+    pub(super) fn len(&self) -> usize {
+        self.wanted.len()
     }
 
     /// Whether the session has no partitions.
@@ -278,5 +289,18 @@ mod tests {
         assert_eq!(due(&mut session), [0]);
         session.take(&request(&[], &[0, 1, 2]), true);
         assert!(session.is_empty() && due(&mut session).is_empty());
+    }
+
+    #[test]
+    fn session_does_not_retain_the_request_frame() {
+        let mut request = request(&[0], &[]);
+        request.topics[0].topic = "a".repeat(200).as_str().into();
+        let frame = bytes::Bytes::copy_from_slice(&klamm_protocol::encode(&request, 12).unwrap());
+        let decoded = klamm_protocol::decode::<FetchRequest>(&frame, 12).unwrap();
+        let mut session = Session::new(None);
+        session.take(&decoded.value, false);
+        assert!(!frame.is_unique());
+        drop(decoded);
+        assert!(frame.is_unique());
     }
 }

@@ -13,6 +13,10 @@ use super::session::Session;
 /// new follower session may evict a consumer session sooner.
 const MIN_IDLE: Duration = Duration::from_secs(120);
 
+/// How many more partitions than the cluster has a cached session may hold. The margin is for
+/// partitions that were just deleted, or that are not in this broker's metadata yet.
+const PARTITION_MARGIN: usize = 1_000;
+
 /// The fetch session that a Fetch request created or resumed.
 #[derive(Clone, Debug)]
 pub(super) struct ResolvedSession {
@@ -48,17 +52,22 @@ impl Sessions {
     }
 
     /// Creates, resumes or closes the request's session. `new_id` generates random session ids.
+    ///
+    /// Any client can add nonexistent partitions to a session, so `cluster_partitions` bounds its
+    /// size. Beyond that bound the client falls back to sessionless fetches.
     pub(super) fn begin(
         &mut self,
         request: &FetchRequest,
         uses_ids: bool,
         follower: Option<BrokerId>,
+        cluster_partitions: usize,
         now: Duration,
         new_id: impl FnMut() -> i32,
     ) -> Result<ResolvedSession, ErrorCode> {
         const FINAL: i32 = -1;
         const INITIAL: i32 = 0;
         let id = request.session_id;
+        let max_partitions = cluster_partitions + PARTITION_MARGIN;
         match request.session_epoch {
             FINAL | INITIAL => {
                 if id != 0 {
@@ -66,10 +75,12 @@ impl Sessions {
                 }
                 let mut session = Session::new(follower);
                 session.take(request, uses_ids);
-                let is_worth_it = request.session_epoch == INITIAL && !session.is_empty();
+                let is_cacheable = request.session_epoch == INITIAL
+                    && !session.is_empty()
+                    && !is_oversized(&session, request, max_partitions);
                 let session = Arc::new(Mutex::new(session));
                 let mut id = 0;
-                if is_worth_it && self.make_room(follower.is_some(), now) {
+                if is_cacheable && self.make_room(follower.is_some(), now) {
                     id = self.free_id(new_id);
                     let entry = Entry {
                         session: Arc::clone(&session),
@@ -85,7 +96,7 @@ impl Sessions {
                     is_incremental: false,
                 })
             }
-            epoch => self.resume(request, epoch, uses_ids, now),
+            epoch => self.resume(request, epoch, uses_ids, max_partitions, now),
         }
     }
 
@@ -94,6 +105,7 @@ impl Sessions {
         request: &FetchRequest,
         epoch: i32,
         uses_ids: bool,
+        max_partitions: usize,
         now: Duration,
     ) -> Result<ResolvedSession, ErrorCode> {
         let id = request.session_id;
@@ -111,6 +123,10 @@ impl Sessions {
         // The epoch wraps to 1, because 0 creates a session.
         held.epoch = epoch.checked_add(1).unwrap_or(1);
         held.take(request, uses_ids);
+        if is_oversized(&held, request, max_partitions) {
+            self.by_id.remove(&id);
+            return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
+        }
         let is_empty = held.is_empty();
         drop(held);
         if is_empty {
@@ -147,6 +163,13 @@ impl Sessions {
     }
 }
 
+/// Whether `request` has made `session` too large to cache.
+fn is_oversized(session: &Session, request: &FetchRequest, max_partitions: usize) -> bool {
+    const MAX_TOPIC_NAME_LEN: usize = 249;
+    let mut topics = request.topics.iter();
+    session.len() > max_partitions || topics.any(|topic| topic.topic.len() > MAX_TOPIC_NAME_LEN)
+}
+
 #[cfg(test)]
 mod tests {
     use klamm_protocol::Uuid;
@@ -155,6 +178,7 @@ mod tests {
     use super::*;
 
     const TOPIC: Uuid = Uuid::from_bytes([7; 16]);
+    const PARTITIONS: usize = 3;
     const NOW: Duration = Duration::from_secs(1000);
 
     fn request(id: i32, epoch: i32, offsets: &[(i32, i64)], forgotten: &[i32]) -> FetchRequest {
@@ -185,7 +209,7 @@ mod tests {
         request: &FetchRequest,
     ) -> Result<ResolvedSession, ErrorCode> {
         let mut last = 4;
-        sessions.begin(request, true, None, NOW, || {
+        sessions.begin(request, true, None, PARTITIONS, NOW, || {
             last += 1;
             last
         })
@@ -227,7 +251,7 @@ mod tests {
         assert_eq!(refused(&mut sessions, 5, 2), wrong);
         let gone = ErrorCode::FETCH_SESSION_ID_NOT_FOUND;
         assert_eq!(refused(&mut sessions, 6, 1), gone);
-        let names = sessions.begin(&request(5, 3, &[], &[]), false, None, NOW, || 1);
+        let names = sessions.begin(&request(5, 3, &[], &[]), false, None, PARTITIONS, NOW, || 1);
         assert_eq!(names.unwrap_err(), ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR);
         // A session without partitions is closed.
         let begun = begin(&mut sessions, &request(5, 3, &[], &[1, 2])).unwrap();
@@ -253,7 +277,7 @@ mod tests {
         let mut open = |follower: Option<i32>, now| {
             let new = request(0, 0, &[(0, 1)], &[]);
             let mut id = 0;
-            let begun = sessions.begin(&new, true, follower.map(BrokerId), now, || {
+            let begun = sessions.begin(&new, true, follower.map(BrokerId), PARTITIONS, now, || {
                 id = fastrand::i32(1..);
                 id
             });
@@ -264,5 +288,29 @@ mod tests {
         assert_ne!(open(Some(2), NOW), 0);
         assert_eq!(open(Some(2), NOW), 0);
         assert_ne!(open(None, NOW + MIN_IDLE), 0);
+    }
+
+    #[test]
+    fn oversized_session_is_evicted_and_served_without_a_session() {
+        let mut sessions = Sessions::new(10);
+        let offsets: Vec<_> = (0..).zip([0; PARTITIONS + PARTITION_MARGIN + 1]).collect();
+        let (extra, full) = offsets.split_at(1);
+        let id = begin(&mut sessions, &request(0, 0, full, &[])).unwrap().id;
+        assert!(begin(&mut sessions, &request(id, 1, full, &[])).is_ok());
+        let error = begin(&mut sessions, &request(id, 2, extra, &[])).unwrap_err();
+        assert_eq!(error, ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
+        let retried = begin(&mut sessions, &request(0, 0, &offsets, &[])).unwrap();
+        assert_eq!((retried.id, wanted(&retried)), (0, offsets));
+        assert!(sessions.by_id.is_empty());
+    }
+
+    #[test]
+    fn overlong_topic_name_is_not_cached() {
+        for (len, id) in [(249, 1), (250, 0)] {
+            let mut request = request(0, 0, &[(0, 0)], &[]);
+            request.topics[0].topic = "a".repeat(len).as_str().into();
+            let begun = Sessions::new(1).begin(&request, false, None, PARTITIONS, NOW, || 1);
+            assert_eq!(begun.unwrap().id, id);
+        }
     }
 }
