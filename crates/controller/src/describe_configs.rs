@@ -22,6 +22,10 @@ use crate::refusal::Refusal;
 #[cfg(test)]
 mod tests;
 
+/// The most resources other than topics that one request may describe. Any name is a valid group or
+/// subscription, so the metadata does not bound their number.
+const MAX_NON_TOPIC_RESOURCES: usize = 10_000;
+
 /// A request to describe the configs of the local node, the cluster defaults, topics, groups or
 /// client metrics. Config documentation is never returned.
 #[derive(Clone, Copy)]
@@ -42,10 +46,18 @@ struct Described {
 }
 
 impl DescribeConfigs<'_> {
-    /// Describes the configs of each resource independently. Results are in request order.
+    /// Describes the configs of each resource independently. Results are in request order, and a
+    /// repeated resource has a single result.
     pub fn answer(&self, view: &View<'_>) -> DescribeConfigsResponse {
-        let results = self.request.resources.iter().map(|requested| {
-            let described = self.describe(view, requested);
+        let resources = merge_duplicates(&self.request.resources);
+        let mut non_topics = 0;
+        let results = resources.iter().map(|requested| {
+            let is_topic = ConfigResourceKind(requested.resource_type) == ConfigResourceKind::TOPIC;
+            non_topics += usize::from(!is_topic);
+            let described = match is_topic || non_topics <= MAX_NON_TOPIC_RESOURCES {
+                true => self.describe(view, requested),
+                false => Err(invalid("Too many resources; split the request")),
+            };
             let refusal = described.as_ref().err();
             DescribeConfigsResult {
                 error_code: refusal.map_or(0, |refusal| refusal.code.0),
@@ -131,6 +143,29 @@ impl DescribeConfigs<'_> {
             ..Default::default()
         }
     }
+}
+
+/// Merges the entries that name the same resource, with which a small request could cause a huge
+/// response. The merged entry requests the union of their keys.
+fn merge_duplicates(resources: &[DescribeConfigsResource]) -> Vec<DescribeConfigsResource> {
+    let mut merged: Vec<DescribeConfigsResource> = Vec::new();
+    let mut positions = BTreeMap::new();
+    for resource in resources {
+        let id = (resource.resource_type, &*resource.resource_name);
+        let position = *positions.entry(id).or_insert(merged.len());
+        let Some(first) = merged.get_mut(position) else {
+            merged.push(resource.clone());
+            continue;
+        };
+        match (&mut first.configuration_keys, &resource.configuration_keys) {
+            (Some(keys), Some(more)) if !keys.is_empty() && !more.is_empty() => {
+                keys.extend_from_slice(more);
+            }
+            // A null or empty list requests every key.
+            (keys, _) => *keys = None,
+        }
+    }
+    merged
 }
 
 fn topic(view: &View<'_>, name: &str) -> Result<Vec<Described>, Refusal> {

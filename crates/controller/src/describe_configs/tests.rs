@@ -7,20 +7,30 @@ const LOGGER: i8 = 8;
 const CLIENT_METRICS: i8 = 16;
 const GROUP: i8 = 32;
 
+fn resource(kind: i8, name: &str, keys: Option<&[&str]>) -> DescribeConfigsResource {
+    DescribeConfigsResource {
+        resource_type: kind,
+        resource_name: name.into(),
+        configuration_keys: keys.map(|keys| keys.iter().map(|key| (*key).into()).collect()),
+        ..Default::default()
+    }
+}
+
 fn describe_with(
     fixture: &Fixture,
     kind: i8,
     name: &str,
     keys: Option<&[&str]>,
 ) -> DescribeConfigsResult {
-    let keys = keys.map(|keys| keys.iter().map(|key| (*key).into()).collect());
+    describe_all(fixture, vec![resource(kind, name, keys)]).remove(0)
+}
+
+fn describe_all(
+    fixture: &Fixture,
+    resources: Vec<DescribeConfigsResource>,
+) -> Vec<DescribeConfigsResult> {
     let request = DescribeConfigsRequest {
-        resources: vec![DescribeConfigsResource {
-            resource_type: kind,
-            resource_name: name.into(),
-            configuration_keys: keys,
-            ..Default::default()
-        }],
+        resources,
         include_synonyms: true,
         ..Default::default()
     };
@@ -28,7 +38,7 @@ fn describe_with(
         request: &request,
         may_describe: &|_, name| name != "hidden",
     };
-    requested.answer(&fixture.view()).results.remove(0)
+    requested.answer(&fixture.view()).results
 }
 
 fn describe(fixture: &Fixture, kind: i8, name: &str) -> DescribeConfigsResult {
@@ -197,4 +207,43 @@ fn invalid_stored_values_are_skipped_and_negative_retention_is_unlimited() {
     let topic = view.image().topics().by_name("t").unwrap();
     assert_eq!(view.min_isr(topic), 1);
     assert!(view.allows_unclean_elections(topic));
+}
+
+#[test]
+fn repeated_resource_is_described_once_with_all_requested_keys() {
+    let fixture = cluster();
+    let keys = ["segment.ms", "retention.ms"];
+    let [a, b, both, empty] = [&keys[..1], &keys[1..], &keys, &[]].map(Some);
+    for (first, second, union) in [
+        (a, a, a),
+        (a, b, both),
+        (a, None, None),
+        (None, a, None),
+        (a, empty, None),
+        (empty, a, None),
+    ] {
+        let resources = vec![
+            resource(TOPIC, "t", first),
+            resource(GROUP, "t", None),
+            resource(TOPIC, "t", second),
+        ];
+        let expected = [
+            describe_with(&fixture, TOPIC, "t", union),
+            describe(&fixture, GROUP, "t"),
+        ];
+        assert_eq!(describe_all(&fixture, resources), expected);
+    }
+}
+
+#[test]
+fn resources_other_than_topics_are_limited() {
+    let resources = (0..=MAX_NON_TOPIC_RESOURCES)
+        .map(|name| resource(CLIENT_METRICS, &name.to_string(), None))
+        .chain([resource(TOPIC, "t", None)]);
+    let results = describe_all(&cluster(), resources.collect());
+    let last = results.last_chunk().unwrap().each_ref();
+    assert_eq!(
+        last.map(|result| result.error_code),
+        [0, ErrorCode::INVALID_REQUEST.0, 0]
+    );
 }
