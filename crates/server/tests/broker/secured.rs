@@ -402,3 +402,26 @@ fn unusable_inter_node_settings_are_rejected_by_name() {
         assert!(error.contains(&format!(": {key}")), "{more}: {error}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn principal_name_must_fit_in_a_forwarded_request() {
+    let files = Files::new();
+    let longest = "a".repeat(32_767);
+    let rules = format!("RULE:CN=alice/{longest}/,RULE:CN=bob/{longest}b/");
+    let node = files
+        .start(&format!("ssl.principal.mapping.rules={rules}"))
+        .await;
+    let connect = async |name| files.connect(port(&node, TLS), &certificate(name)).await;
+    let error = connect("bob").await.unwrap_err();
+    assert!(error.contains("connection"), "{error}");
+    let forwarded = AlterUserScramCredentialsRequest {
+        deletions: vec![ScramCredentialDeletion {
+            name: "carol".into(),
+            mechanism: 1,
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let response = call(&connect("alice").await.unwrap(), forwarded).await;
+    assert_eq!(response.results[0].error_code, 0);
+}
