@@ -96,7 +96,7 @@ pub enum Cause {
     },
     /// A response could not be decoded.
     #[error(
-        "failed to decode the response to {api}: it {error}; the server may not be a Kafka server: check the address"
+        "failed to decode the response to {api}: {error}; the server may not be a Kafka server: check the address"
     )]
     Decode {
         /// The request's API and version.

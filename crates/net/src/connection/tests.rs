@@ -257,7 +257,7 @@ async fn a_server_that_sends_an_endless_frame() {
 async fn a_server_whose_answer_is_too_short() {
     failure(
         Reply::Raw(Bytes::from_static(b"\0\0\0\x01\0")),
-        expect!["kafka-1:9092: failed to decode the response to Metadata (3) version 12: it needs 4 bytes where 1 are left; the server may not be a Kafka server: check the address"],
+        expect!["kafka-1:9092: failed to decode the response to Metadata (3) version 12: needs 4 bytes where 1 are left; the server may not be a Kafka server: check the address"],
     )
     .await;
 }
@@ -266,7 +266,7 @@ async fn a_server_whose_answer_is_too_short() {
 async fn an_answer_that_cannot_be_read_ends_the_connection() {
     // The correlation id is right, and 2^31 - 1 brokers are not there.
     let bytes = Bytes::from_static(b"\0\0\0\x0e\0\0\0\0\0\0\0\0\0\xff\xff\xff\xff\x07");
-    failure(Reply::Raw(bytes), expect!["kafka-1:9092: failed to decode the response to Metadata (3) version 12: it claims 2147483646 elements of at least 10 bytes where 0 bytes are left; the server may not be a Kafka server: check the address"]).await;
+    failure(Reply::Raw(bytes), expect!["kafka-1:9092: failed to decode the response to Metadata (3) version 12: claims 2147483646 elements of at least 10 bytes where 0 bytes are left; the server may not be a Kafka server: check the address"]).await;
 }
 
 #[tokio::test(start_paused = true)]

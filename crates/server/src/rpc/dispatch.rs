@@ -26,9 +26,9 @@ pub(crate) type ResponseFuture = Pin<Box<dyn Future<Output = RequestResult> + Se
 /// Envelope.
 #[derive(Debug, Error)]
 pub(crate) enum RequestError {
-    #[error("failed to decode the request header: it {0}")]
+    #[error("failed to decode the request header: {0}")]
     NoHeader(DecodeError),
-    #[error("failed to decode a request for {api}: it {error}")]
+    #[error("failed to decode a request for {api}: {error}")]
     Decode { api: ApiVersion, error: DecodeError },
     #[error("{0} is not supported on this listener")]
     Unsupported(ApiVersion),
