@@ -232,21 +232,15 @@ impl Walk {
         out: &mut Vec<Node>,
     ) -> Result<(), Halt> {
         let (offset, len) = (self.at, self.left());
-        let content = Value::Bytes(self.take(len)?);
+        let content = self.take(len)?;
         let node = Node {
-            value: content.clone(),
             encoding: compression.name(),
             offset,
             len,
             ..node("records", "compressed records", Role::Field, Part::Record)
         };
         self.push(out, node)?;
-        let hidden = Value::Hidden(len);
-        if self.hides_unread()
-            && let Some(node) = out.last_mut()
-        {
-            node.value = hidden.clone();
-        }
+        self.mask_compressed(&content, None, out);
         let Some(whole) = whole else { return Ok(()) };
         if self.nesting >= MAX_NESTING {
             return Ok(());
@@ -263,18 +257,30 @@ impl Walk {
                 let (region, result) = self.inside(what, records.body().clone(), |walk, out| {
                     walk.records(header, out)
                 });
-                if let Some(node) = out.last_mut() {
-                    // Mask the compressed bytes if their content includes a secret.
-                    node.value = if region.hidden().is_empty() {
-                        content
-                    } else {
-                        hidden
-                    };
-                    node.inside = Some(Box::new(region));
-                }
+                self.mask_compressed(&content, Some(region), out);
                 result
             }
         }
+    }
+
+    /// Attaches the decompressed `region` to the last node, and masks that node's `compressed`
+    /// bytes if the region contains a secret. Without a region, masks them if they might.
+    pub(super) fn mask_compressed(
+        &self,
+        compressed: &Bytes,
+        region: Option<Region>,
+        out: &mut [Node],
+    ) {
+        let Some(node) = out.last_mut() else { return };
+        let is_masked = match &region {
+            Some(region) => !region.hidden().is_empty(),
+            None => self.hides_unread(),
+        };
+        node.value = match is_masked {
+            true => Value::Hidden(compressed.len()),
+            false => Value::Bytes(compressed.clone()),
+        };
+        node.inside = region.map(Box::new);
     }
 
     /// Runs `body` to decode the decompressed `bytes`, whose offsets start again at 0.

@@ -37,7 +37,10 @@ impl Walk {
         let key = self.blob("Message", "Key", LengthForm::Int32, embedded, out)?;
         let embedded = self.record_value_format(false, key.as_deref());
         let embedded = embedded.filter(|_| !is_compressed);
-        self.blob("Message", "Value", LengthForm::Int32, embedded, out)?;
+        let value = self.blob("Message", "Value", LengthForm::Int32, embedded, out)?;
+        if is_compressed && let Some(value) = &value {
+            self.mask_compressed(value, None, out);
+        }
         let Some(whole) = whole.filter(|_| is_compressed && self.nesting < MAX_NESTING) else {
             return Ok(());
         };
@@ -59,9 +62,7 @@ impl Walk {
                     Err(_) => "decompressed".to_owned(),
                 };
                 let (region, result) = self.inside(what, records.body().clone(), Self::batches);
-                if let Some(node) = out.last_mut() {
-                    node.inside = Some(Box::new(region));
-                }
+                self.mask_compressed(&value.unwrap_or_default(), Some(region), out);
                 result
             }
         }

@@ -1,5 +1,7 @@
 //! Every secret of every message and version, in every form in which klamm shows it.
 
+use std::io::Write;
+
 use klamm_explain::capture::{self, Capture, Event};
 use klamm_explain::html::{Ask, decoded as page};
 use klamm_explain::input::Form;
@@ -320,4 +322,38 @@ fn of_records_of_the_metadata_log() {
         }
     }
     assert!(checked >= 2, "{checked}");
+}
+
+fn legacy_message(magic: u8, attributes: u8, value: &[u8]) -> Vec<u8> {
+    let sized = |bytes: &[u8]| [&(bytes.len() as u32).to_be_bytes(), bytes].concat();
+    let (offset, timestamp, null_key) =
+        (vec![0; 8], vec![0; 8 * usize::from(magic)], vec![0xff; 4]);
+    let content = [vec![magic, attributes], timestamp, null_key, sized(value)].concat();
+    let crc = crc32fast::hash(&content).to_be_bytes().to_vec();
+    [offset, sized(&[crc, content].concat())].concat()
+}
+
+#[test]
+fn compressed_legacy_message_is_masked() {
+    const GZIP: u8 = 1;
+    let schema = schema("ConfigRecord").unwrap();
+    let mut record = vec![1, schema.api_key.unwrap() as u8, 0];
+    record.extend(body(schema, 0, &["Value"]));
+    for magic in [0, 1] {
+        // Level 0 leaves the secret readable in the compressed bytes.
+        let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::none());
+        gzip.write_all(&legacy_message(magic, 0, &record)).unwrap();
+        let gzip = gzip.finish().unwrap();
+        for payload in [&gzip[..], &gzip[1..]] {
+            let bytes = Bytes::from(legacy_message(magic, GZIP, payload));
+            assert!(log_tells(&bytes, &SHOW).contains(&true));
+            for len in 0..=bytes.len() {
+                assert_eq!(
+                    log_tells(&bytes.slice(..len), &DEFAULT),
+                    [false; 4],
+                    "magic {magic}, {len} bytes"
+                );
+            }
+        }
+    }
 }
