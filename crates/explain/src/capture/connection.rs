@@ -114,6 +114,10 @@ impl Connection {
                     findings.push(finding.clone());
                 } else {
                     *more += 1;
+                    // Notices must not crowd out the first error, which `Summary::is_sound` needs.
+                    if finding.is_bad() && !findings.iter().any(Finding::is_bad) {
+                        findings[MAX_FINDINGS - 1] = finding.clone();
+                    }
                 }
             }
             sink(event);

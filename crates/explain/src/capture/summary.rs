@@ -76,7 +76,8 @@ pub struct ConnectionSummary {
     pub repeated_segments: u64,
     /// The number of TCP segments ignored because their sequence numbers were out of range.
     pub stray_segments: u64,
-    /// The connection's first 20 anomalies, such as missing or malformed data.
+    /// The connection's first 20 anomalies, such as missing or malformed data. If all of those are
+    /// notices, the first later error replaces the last one.
     pub findings: Vec<Finding>,
     /// The number of findings omitted from `findings`.
     pub more_findings: u64,

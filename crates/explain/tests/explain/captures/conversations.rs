@@ -361,3 +361,26 @@ fn a_reset_ends_nothing_that_is_not_there() {
     };
     assert_eq!(read(&pcap(&[segment])).summary.connections, []);
 }
+
+#[test]
+fn error_after_many_notices_makes_the_summary_unsound() {
+    let api = latest(ApiKey::METADATA);
+    let mut connection = Connection::open(40_000, [1, 2]);
+    connection.exchange(api, 0, 1448);
+    // A trailing byte is a notice, and a missing byte is an error.
+    for (id, extra) in (1..).zip([1; 25].into_iter().chain([-1])) {
+        let mut body = frame(api, Direction::Response, id)[4..].to_vec();
+        body.resize(body.len().saturating_add_signed(extra), 0);
+        let response = [&(body.len() as u32).to_be_bytes(), &body[..]].concat();
+        connection.send(true, &frame(api, Direction::Request, id), 1448);
+        connection.send(false, &response, 1448);
+    }
+    let shown = one(connection);
+    assert_eq!(
+        shown.findings.iter().position(|finding| finding.is_bad()),
+        Some(25)
+    );
+    assert!(!shown.summary.is_sound());
+    let summary = &shown.summary.connections[0];
+    assert_eq!((summary.findings.len(), summary.more_findings), (20, 6));
+}
