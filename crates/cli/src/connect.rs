@@ -133,10 +133,16 @@ impl Target {
 }
 
 /// Converts a client error into a user-facing error with the headline `what`. Adds a next step for
-/// timeouts and unsupported APIs.
+/// secured listeners, timeouts and unsupported APIs.
 pub(crate) fn client_problem(what: &str, error: &ClientError) -> Problem {
-    let problem = Problem::failure(what).because(error.to_string());
+    let cause = error.to_string();
+    // The library names the missing property, but cannot know how this program is configured.
+    let needs_security = cause.contains("set security.protocol");
+    let problem = Problem::failure(what).because(cause);
     match error {
+        _ if needs_security => {
+            problem.next("pass a client properties file with these settings to --command-config")
+        }
         ClientError::GaveUp {
             out_of_retries: false,
             ..

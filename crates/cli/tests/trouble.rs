@@ -4,9 +4,11 @@ use klamm_protocol::messages::api_versions::ApiVersionsRequest;
 use klamm_protocol::messages::elect_leaders::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
 };
+use klamm_protocol::messages::metadata::MetadataRequest;
+use klamm_protocol::messages::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
 use klamm_protocol::{ErrorCode, Request, VersionRange};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 
 use crate::support::{FakeCluster, OFFERS, file, klamm, part};
 
@@ -33,9 +35,12 @@ async fn answering(bytes: &'static [u8]) -> u16 {
 
 #[tokio::test]
 async fn connection_is_refused() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let port = listener.local_addr().expect("bound").port();
-    drop(listener);
+    // A socket that does not listen refuses connections, and keeps other tests off its port.
+    let socket = TcpSocket::new_v4().expect("a socket");
+    socket
+        .bind(([127, 0, 0, 1], 0).into())
+        .expect("a free port");
+    let port = socket.local_addr().expect("bound").port();
     let line = format!("elect --bootstrap-server 127.0.0.1:{port} {PREFERRED}");
     expect![[r#"
         --- stderr
@@ -75,6 +80,34 @@ async fn the_server_closes() {
           cause: 127.0.0.1:PORT: the server closed the connection while ApiVersions (18) version 0 was in flight; check the port, security.protocol and the server's log
         --- exit 1
     "#]].assert_eq(&klamm(&line).await.shown(port));
+}
+
+#[tokio::test]
+async fn secured_listener_suggests_a_client_file() {
+    let tls_alert = &[21, 3, 3, 0, 2, 2, 80];
+    let tls_port = answering(tls_alert).await;
+    let sasl = cluster().await;
+    let metadata = (MetadataRequest::KEY, MetadataRequest::STABLE);
+    let handshake = (SaslHandshakeRequest::KEY, SaslHandshakeRequest::STABLE);
+    sasl.server
+        .offer(&[metadata, handshake], ApiVersionsRequest::STABLE);
+    sasl.server.on(|_, _: MetadataRequest| Reply::Close);
+    sasl.server.on(|_, _: SaslHandshakeRequest| {
+        Reply::Answer(SaslHandshakeResponse {
+            error_code: ErrorCode::UNSUPPORTED_SASL_MECHANISM.0,
+            mechanisms: vec!["PLAIN".into()],
+        })
+    });
+    for (port, cause) in [(tls_port, "requires TLS"), (sasl.port(), "requires SASL")] {
+        for command in ["leaders", &format!("elect {PREFERRED}")] {
+            let line = format!("{command} --bootstrap-server 127.0.0.1:{port}");
+            let shown = klamm(&line).await.to_string();
+            assert!(
+                shown.contains(cause) && shown.contains("--command-config"),
+                "{shown}"
+            );
+        }
+    }
 }
 
 #[tokio::test]
