@@ -118,11 +118,6 @@ impl<C: Coordinator> Default for Outbox<C> {
 }
 
 impl<C: Coordinator> Outbox<C> {
-    /// Creates an empty outbox.
-    pub fn new(_: Offset) -> Self {
-        Self::default()
-    }
-
     /// Writes one atomic batch of records that the coordinator has already applied to its state. If
     /// the append fails, for example by exceeding `max.message.bytes`, the coordinator is reloaded.
     pub fn write(&mut self, records: Vec<Record>) {

@@ -100,9 +100,6 @@ pub(crate) fn encode_versioned(version: i16, message: &impl Message) -> klamm_pr
     [&version.to_be_bytes(), &body[..]].concat().into()
 }
 
-/// The size of a record batch without its records.
-pub(crate) const BATCH_HEADER_BYTES: usize = 61;
-
 /// An upper bound on the bytes that a record adds to a batch.
 pub(crate) fn size_in_batch(record: &Record) -> usize {
     const FRAMING_BYTES: usize = 16;

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use klamm_coordinator::{Outbox, Record, RequestId};
 use klamm_metadata::{ConfigResource, ConfigResourceKind, Image, Topic};
+use klamm_protocol::records::BatchHeader;
 use klamm_protocol::{Message, SmallString};
 
-use crate::record::{BATCH_HEADER_BYTES, Key, size_in_batch};
+use crate::record::{Key, size_in_batch};
 use crate::{GroupCoordinator, GroupSettings, Response};
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -131,7 +132,7 @@ impl Scope<'_> {
             .or_else(|| broker_config(ConfigResource::node(self.settings.broker)))
             .or_else(|| broker_config(ConfigResource::all_nodes()))
             .map_or(self.settings.max_batch_bytes, |bytes| bytes as usize)
-            .saturating_sub(BATCH_HEADER_BYTES)
+            .saturating_sub(BatchHeader::LEN)
     }
 
     /// Reads a dynamic config, which was validated before it was stored.

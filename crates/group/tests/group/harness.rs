@@ -171,7 +171,7 @@ impl Harness {
         event: impl FnOnce(&mut GroupCoordinator, &Context<'_>, &mut Outbox<GroupCoordinator>),
     ) {
         let context = Context::new(self.now, self.now.as_millis() as i64, &self.image);
-        let mut out = Outbox::new(Offset(0));
+        let mut out = Outbox::default();
         event(&mut self.coordinator, &context, &mut out);
         for (records, producer) in out.batches {
             let fields = records
