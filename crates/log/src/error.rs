@@ -1,7 +1,7 @@
 //! Log errors and batch defects.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use klamm_protocol::records::RecordsError;
 use klamm_protocol::{EpochEntry, LeaderEpoch, Offset};
@@ -24,9 +24,8 @@ pub enum LogError {
     /// The log is corrupt in a way that a torn write cannot explain.
     #[error(
         "{} is corrupt at byte {position}, offset {offset}: {damage}; {after}. Nothing was changed. \
-         Restore this directory from another replica or a backup; where no other copy exists, \
-         truncating the file at that byte loses every record from that offset on",
-        file.display()
+         {}",
+        file.display(), corruption_advice(file)
     )]
     Corrupt {
         /// The segment's file.
@@ -43,10 +42,8 @@ pub enum LogError {
     /// The log is empty although it previously contained batches.
     #[error(
         "{}: the log is empty, but its leader-epoch-checkpoint shows that leader epoch {} began at \
-         offset {}: records have been lost. Nothing was changed. Restore the directory from a \
-         backup; to discard all data and start a new cluster, empty the log directories \
-         and run klamm format",
-        dir.display(), lost.epoch, lost.start
+         offset {}: records have been lost. Nothing was changed. {}",
+        dir.display(), lost.epoch, lost.start, recovery_advice(dir)
     )]
     Emptied {
         /// The log's directory.
@@ -112,6 +109,33 @@ impl LogError {
             file,
             source,
         }
+    }
+}
+
+/// How to recover a damaged metadata log. A voter that forgets records or votes, but keeps its
+/// directory id, can help to elect a leader that lacks committed records.
+pub(crate) const METADATA_ADVICE: &str = "Follow \"Replacing a disk\" in docs/quorum.md. Restore \
+    a backup only if this node is the only voter: on one of several voters, restoring, truncating \
+    or deleting files can lose committed metadata";
+
+fn is_metadata_log(dir: &Path) -> bool {
+    dir.ends_with("__cluster_metadata-0")
+}
+
+fn recovery_advice(dir: &Path) -> &'static str {
+    if is_metadata_log(dir) {
+        METADATA_ADVICE
+    } else {
+        "Restore this directory from another replica or a backup"
+    }
+}
+
+fn corruption_advice(file: &Path) -> &'static str {
+    if file.parent().is_some_and(is_metadata_log) {
+        METADATA_ADVICE
+    } else {
+        "Restore this directory from another replica or a backup; where no other copy exists, \
+         truncating the file at that byte loses every record from that offset on"
     }
 }
 

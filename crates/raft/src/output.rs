@@ -157,8 +157,10 @@ pub enum Incident {
     /// The leader's log diverges from the local log below the high watermark. This node refuses to
     /// truncate, because that would remove committed records.
     #[error(
-        "the log of leader {leader} (epoch {epoch}) diverges from the local log at {to:?}, below \
-         the high watermark {high_watermark}: a voter has lost committed records"
+        "the log of leader {leader} (epoch {epoch}) diverges from the local log below the high \
+         watermark {high_watermark} (the leader's epoch {} ends at offset {}): a voter has lost \
+         committed records; do not restart this node, and see \"Backups\" in docs/quorum.md",
+        to.epoch, to.offset
     )]
     CommittedRecordsDiverge {
         /// The leader.
@@ -270,6 +272,21 @@ impl From<klamm_protocol::records::RecordsError> for AppendError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn divergence_names_the_epoch_and_offset() {
+        let incident = Incident::CommittedRecordsDiverge {
+            leader: BrokerId(1),
+            epoch: LeaderEpoch(7),
+            to: OffsetAndEpoch {
+                epoch: LeaderEpoch(6),
+                offset: Offset(361),
+            },
+            high_watermark: Offset(371),
+        };
+        let expected = "high watermark 371 (the leader's epoch 6 ends at offset 361)";
+        assert!(incident.to_string().contains(expected), "{incident}");
+    }
 
     #[test]
     fn unexpected_error_names_the_peer_and_a_remedy() {

@@ -23,8 +23,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use klamm_log::SnapshotId;
 use klamm_raft::{
-    Answer, AnswerId, DurableRaft, Effect, Inbound, Now, Raft, Read, Request, Response, Settings,
-    Start,
+    Answer, AnswerId, DurableRaft, Effect, Inbound, Incident, Now, Raft, Read, Request, Response,
+    Settings, Start,
 };
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
@@ -172,14 +172,7 @@ impl Quorum {
     pub(crate) fn dispatch(&mut self, effect: Effect, now: Now) -> Option<Effect> {
         match effect {
             Effect::Respond(response) => self.respond(response),
-            Effect::Incident(incident) => {
-                if let Some(suppressed) =
-                    self.incidents.admit(incident.to_string(), (), now.elapsed)
-                {
-                    let untold = (suppressed > 0).then_some(suppressed);
-                    tracing::warn!(%incident, untold, "metadata quorum error");
-                }
-            }
+            Effect::Incident(incident) => self.log_incident(&incident, now),
             Effect::Leadership(leadership) => {
                 let event = match (leadership.start, leadership.leader) {
                     (Some(_), _) => "became the metadata quorum leader",
@@ -193,6 +186,26 @@ impl Quorum {
             effect => return Some(effect),
         }
         None
+    }
+
+    fn log_incident(&mut self, incident: &Incident, now: Now) {
+        let Some(suppressed) = self.incidents.admit(incident.to_string(), (), now.elapsed) else {
+            return;
+        };
+        let untold = (suppressed > 0).then_some(suppressed);
+        match *incident {
+            Incident::CommittedRecordsDiverge { .. } => {
+                tracing::error!(%incident, untold, "metadata quorum error");
+            }
+            Incident::UnexpectedError { node, .. } | Incident::Malformed { node } => {
+                let server = self
+                    .raft
+                    .bootstrap_server(node)
+                    .map(tracing::field::display);
+                tracing::warn!(server, %incident, untold, "metadata quorum error");
+            }
+            _ => tracing::warn!(%incident, untold, "metadata quorum error"),
+        }
     }
 
     fn respond(&mut self, Answer { id, response, read }: Answer) {

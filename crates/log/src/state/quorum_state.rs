@@ -4,7 +4,7 @@ use klamm_protocol::{BrokerId, LeaderEpoch, Uuid};
 use serde::{Deserialize, Serialize};
 
 use super::unreadable;
-use crate::error::LogError;
+use crate::error::{LogError, METADATA_ADVICE};
 use crate::storage::Dir;
 
 /// `quorum-state`: a node's persistent election state in the metadata quorum (KIP-595, KIP-853).
@@ -68,7 +68,7 @@ impl QuorumState {
         let wrong = |problem| unreadable(dir, Self::FILE_NAME, problem);
         let json: Json = serde_json::from_str(&text).map_err(|e| {
             wrong(format!(
-                "{e}. Restore this file; without it the node could vote twice in an epoch"
+                "{e}. Without this file the node could vote twice in an epoch. {METADATA_ADVICE}"
             ))
         })?;
         if !(0..=1).contains(&json.data_version) {

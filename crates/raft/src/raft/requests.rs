@@ -12,6 +12,13 @@ use crate::time::Now;
 use crate::{Endpoint, METADATA_TOPIC, METADATA_TOPIC_ID, Node, Output, ReplicaKey, Request, Send};
 
 impl Raft {
+    /// Returns the address of the bootstrap server with this placeholder node id, as found in an
+    /// [`Incident`](crate::Incident). Returns `None` for a real node id.
+    pub fn bootstrap_server(&self, node: BrokerId) -> Option<&Endpoint> {
+        let index = usize::try_from(FIRST_BOOTSTRAP_ID.checked_sub(node.0)?).ok()?;
+        self.settings.bootstrap.get(index)
+    }
+
     /// Sends a request, unless a request to the same node is in flight or in retry backoff.
     pub(super) fn send(&mut self, to: Node, request: Request, now: Now) {
         if !self.peers.is_ready(to.id) {

@@ -62,8 +62,8 @@ pub enum StoreError {
     },
     /// The start of the log was deleted, and no snapshot covers it.
     #[error(
-        "{}: the log starts at offset {start}, but no snapshot covers earlier records; restore the \
-         directory from a backup",
+        "{}: the log starts at offset {start}, but no snapshot covers earlier records. Follow \
+         \"Replacing a disk\" in docs/quorum.md. Restore a backup only if this node is the only voter",
         path.display()
     )]
     NoSnapshot {

@@ -97,6 +97,25 @@ async fn torn_tail_is_truncated_but_earlier_corruption_is_not() {
     assert!(problem.contains("offset 0"), "{problem}");
 }
 
+#[tokio::test]
+async fn corrupt_metadata_files_advise_disk_replacement() {
+    for (name, byte) in [
+        ("00000000000000000000.log", 70),
+        ("00000000000000000000-0000000000.checkpoint", 70),
+        ("quorum-state", 0),
+    ] {
+        let home = NodeDir::new();
+        home.start().await.stop().await;
+        let file = home.log_dir().join(name);
+        let mut damaged = std::fs::read(&file).expect("the file");
+        damaged[byte] ^= 1;
+        std::fs::write(&file, damaged).expect("written");
+        let problem = problem(&home).await;
+        assert!(problem.contains("Replacing a disk"), "{problem}");
+        assert!(!problem.contains("another replica"), "{problem}");
+    }
+}
+
 /// Starting would bootstrap a new cluster without the brokers' partitions.
 #[tokio::test]
 async fn log_that_lost_its_records_is_rejected() {
@@ -105,7 +124,7 @@ async fn log_that_lost_its_records_is_rejected() {
     let file = home.log_dir().join("00000000000000000000.log");
     std::fs::write(&file, "").expect("written");
     for _ in 0..2 {
-        expect!["DIR/__cluster_metadata-0: the log is empty, but its leader-epoch-checkpoint shows that leader epoch 1 began at offset 0: records have been lost. Nothing was changed. Restore the directory from a backup; to discard all data and start a new cluster, empty the log directories and run klamm format"]
+        expect![[r#"DIR/__cluster_metadata-0: the log is empty, but its leader-epoch-checkpoint shows that leader epoch 1 began at offset 0: records have been lost. Nothing was changed. Follow "Replacing a disk" in docs/quorum.md. Restore a backup only if this node is the only voter: on one of several voters, restoring, truncating or deleting files can lose committed metadata"#]]
             .assert_eq(&problem(&home).await);
     }
     std::fs::remove_file(&file).expect("removed");

@@ -229,3 +229,13 @@ fn the_preferred_successor_stands_for_election_at_once() {
     assert_eq!(votes(&second.request(1, resignation(3, 1))), 0);
     assert_eq!(votes(&second.wait(501)), 2, "half of the longest wait");
 }
+
+#[test]
+fn only_placeholder_ids_resolve_to_bootstrap_servers() {
+    let raft = World::new(1..=3).raft;
+    assert_eq!(raft.bootstrap_server(BrokerId(-2)), Some(&endpoint(1)));
+    assert_eq!(raft.bootstrap_server(BrokerId(-4)), Some(&endpoint(3)));
+    for id in [i32::MIN, -5, -1, 0, 1, i32::MAX] {
+        assert_eq!(raft.bootstrap_server(BrokerId(id)), None, "{id}");
+    }
+}
