@@ -7,7 +7,7 @@ mod report;
 use std::time::Duration;
 
 use klamm_client::leadership::Poller;
-use klamm_client::{Admin, QuorumDescription};
+use klamm_client::{Admin, ClientError, ErrorCode, QuorumDescription};
 
 pub(crate) use args::QuorumArgs;
 use args::{ChangeArgs, CommonArgs, QuorumCommand};
@@ -129,7 +129,7 @@ async fn wait_until(
 async fn observe(admin: &Admin) -> Result<QuorumDescription, Problem> {
     let describe = async || {
         let quorum = admin.describe_quorum().await;
-        quorum.map_err(|error| client_problem("failed to describe the controller quorum", &error))
+        quorum.map_err(|error| describe_problem(&error))
     };
     let mut quorum = describe().await?;
     let start = quorum.time_ms();
@@ -142,4 +142,28 @@ async fn observe(admin: &Admin) -> Result<QuorumDescription, Problem> {
         quorum = describe().await?;
     }
     Ok(quorum)
+}
+
+/// Explains a failed DescribeQuorum call. Only the leader can serve it, so a timeout after a
+/// successful bootstrap usually means that the quorum has no leader.
+fn describe_problem(error: &ClientError) -> Problem {
+    let problem = client_problem("failed to describe the controller quorum", error);
+    match error {
+        ClientError::GaveUp { .. }
+        | ClientError::Server {
+            code:
+                ErrorCode::NOT_LEADER_OR_FOLLOWER
+                | ErrorCode::NOT_CONTROLLER
+                | ErrorCode::REQUEST_TIMED_OUT,
+            ..
+        } => problem
+            .because(format!(
+                "no leader responded; the quorum has probably lost its majority\n{error}"
+            ))
+            .next(
+                "check that a majority of the voters is running and connected; see \"Recovering\" \
+                 in docs/quorum.md",
+            ),
+        _ => problem,
+    }
 }

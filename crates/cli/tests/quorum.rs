@@ -232,3 +232,37 @@ async fn static_quorum_is_not_changed() {
     f.expect("status", 0, "healthy: static quorum").await;
     f.expect("remove 3", 1, "upgrade kraft.version").await;
 }
+
+#[tokio::test]
+async fn node_id_of_another_running_node_is_not_added() {
+    let f = Fixture::new(&[1, 2], &[3, 3], &[]).await;
+    f.log.lock().unwrap().observers[1].replica_directory_id = directory(5);
+    let add = f.add(3, directory(3));
+    f.expect(&add, 1, "also has node.id 3").await;
+    assert_eq!(f.voters(), [1, 2]);
+
+    // A replaced disk stays listed as a lagging observer.
+    f.log.lock().unwrap().observers[1].last_caught_up_timestamp = 0;
+    f.expect(&add, 0, "3 was added").await;
+}
+
+#[tokio::test]
+async fn failed_unregistration_reports_whether_a_voter_was_removed() {
+    let f = Fixture::new(&[1, 2, 3], &[], &[]).await;
+    f.expect("remove 1003 --unregister", 1, "the voters are unchanged")
+        .await;
+    assert_eq!(f.voters(), [1, 2, 3]);
+    f.expect("remove 3 --unregister", 1, "removed voter 3, but")
+        .await;
+    assert_eq!(f.voters(), [1, 2]);
+}
+
+#[tokio::test]
+async fn status_without_a_leader_names_a_lost_majority() {
+    let f = Fixture::new(&[1, 2, 3], &[], &[]).await;
+    f.log.lock().unwrap().error_code = ErrorCode::NOT_LEADER_OR_FOLLOWER.0;
+    let config = f.dir.path().join("client");
+    std::fs::write(&config, "retries=1").unwrap();
+    let status = format!("status --command-config {}", config.display());
+    f.expect(&status, 1, "probably lost its majority").await;
+}

@@ -40,6 +40,8 @@ pub(super) enum Refusal {
     OtherDirectory(BrokerId),
     #[error("controller {0} with directory id {1} is not a caught-up observer of this quorum")]
     NotCaughtUp(BrokerId, Uuid),
+    #[error("another running broker or controller also has node.id {0}")]
+    DuplicateId(BrokerId),
     #[error("the change would leave {0}")]
     NoMajority(Finding),
 }
@@ -63,6 +65,7 @@ impl Refusal {
             Self::NotCaughtUp(..) => {
                 "start the controller and use --wait; if it is running, check its log and cluster id"
             }
+            Self::DuplicateId(_) => "give the new controller an unused node.id, and format it again",
             Self::NoMajority(_) => "restart or remove the lagging voters first, or use --wait",
         })
     }
@@ -138,6 +141,15 @@ impl Change {
                 if !quorum.observers.iter().any(is_ready) {
                     return Err(Refusal::NotCaughtUp(id, directory_id));
                 }
+                // The broker and controller of a combined node share one metadata directory.
+                let is_duplicate = |observer: &QuorumReplica| {
+                    observer.id == id
+                        && observer.directory_id != Some(directory_id)
+                        && quorum.is_caught_up(observer)
+                };
+                if quorum.observers.iter().any(is_duplicate) {
+                    return Err(Refusal::DuplicateId(id));
+                }
                 after.voters.insert(id);
                 after.caught_up.insert(id);
             }
@@ -199,9 +211,11 @@ impl Change {
         } = self
         {
             admin.unregister_controller(id).await.map_err(|error| {
-                Problem::failure(format!(
-                    "failed to unregister controller {id}, which is no longer a voter"
-                ))
+                Problem::failure(if self.is_in_effect(quorum) {
+                    format!("failed to unregister controller {id}; the voters are unchanged")
+                } else {
+                    format!("removed voter {id}, but failed to unregister it")
+                })
                 .because(error.to_string())
             })?;
         }
