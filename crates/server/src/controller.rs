@@ -68,6 +68,8 @@ pub(crate) struct Controller {
     transport: Transport,
     /// The voter set that was last logged.
     logged_voters: VoterSet,
+    /// Whether this controller has caught up with the metadata log at least once since it started.
+    has_caught_up: bool,
     prober: Prober,
     /// Publishes the metadata log's committed offset to the broker of a combined node.
     local_log: Option<LocalLogPublisher>,
@@ -94,6 +96,7 @@ impl Controller {
             quorum,
             transport,
             logged_voters: VoterSet::default(),
+            has_caught_up: false,
             prober,
             local_log,
             metrics: MetricsRecorder::new(clock.elapsed()),
@@ -266,6 +269,14 @@ impl Controller {
         {
             active.runtime.broker_fetched(connection, broker);
         }
+    }
+
+    /// Whether the client's requests can be authorized yet. While the metadata may still lack ACLs,
+    /// only those of super users can.
+    pub(crate) fn can_authorize(&self, client: &Client) -> bool {
+        let has_all_acls = self.has_caught_up || self.runtime.is_active();
+        let authorizer = self.node.authorizer.as_ref();
+        has_all_acls || authorizer.is_none_or(|authorizer| authorizer.admits_while_loading(client))
     }
 
     /// The client's permissions under the current ACLs.

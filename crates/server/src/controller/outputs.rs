@@ -6,7 +6,7 @@ use klamm_protocol::ErrorCode;
 use klamm_protocol::messages::controller_registration::ControllerRegistrationRequest;
 use klamm_raft::{Effect, Node};
 
-use super::{Controller, Fatal, Responder};
+use super::{Controller, Fatal, Readiness, Responder};
 use crate::os::Now;
 
 impl Controller {
@@ -23,6 +23,8 @@ impl Controller {
                 output => self.handle_output(output, now),
             }
         }
+        self.has_caught_up |= matches!(self.readiness(), Readiness::Active | Readiness::Following)
+            && Some(self.end()) >= self.quorum.raft().high_watermark();
         if let Some(local_log) = &self.local_log {
             local_log.publish(self.quorum.raft());
         }

@@ -33,6 +33,25 @@ impl Authorizer {
         }
     }
 
+    /// Whether the client may be served before the ACLs are loaded, which requires a super user.
+    /// Logs a rejection.
+    pub(crate) fn admits_while_loading(&self, client: &Client) -> bool {
+        if self.config.super_users.contains(&client.principal) {
+            return true;
+        }
+        let mut denials = self.denials.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(suppressed) = denials.admit(&client.principal, self.clock.elapsed()) {
+            tracing::warn!(
+                principal = client.principal,
+                host = %client.host,
+                suppressed,
+                "request rejected because the ACLs are not loaded yet; if this principal belongs \
+                 to a controller, add it to super.users"
+            );
+        }
+        false
+    }
+
     fn log_denial(&self, client: &Client, operation: Operation, kind: ResourceType, name: &str) {
         let denial = (&client.principal, client.host, operation, kind, name);
         let mut denials = self.denials.lock().unwrap_or_else(PoisonError::into_inner);

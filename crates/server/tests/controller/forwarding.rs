@@ -6,6 +6,7 @@ use klamm_protocol::data::clients::DefaultPrincipalData;
 use klamm_protocol::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
+use klamm_protocol::messages::api_versions::ApiVersionsRequest;
 use klamm_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
 use klamm_protocol::messages::create_acls::{AclCreation, CreateAclsRequest};
 use klamm_protocol::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
@@ -15,10 +16,11 @@ use klamm_protocol::messages::envelope::{EnvelopeRequest, EnvelopeResponse};
 use klamm_protocol::messages::list_partition_reassignments::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsTopics,
 };
+use klamm_protocol::messages::vote::VoteRequest;
 use klamm_protocol::{ErrorCode, Request, encode, frame};
 
 use crate::support::admin::{preferred, topic};
-use crate::support::{Broker, Client, NodeDir};
+use crate::support::{Broker, Client, NODE, NodeDir};
 
 /// Wraps a client request in an Envelope.
 pub(crate) fn envelope<R: Request>(user: &str, request: &R) -> EnvelopeRequest {
@@ -246,4 +248,42 @@ async fn rejection_lists_the_requested_resources() {
     assert_eq!(ErrorCode(response.error_code), denied);
     assert_eq!(response.topics[0].name, "orders");
     assert_eq!(response.topics[0].partitions[0].partition_index, 3);
+}
+
+#[tokio::test]
+async fn only_super_users_are_served_until_the_acls_are_loaded() {
+    // The other voter never responds, so the controller cannot catch up.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let voters = format!("{NODE}@{0},1@{0}", silent.local_addr().unwrap());
+    let mut home = NodeDir::unformatted();
+    home.set("controller.quorum.voters", &voters);
+    let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    home.set("authorizer.class.name", authorizer);
+    home.set("allow.everyone.if.no.acl.found", "true");
+    home.format_as_configured();
+    // The test's connection is `User:ANONYMOUS`.
+    for (super_users, direct, forwarded) in [
+        ("User:alice", false, false),
+        ("User:ANONYMOUS", true, false),
+        ("User:ANONYMOUS;User:alice", true, true),
+    ] {
+        home.set("super.users", super_users);
+        let controller = home.start().await;
+        let client = controller.connect().await;
+        assert_eq!(
+            client
+                .ask_in(0, &ApiVersionsRequest::default())
+                .await
+                .error_code,
+            0
+        );
+        let describe = envelope("alice", &DescribeQuorumRequest::default());
+        let errors = [
+            client.ask(&VoteRequest::default()).await.error_code,
+            client.ask(&describe).await.error_code,
+        ];
+        let is_served = errors.map(|error| error != ErrorCode::NOT_CONTROLLER.0);
+        assert_eq!(is_served, [direct, forwarded], "{super_users}: {errors:?}");
+        controller.stop().await;
+    }
 }

@@ -269,10 +269,27 @@ async fn without_a_majority_writes_time_out_and_brokers_keep_serving() {
         response.topics[0].error_code,
         ErrorCode::REQUEST_TIMED_OUT.0
     );
-    let all_topics = MetadataRequest {
-        topics: None,
-        ..Default::default()
-    };
     let metadata = call(&broker, &all_topics).await;
     assert!(metadata.topics.is_empty() && !metadata.brokers.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn standby_serves_ordinary_users_once_it_has_caught_up() {
+    let mut quorum = Quorum::new(2);
+    let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    quorum.set("authorizer.class.name", authorizer);
+    quorum.set("allow.everyone.if.no.acl.found", "true");
+    quorum.start_observer(2).await;
+    let request = describe_quorum();
+    let response = call(&quorum.address(2), &request).await;
+    assert_eq!(ErrorCode(response.error_code), ErrorCode::NOT_CONTROLLER);
+
+    quorum.start_dynamic(1).await;
+    // Poll only the standby.
+    let leader = quorum.nodes.remove(&1).unwrap();
+    quorum
+        .until(&request, |response| response.error_code == 0)
+        .await;
+    leader.kill().await;
+    assert_eq!(call(&quorum.address(2), &request).await.error_code, 0);
 }

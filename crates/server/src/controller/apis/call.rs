@@ -98,6 +98,15 @@ impl Call {
         let (reply, result) = oneshot::channel();
         let (reply, queue) = (Reply(reply), self.controller.clone());
         let queued = queue.run(move |controller| {
+            let broker = self.envelope.iter().map(|(broker, _)| broker);
+            let mut clients = broker.chain(std::iter::once(&self.origin.client));
+            if self.authorization != Authorization::Open
+                && !clients.all(|client| controller.can_authorize(client))
+            {
+                let text = Some("the controller has not loaded the ACLs yet");
+                let response = self.fail(&request, ErrorCode::NOT_CONTROLLER, text);
+                return reply.send(response.map(denied));
+            }
             if let Some((broker, Authorization::Cluster(operation))) = &self.envelope
                 && !controller.access(broker).allows_on_cluster(*operation)
             {
