@@ -34,8 +34,6 @@ pub use topics::{
     ClusterMetadata, DescribeTopicsOptions, PartitionDescription, TopicDescription, TopicSelection,
 };
 
-pub(crate) use topics::metadata;
-#[cfg(feature = "leadership")]
 pub(crate) use topics::metadata_from;
 
 use crate::client::Client;

@@ -1,4 +1,4 @@
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -29,6 +29,8 @@ pub(crate) enum Route {
     /// Any server. Unlike `Any`, this route does not fetch the cluster's node list first. It is for
     /// requests, such as Metadata, whose own response lists the nodes.
     Discovery,
+    /// Like `Discovery`, but this broker is used only if all other known brokers fail.
+    Avoiding(BrokerId),
     /// The active controller. KRaft brokers forward such requests, so any broker is used until one
     /// returns NOT_CONTROLLER. After that, the controller in the metadata is used.
     Controller,
@@ -144,8 +146,9 @@ impl Client {
             self.cluster(deadline).await?;
         }
         let server = match route {
-            Route::Any | Route::Discovery => self.any_server(failed),
-            Route::Controller if self.brokers_forward() => self.any_server(failed),
+            Route::Any | Route::Discovery => first_untried(self.candidates(), failed),
+            Route::Avoiding(node) => first_untried(self.candidates_avoiding(node), failed),
+            Route::Controller if self.brokers_forward() => first_untried(self.candidates(), failed),
             Route::Controller => {
                 let cluster = self.cluster(deadline).await?;
                 let server = cluster.server.clone();
@@ -168,19 +171,6 @@ impl Client {
         })
     }
 
-    fn any_server(&self, failed: &mut Vec<ServerAddress>) -> Result<ServerAddress, ClientError> {
-        let candidates = self.candidates();
-        if candidates.iter().all(|server| failed.contains(server)) {
-            failed.clear();
-        }
-        let good = candidates
-            .into_iter()
-            .find(|server| !failed.contains(server));
-        good.ok_or(ClientError::NoServer {
-            failures: Vec::new(),
-        })
-    }
-
     /// The servers to try, in order: connected ones, other cluster nodes, then the bootstrap list.
     fn candidates(&self) -> Vec<ServerAddress> {
         let mut candidates = self.0.pool.connected();
@@ -194,6 +184,18 @@ impl Client {
             if !candidates.contains(&server) {
                 candidates.push(server);
             }
+        }
+        candidates
+    }
+
+    /// The servers to try, starting with the cluster nodes other than `node`. Bootstrap servers come
+    /// later, because they may be aliases of `node`.
+    fn candidates_avoiding(&self, node: BrokerId) -> Vec<ServerAddress> {
+        let mut candidates = self.candidates();
+        if let Some(cluster) = &self.known().cluster {
+            let others = cluster.nodes.iter().filter(|(id, _)| **id != node);
+            let others: HashSet<_> = others.map(|(_, server)| server).collect();
+            candidates.sort_by_key(|server| !others.contains(server));
         }
         candidates
     }
@@ -302,4 +304,20 @@ impl Client {
         // Nothing panics while it holds this lock.
         self.0.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Returns the first candidate that is not in `failed`. If all have failed, starts over.
+fn first_untried(
+    candidates: Vec<ServerAddress>,
+    failed: &mut Vec<ServerAddress>,
+) -> Result<ServerAddress, ClientError> {
+    if candidates.iter().all(|server| failed.contains(server)) {
+        failed.clear();
+    }
+    let good = candidates
+        .into_iter()
+        .find(|server| !failed.contains(server));
+    good.ok_or(ClientError::NoServer {
+        failures: Vec::new(),
+    })
 }

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep_until};
 pub use options::{ConsumeError, ConsumerOptions, IsolationLevel, OffsetReset, SeekTo};
 pub use records::PartitionRecords;
 
-use crate::client::Client;
+use crate::client::{Client, Route};
 use crate::leaders::{Leaders, METADATA_MAX_AGE, ask};
 use crate::retry::{Backoff, Deadline};
 use crate::single_flight::SingleFlight;
@@ -216,8 +216,9 @@ impl Consumer {
             } else {
                 let client = self.client.clone();
                 let deadline = Deadline::after(client.config().request_timeout);
-                self.tasks
-                    .spawn(async move { Done::Asked(ask(client, topics, deadline).await) });
+                self.tasks.spawn(async move {
+                    Done::Asked(ask(client, Route::Discovery, topics, deadline).await)
+                });
             }
         }
         for leader in self.led_by() {

@@ -3,8 +3,8 @@ use std::time::Duration;
 
 use klamm_protocol::{BrokerId, LeaderEpoch, PartitionIndex, SmallString, Uuid};
 
-use crate::admin::{TopicDescription, TopicSelection, metadata};
-use crate::client::Client;
+use crate::admin::{TopicDescription, TopicSelection, metadata_from};
+use crate::client::{Client, Route};
 use crate::retry::Deadline;
 use crate::{ClientError, ItemError, TopicPartition};
 
@@ -212,11 +212,14 @@ impl Leadership {
 /// Fetches topic metadata without auto-creating topics.
 pub(crate) async fn ask(
     client: Client,
+    route: Route,
     topics: Vec<SmallString>,
     deadline: Deadline,
 ) -> Result<BTreeMap<SmallString, Result<TopicDescription, ItemError>>, ClientError> {
     let topics = TopicSelection::Named(topics);
-    Ok(metadata(&client, &topics, deadline).await?.topics)
+    Ok(metadata_from(&client, route, &topics, deadline)
+        .await?
+        .topics)
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use klamm_net::{NetError, ServerAddress};
 use klamm_protocol::messages::produce::{PartitionProduceResponse, ProduceResponse};
-use klamm_protocol::{ErrorCode, Offset, SmallString, Uuid};
+use klamm_protocol::{BrokerId, ErrorCode, Offset, SmallString, Uuid};
 use tokio::time::Instant;
 
 use super::batch::Batch;
@@ -25,6 +25,7 @@ pub(super) fn handle_response(shared: &Shared, produced: Produced, backoff: &Bac
                 let handler = PartitionHandler {
                     shared,
                     partition,
+                    leader: produced.leader,
                     server: &answer.server,
                     backoff,
                 };
@@ -79,6 +80,7 @@ fn by_partition(
 struct PartitionHandler<'a> {
     shared: &'a Shared,
     partition: TopicPartition,
+    leader: BrokerId,
     server: &'a ServerAddress,
     backoff: &'a Backoff,
 }
@@ -120,6 +122,12 @@ impl PartitionHandler<'_> {
                 );
                 if code.is_invalid_metadata() && !state.leaders.moved(&self.partition, moved) {
                     state.leaders.invalidate(&self.partition.topic);
+                }
+                // A leader that is partitioned from the cluster cannot replicate, and does not learn
+                // that it was replaced. Only the other brokers know the new leader.
+                if code == ErrorCode::REQUEST_TIMED_OUT {
+                    state.leaders.invalidate(&self.partition.topic);
+                    state.timed_out_leader = Some(self.leader);
                 }
                 self.again(state, batch, told);
             }

@@ -17,6 +17,7 @@ use super::request::{Draft, identify};
 use super::{ProduceError, Shared, answers};
 use crate::admin::TopicDescription;
 use crate::call::Answer;
+use crate::client::Route;
 use crate::leaders::{METADATA_MAX_AGE, ask};
 use crate::retry::{Backoff, Deadline};
 use crate::single_flight::SingleFlight;
@@ -201,9 +202,11 @@ impl Sender {
                 return self.metadata.ended(true, &self.backoff, METADATA_MAX_AGE);
             }
             let client = client.clone();
+            let avoided = state.timed_out_leader.take();
+            let route = avoided.map_or(Route::Discovery, Route::Avoiding);
             let deadline = Deadline::after(client.config().request_timeout);
             self.tasks
-                .spawn(async move { Done::Asked(ask(client, topics, deadline).await) });
+                .spawn(async move { Done::Asked(ask(client, route, topics, deadline).await) });
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use klamm_protocol::{PartitionIndex, SmallString};
+use klamm_protocol::{BrokerId, PartitionIndex, SmallString};
 use tokio::sync::oneshot;
 
 use super::batch::{Batch, Origin};
@@ -18,6 +18,8 @@ use crate::leaders::Leaders;
 #[derive(Debug)]
 pub(super) struct State {
     pub(super) leaders: Leaders,
+    /// A leader that returned REQUEST_TIMED_OUT, and that the next metadata refresh avoids.
+    pub(super) timed_out_leader: Option<BrokerId>,
     partitioner: Partitioner,
     pub(super) queues: HashMap<TopicPartition, PartitionQueue>,
     /// The partitions that may have batches waiting to be sent.
@@ -53,6 +55,7 @@ impl State {
     pub(super) fn new(options: &ProducerOptions) -> Self {
         Self {
             leaders: Leaders::default(),
+            timed_out_leader: None,
             partitioner: Partitioner::default(),
             queues: HashMap::new(),
             waiting: BTreeSet::new(),

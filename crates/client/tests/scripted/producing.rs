@@ -7,6 +7,7 @@ use klamm_client::{
 };
 use klamm_net::testing::Reply;
 use klamm_protocol::Offset;
+use klamm_protocol::messages::metadata::MetadataRequest;
 use klamm_protocol::messages::produce::{LeaderIdAndEpoch, NodeEndpoint, ProduceRequest};
 use tokio::time::Instant;
 
@@ -209,6 +210,31 @@ async fn a_leader_that_hangs_or_is_gone_is_left() {
         send(&producer, "1").await.await.unwrap();
         assert_eq!(logs.values(0), ["1"]);
         assert_eq!(cluster.broker(1).versions_of(ApiKey::PRODUCE).len(), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn isolated_leader_with_stale_metadata_is_abandoned() {
+    // Broker 9 is another address of broker 1.
+    for bootstrap in [1, 9] {
+        let (cluster, logs) = two_brokers();
+        let isolated = cluster.broker(1);
+        cluster.network.add(&broker(9), isolated);
+        let config = ClientConfig::new(Bootstrap::Brokers(vec![broker(bootstrap)]));
+        let network = Arc::new(cluster.network.clone());
+        let producer = Producer::connect_with(config, ProducerOptions::default(), network);
+        let producer = producer.await.unwrap();
+        send(&producer, "1").await.await.unwrap();
+
+        let stale = cluster.metadata().clone();
+        isolated.on(move |_, _: MetadataRequest| Reply::Answer(stale.clone()));
+        isolated.on(|_, request: ProduceRequest| {
+            Reply::Answer(refusal(&request, ErrorCode::REQUEST_TIMED_OUT))
+        });
+        move_to_2(&cluster, 1);
+        send(&producer, "2").await.await.unwrap();
+        assert_eq!(logs.values(0), ["1", "2"]);
+        assert_eq!(isolated.versions_of(ApiKey::PRODUCE).len(), 2);
     }
 }
 
