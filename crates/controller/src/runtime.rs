@@ -229,7 +229,9 @@ impl<T> Runtime<T> {
 
     fn can_snapshot(&self, raft: &Raft) -> bool {
         let latest = raft.log().latest_snapshot();
-        let is_new = latest.is_none_or(|id| id.offset < self.end(raft));
+        // A controller that steps down before its first commit is back at offset 0. An empty follower
+        // would fetch a snapshot at that offset again and again, and never reach the log.
+        let is_new = latest.map_or(Offset(0), |id| id.offset) < self.end(raft);
         is_new && (self.is_active() || !self.committed.loader.in_transaction())
     }
 

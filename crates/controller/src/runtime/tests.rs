@@ -263,6 +263,18 @@ fn step_down_fails_pending_responses_and_reports_no_leader_change() {
 }
 
 #[test]
+fn step_down_before_the_first_commit_takes_no_snapshot() {
+    let mut node = Node::new(1, &Fixture::new(2));
+    node.runtime.snapshots = SnapshotPolicy::new(u64::MAX, Some(Duration::from_millis(10)));
+    node.drain();
+    node.raft.resign(node.raft.epoch(), node.now);
+    node.drain();
+    assert_eq!(node.runtime.end(&node.raft), Offset(0));
+    let outputs = node.tick(10, None);
+    assert!(outputs.is_empty(), "{outputs:?}");
+}
+
+#[test]
 fn leader_change_is_reported_if_it_commits_in_a_later_epoch() {
     let mut node = Node::active();
     node.fence_broker_1();
