@@ -69,8 +69,22 @@ pub(crate) struct Follower {
     pub(crate) has_updated_leader: bool,
     /// The earliest time for the next request to add, remove or update this node as a voter.
     pub(crate) membership_request_at: Duration,
+    /// The activity of the voter that auto-join would replace, according to this leader.
+    pub(crate) conflict: Option<VoterActivity>,
     /// The snapshot being fetched and the number of bytes received.
     pub(crate) snapshot: Option<(OffsetAndEpoch, u64)>,
+}
+
+/// A voter's fetch activity, taken from successive DescribeQuorum responses.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct VoterActivity {
+    pub(crate) voter: ReplicaKey,
+    /// The time of the voter's last Fetch on the leader's clock, or -1 if there was none.
+    pub(crate) last_fetch_ms: i64,
+    /// When this node first received that value.
+    pub(crate) since: Duration,
+    /// Whether the value was unchanged a fetch timeout later.
+    pub(crate) is_down: bool,
 }
 
 impl Follower {

@@ -2,6 +2,9 @@
 //! (KIP-853).
 
 use klamm_protocol::messages::add_raft_voter::{self, AddRaftVoterRequest};
+use klamm_protocol::messages::describe_quorum::{
+    self, DescribeQuorumRequest, DescribeQuorumResponse,
+};
 use klamm_protocol::messages::remove_raft_voter::RemoveRaftVoterRequest;
 use klamm_protocol::messages::update_raft_voter::{
     self, KRaftVersionFeature, UpdateRaftVoterRequest,
@@ -9,14 +12,15 @@ use klamm_protocol::messages::update_raft_voter::{
 use klamm_protocol::{ApiKey, BrokerId, ErrorCode};
 
 use super::Raft;
-use crate::role::Role;
+use crate::role::{Role, VoterActivity};
 use crate::time::Now;
-use crate::{Endpoint, ReplicaKey, Request};
+use crate::{Endpoint, METADATA_TOPIC, ReplicaKey, Request};
 
 impl Raft {
     /// Makes this node add itself to a dynamic quorum once it has caught up
     /// (`controller.quorum.auto.join.enable`). It first removes a voter that has its node id but
-    /// another directory id. The node joins only once, so that an operator can remove it again.
+    /// another directory id, once that voter has stopped fetching for the fetch timeout. The node
+    /// joins only once, so that an operator can remove it again.
     pub fn enable_auto_join(&mut self) {
         self.is_joining = true;
     }
@@ -42,8 +46,8 @@ impl Raft {
         self.is_voter() || possible.any(|voters| voters.contains(self.settings.replica()))
     }
 
-    /// Returns the AddRaftVoter, RemoveRaftVoter or UpdateRaftVoter request that this follower must
-    /// send in place of its next Fetch, if one is due. Only a caught-up follower sends these.
+    /// Returns the request that this follower must send in place of its next Fetch to join the voter
+    /// set or update its entry, if one is due. Only a caught-up follower sends these.
     pub(super) fn membership_request(&mut self, now: Now) -> Option<Request> {
         let Role::Follower(role) = &self.role else {
             return None;
@@ -59,11 +63,61 @@ impl Raft {
             (!is_known).then(|| self.update_self_request())
         } else {
             (self.is_joining && is_dynamic).then(|| match self.conflicting_voter() {
-                Some(voter) => self.removal_request(voter),
+                Some(voter) => self.replacement_request(voter),
                 None => self.add_self_request(),
             })
         };
         request.inspect(|_| self.delay_membership_request(now))
+    }
+
+    /// Returns the next request towards replacing `voter`, which has this node's id. If the voter
+    /// still fetches, this node is a misconfigured duplicate and must not remove it. Each
+    /// RemoveRaftVoter attempt therefore follows DescribeQuorum responses that show no activity.
+    fn replacement_request(&mut self, voter: ReplicaKey) -> Request {
+        if let Role::Follower(role) = &mut self.role
+            && let Some(down) = role.conflict.take_if(|activity| activity.is_down)
+            && down.voter == voter
+        {
+            return self.removal_request(voter);
+        }
+        Request::DescribeQuorum(DescribeQuorumRequest {
+            topics: vec![describe_quorum::RequestTopicData {
+                topic_name: METADATA_TOPIC.into(),
+                partitions: vec![describe_quorum::RequestPartitionData::default()],
+                ..Default::default()
+            }],
+            ..Default::default()
+        })
+    }
+
+    /// Records the activity of the voter that has this node's id. Returns false if the response
+    /// lacks that voter, for example because its sender is no longer the leader.
+    pub(super) fn track_conflicting_voter(
+        &mut self,
+        response: &DescribeQuorumResponse,
+        now: Now,
+    ) -> bool {
+        self.delay_membership_request(now);
+        let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+        let state = partitions
+            .flat_map(|partition| &partition.current_voters)
+            .find(|state| state.replica_id == self.settings.id.0);
+        let (Role::Follower(role), Some(state)) = (&mut self.role, state) else {
+            return false;
+        };
+        let voter = ReplicaKey::new(self.settings.id, state.replica_directory_id);
+        let last_fetch_ms = state.last_fetch_timestamp;
+        let since = role
+            .conflict
+            .filter(|known| (known.voter, known.last_fetch_ms) == (voter, last_fetch_ms))
+            .map_or(now.elapsed, |known| known.since);
+        role.conflict = Some(VoterActivity {
+            voter,
+            last_fetch_ms,
+            since,
+            is_down: now.elapsed.saturating_sub(since) >= self.settings.fetch_timeout,
+        });
+        true
     }
 
     /// Handles the response to this node's AddRaftVoter, RemoveRaftVoter or UpdateRaftVoter

@@ -46,9 +46,8 @@ impl Raft {
             Response::AddRaftVoter(_)
             | Response::RemoveRaftVoter(_)
             | Response::UpdateRaftVoter(_) => self.membership_response(node, api, error, now),
-            // The state machine never sends this request.
-            Response::DescribeQuorum(_) => self.malformed(node),
             _ if !error.is_ok() => self.unexpected(node, api, error),
+            Response::DescribeQuorum(response) => self.track_conflicting_voter(&response, now),
             Response::Vote(response) => self.vote_response(node, &response, now),
             Response::BeginQuorumEpoch(response) => self.begin_epoch_response(node, &response, now),
             Response::EndQuorumEpoch(response) => self.end_epoch_response(node, &response, now),

@@ -270,6 +270,7 @@ impl Raft {
             has_failed: false,
             has_updated_leader: false,
             membership_request_at: now.elapsed,
+            conflict: None,
             snapshot: None,
         }
     }

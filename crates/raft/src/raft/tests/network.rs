@@ -119,6 +119,7 @@ impl Network {
 
     fn step(&mut self) {
         self.now.elapsed += Duration::from_millis(1);
+        self.now.timestamp_ms += 1;
         let now = self.now;
         let mut outputs = Vec::new();
         for (id, raft) in self

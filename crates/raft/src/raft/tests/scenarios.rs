@@ -198,6 +198,33 @@ fn auto_join_adds_a_node_once() {
 }
 
 #[test]
+fn auto_join_replaces_a_voter_only_after_it_has_stopped() {
+    // One of the three is the leader.
+    for id in 1..=3 {
+        let mut network = Network::dynamic(3);
+        let duplicate = Settings {
+            id: BrokerId(id),
+            ..settings(5)
+        };
+        let key = duplicate.replica();
+        network
+            .start(5, duplicate, Start::default())
+            .enable_auto_join();
+        network.run(10_000);
+        // A new leader has no record of earlier fetches.
+        let (leader, now) = (network.leader().unwrap(), network.now);
+        let leader = network.node(leader);
+        leader.resign(leader.epoch(), now);
+        network.run(10_000);
+        assert!(network.node(id).is_voter(), "voter {id}");
+
+        network.kill(id);
+        let others = (1..=3).filter(|other| *other != id).map(voter);
+        wait_for_voters(&mut network, others.chain([Voter { key, ..voter(5) }]));
+    }
+}
+
+#[test]
 fn emptied_voter_does_not_vote_until_it_has_replaced_its_old_directory() {
     let mut network = Network::dynamic(3);
     network.kill(1);
