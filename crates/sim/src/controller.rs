@@ -27,9 +27,7 @@ pub(crate) fn config(plan: &BrokerPlan, seed: u64, id: BrokerId, incarnation: u6
     let mut config = Config::new(CLUSTER_ID.into(), registration(id, incarnation));
     config.session_timeout = plan.session;
     config.probes = plan.grace.is_some();
-    // Odd seeds drop the default grace period, and rely on probes alone.
-    let applies = |grace: &Duration| seed.is_multiple_of(2) || grace.as_millis() != 300;
-    config.connection_loss_grace = plan.grace.filter(applies);
+    config.connection_loss_grace = plan.grace.filter(|grace| *grace != BrokerPlan::PROBES_ONLY);
     config.silence_timeout = Some(plan.session / 2);
     config.rebalance_interval = plan.rebalance_every;
     config.unclean_election_interval = Some(plan.unclean_every);

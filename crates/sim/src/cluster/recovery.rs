@@ -39,7 +39,8 @@ impl Cluster {
     /// Waits for all brokers to return and for partitions to elect their preferred leaders where
     /// possible.
     pub(super) fn recover_cluster(&mut self) {
-        let end = self.now + RECOVERY;
+        // A restarted broker may be unable to register until its previous session expires.
+        let end = self.now + self.broker_plan().session + RECOVERY;
         self.wait(end, |cluster| cluster.unsettled());
         if self.failed.is_none() {
             self.log(None, "--- settled");

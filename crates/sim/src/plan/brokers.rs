@@ -19,9 +19,8 @@ pub struct BrokerPlan {
     pub session: Duration,
     /// `broker.heartbeat.interval.ms`.
     pub heartbeat: Duration,
-    /// `klamm.broker.connection.loss.grace.ms`; `None` fences brokers only on session expiry. Runs
-    /// with an odd seed leave the key unset, so a broker is fenced before its session expires only
-    /// if the controller's probes of its listener fail.
+    /// `klamm.broker.connection.loss.grace.ms`, or [`Self::PROBES_ONLY`]. `None` fences brokers only
+    /// on session expiry.
     pub grace: Option<Duration>,
     /// `replica.lag.time.max.ms`.
     pub lag: Duration,
@@ -78,6 +77,10 @@ pub enum Flaw {
 }
 
 impl BrokerPlan {
+    /// The value of [`Self::grace`] that leaves the setting unset, as it is by default. A broker is
+    /// then fenced before its session expires only if probes of its listener fail.
+    pub const PROBES_ONLY: Duration = Duration::MAX;
+
     pub(super) fn new(rng: &mut Rng) -> Self {
         let millis = |value| Duration::from_millis(value);
         let elr = rng.u8(..4) > 0;
@@ -89,7 +92,11 @@ impl BrokerPlan {
             unclean: rng.u8(..6) == 0,
             session: millis(rng.u64(1_500..4_000)),
             heartbeat: millis(rng.u64(200..700)),
-            grace: (rng.u8(..4) > 0).then(|| millis(300)),
+            grace: match rng.u8(..4) {
+                0 => None,
+                1 => Some(millis(300)),
+                _ => Some(Self::PROBES_ONLY),
+            },
             lag: millis(rng.u64(700..2_000)),
             unclean_every: millis(rng.u64(500..3_000)),
             rebalance_every: often(rng, 1_000..5_000),

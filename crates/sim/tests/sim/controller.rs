@@ -201,7 +201,8 @@ fn a_partition_without_the_leader_that_it_could_have_is_caught() {
 fn a_broker_that_connects_again_is_not_fenced() {
     for seed in 0..10 {
         let mut plan = plan(seed, |brokers| {
-            brokers.grace = Some(Duration::from_millis(300));
+            let graces = [Duration::from_millis(300), BrokerPlan::PROBES_ONLY];
+            brokers.grace = Some(graces[seed as usize % 2]);
             brokers.reset_every = Some(Duration::from_millis(400));
             brokers.stop_every = None;
             brokers.directory_every = None;
@@ -216,11 +217,10 @@ fn a_broker_that_connects_again_is_not_fenced() {
     }
 }
 
-/// Crashed brokers restart within their sessions here, and odd seeds have no grace period, so the
-/// additional fencings come from probes.
+/// Crashed brokers restart within their sessions here, so the additional fencings come from probes.
 #[test]
 fn crashed_brokers_are_fenced_on_the_evidence_of_probes() {
-    let [with_probes, without] = [Some(Duration::from_millis(300)), None].map(|grace| {
+    let [with_probes, without] = [Some(BrokerPlan::PROBES_ONLY), None].map(|grace| {
         let mut total = Report::default();
         for seed in (1..40).step_by(2) {
             let mut plan = plan(seed, |brokers| {
@@ -253,4 +253,11 @@ fn controllers_roll_back_after_a_step_down() {
         total.add(run(plan).unwrap());
     }
     assert!(total.elections > 200 && total.truncations > 5, "{total:?}");
+}
+
+/// In this seed a broker restarts while its previous incarnation still counts as connected.
+#[test]
+fn rejected_broker_registers_after_a_long_session_expires() {
+    let plan = plan(7, |brokers| brokers.session = Duration::from_secs(90));
+    run(plan).expect("every broker is unfenced again");
 }
