@@ -25,6 +25,7 @@ mod leadership;
 mod logging;
 mod metadata;
 mod node;
+mod number;
 mod output;
 mod pages;
 mod patterns;

@@ -17,7 +17,7 @@ use crate::exit::Exit;
 use crate::interrupt::Interrupt;
 use crate::node::{self, LogLevel};
 use crate::output::{Output, WriteError};
-use crate::{patterns, properties};
+use crate::{number, patterns, properties};
 
 /// Run a Kafka cluster in one process, for development and tests.
 ///
@@ -36,11 +36,11 @@ Exit status: 0 stopped by a signal, 1 fatal error, 2 invalid usage.")]
 pub(crate) struct UpArgs {
     /// Number of brokers.
     #[arg(long, value_name = "N", default_value_t = 3,
-        value_parser = clap::value_parser!(u16).range(1..=99))]
+        value_parser = number::between::<u16>(1, 99))]
     brokers: u16,
 
     /// Number of controllers; 1 by default, or as many as the cluster in --dir has.
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=9))]
+    #[arg(long, value_name = "N", value_parser = number::between::<u16>(1, 9))]
     controllers: Option<u16>,
 
     /// Create a topic unless it exists. May be repeated.
@@ -263,9 +263,7 @@ fn start_problem(error: &EmbeddedError, args: &UpArgs) -> Problem {
                 "choose {ports} with --port, or use --port 0 for free ports"
             ))
         }
-        EmbeddedError::Dir { .. } | EmbeddedError::InUse(_) | EmbeddedError::Foreign { .. }
-            if args.dir.is_some() =>
-        {
+        EmbeddedError::Dir { .. } | EmbeddedError::Foreign { .. } if args.dir.is_some() => {
             problem.next("fix the directory, or choose another with --dir")
         }
         _ => problem,

@@ -160,7 +160,10 @@ async fn data_directory_is_reused() {
 #[tokio::test]
 async fn invalid_options_are_usage_errors() {
     for (flags, said) in [
-        ("--brokers 0", "0 is not in 1..=99"),
+        ("--brokers 0", "must be an integer from 1 to 99"),
+        ("--controllers 0", "must be an integer from 1 to 9\n"),
+        ("--controllers 10", "must be an integer from 1 to 9\n"),
+        ("--controllers 70000", "must be an integer from 1 to 9\n"),
         (
             "--property listeners=PLAINTEXT://:9092",
             "the embedded cluster manages it",
@@ -205,8 +208,7 @@ async fn startup_errors_name_the_flags() {
     assert_eq!(finished.code, Some(1), "{finished}");
     let said = format!(
         "error: the cluster could not start\n  cause: {}/controller is in use by a running \
-         cluster; stop that cluster or use another directory\n  next step: fix \
-         the directory, or choose another with --dir\n",
+         cluster; stop that cluster or use another directory\n",
         dir.path().display()
     );
     assert_eq!(finished.stderr, said);

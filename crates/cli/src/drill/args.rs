@@ -8,9 +8,9 @@ use clap::{ArgGroup, Args, ValueEnum};
 use super::fault::Fault;
 use super::load::MAX_RECORDS;
 use crate::args::ConnectionArgs;
-use crate::duration;
 use crate::errors::Problem;
 use crate::node::LogLevel;
+use crate::{duration, number};
 
 /// Rehearse a failover on an embedded or an existing cluster.
 ///
@@ -39,12 +39,12 @@ Exit status: 1 the drill or its verification failed; 2 usage error; 130 interrup
 pub(crate) struct DrillArgs {
     /// Number of partitions in the topic.
     #[arg(long, value_name = "N", default_value_t = 12,
-        value_parser = clap::value_parser!(u16).range(1..=10_000))]
+        value_parser = number::between::<u16>(1, 10_000))]
     pub(super) partitions: u16,
 
     /// Records to produce per second.
     #[arg(long, value_name = "N", default_value_t = 1_000,
-        value_parser = clap::value_parser!(u32).range(1..=100_000))]
+        value_parser = number::between::<u32>(1, 100_000))]
     pub(super) rate: u32,
 
     /// Report format.
@@ -62,13 +62,13 @@ pub(crate) struct DrillArgs {
     /// Number of brokers, at least three.
     #[arg(long, value_name = "N", default_value_t = 3, help_heading = "Embedded cluster",
         conflicts_with_all = ["bootstrap_server", "command_config"],
-        value_parser = clap::value_parser!(u16).range(3..=99))]
+        value_parser = number::between::<u16>(3, 99))]
     pub(super) brokers: u16,
 
     /// Number of controllers; 1 by default, or 3 with --fault controller.
     #[arg(long, value_name = "N", help_heading = "Embedded cluster",
         conflicts_with_all = ["bootstrap_server", "command_config"],
-        value_parser = clap::value_parser!(u16).range(1..=9))]
+        value_parser = number::between::<u16>(1, 9))]
     controllers: Option<u16>,
 
     /// What happens to the broker that leads the most partitions.

@@ -1,7 +1,7 @@
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
-use clap::{Args, value_parser};
+use clap::Args;
 use jiff::tz::Offset;
 use jiff::{Span, SpanRelativeTo, Timestamp, civil};
 
@@ -9,6 +9,7 @@ use super::replay::Change;
 use crate::args::{ConnectionArgs, Format};
 use crate::elect::PartitionSet;
 use crate::errors::Problem;
+use crate::number;
 use crate::patterns::{TopicArg, any_matches};
 
 /// Show past leader changes and their causes.
@@ -70,7 +71,7 @@ pub(super) struct Filter {
 
     /// Only changes in which one of these brokers gained or lost leadership.
     #[arg(long = "broker", value_name = "ID,...", value_delimiter = ',')]
-    #[arg(value_parser = value_parser!(i32).range(0..))]
+    #[arg(value_parser = number::between(0, i32::MAX))]
     brokers: Vec<i32>,
 
     /// Only changes at or after this time: 2026-03-01T14:30+01:00, 2026-03-01 (UTC), or 2h (ago).

@@ -5,9 +5,9 @@ use clap::{Args, ValueEnum};
 use klamm_client::BrokerId;
 
 use crate::args::ConnectionArgs;
-use crate::duration;
 use crate::execution::ExecutionArgs;
 use crate::patterns::TopicArg;
+use crate::{duration, number};
 
 fn epilogue(example: &str) -> String {
     format!(
@@ -83,7 +83,7 @@ pub(crate) struct TransferArgs {
     pub(super) topic: String,
 
     /// The partition index.
-    #[arg(long, value_parser = clap::value_parser!(i32).range(0..))]
+    #[arg(long, value_parser = number::between(0, i32::MAX))]
     pub(super) partition: i32,
 
     /// Id of the new leader.
