@@ -172,7 +172,7 @@ async fn nothing_is_sent_and_the_status_is_2() {
         $ klamm drill --bootstrap-server 127.0.0.1:1 --duration 10h
         error: --duration and --rate exceed the record limit
           cause: they would produce 36000000 records; the limit is 5000000
-          next step: lower either; --rate 100 allows a duration of 13 hours
+          next step: lower --rate or --duration; --rate 100 allows a duration of 13 hours
 
         $ klamm drill --html /nonexistent/drill.html
         error: failed to open /nonexistent/drill.html for writing

@@ -54,7 +54,8 @@ struct Known {
     /// Whether the cached node list in `cluster` must be refreshed before it is used to route a
     /// request.
     stale: bool,
-    /// Whether a broker declined to forward a controller request, as brokers did before KRaft.
+    /// Whether a broker has returned NOT_CONTROLLER instead of forwarding a request to the
+    /// controller. ZooKeeper-mode brokers do this.
     brokers_refuse: bool,
 }
 
@@ -115,8 +116,8 @@ impl Client {
         self.known().stale = true;
     }
 
-    /// Records a NOT_CONTROLLER response. Returns true if requests now go to another server, so no
-    /// backoff is needed.
+    /// Records that `server` returned NOT_CONTROLLER. Returns true if the retry will go to a
+    /// different server and therefore needs no backoff.
     pub(crate) fn not_controller(&self, server: &ServerAddress) -> bool {
         let forwarded = self.brokers_forward();
         let mut known = self.known();
@@ -214,9 +215,9 @@ impl Client {
         })
     }
 
-    /// Runs `attempt` on each server in turn, and returns the first success. The next attempt
-    /// starts when one fails, or in parallel after `HEAD_START`. At least one server is tried even
-    /// after the deadline, so that there is an error to report.
+    /// Runs `attempt` on each server in turn, and returns the first success. If an attempt is still
+    /// running after `HEAD_START`, the next one starts in parallel. At least one server is tried
+    /// even after the deadline, so that there is an error to report.
     async fn first<T, F>(
         &self,
         servers: &[ServerAddress],

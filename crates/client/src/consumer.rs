@@ -69,7 +69,7 @@ pub struct Consumer {
     next_seek: u64,
 }
 
-/// The request state of one broker.
+/// The consumer's fetch session, in-flight requests and retry backoff for one broker.
 #[derive(Debug, Default)]
 struct Broker {
     session: Session,
@@ -133,8 +133,8 @@ impl Consumer {
         }
     }
 
-    /// Sets the position in a partition. A target other than an offset is resolved by the next
-    /// `poll`.
+    /// Sets the consumer's position in a partition. If `to` is not an explicit offset, the next
+    /// `poll` looks up the offset.
     pub fn seek(&mut self, partition: &TopicPartition, to: SeekTo) -> Result<(), ConsumeError> {
         let seek = self.next_seek();
         let Some(position) = self.positions.get_mut(partition) else {

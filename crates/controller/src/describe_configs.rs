@@ -358,10 +358,11 @@ const NODE_SOURCES: [ConfigSource; 4] = [
     ConfigSource::Default,
 ];
 
-/// Builds the synonym list of the broker config `main` for DescribeConfigs. `names` holds `main`
-/// and its synonyms. The list has the value of each name in each config source, highest precedence
-/// first. As in Apache Kafka, it starts at the first entry for `main`, and omits any earlier
-/// entries.
+/// Builds the DescribeConfigs synonym list for the broker config `main`. `names` holds `main` and
+/// its synonyms.
+///
+/// The list has one entry for each config source in which a name is set, highest precedence first.
+/// As in Apache Kafka, entries that come before the first entry for `main` are dropped.
 fn node_synonyms(view: &View<'_>, main: &str, names: &[&str]) -> Vec<DescribeConfigsSynonym> {
     let set = NODE_SOURCES.iter().flat_map(|source| {
         names.iter().filter_map(|name| {

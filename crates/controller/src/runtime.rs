@@ -346,8 +346,9 @@ impl<T> Runtime<T> {
     }
 
     /// The latest time at which to call [`Runtime::tick`], on the same clock as [`Now::elapsed`].
-    /// The result can remain in the past after a tick, because a broker timeout does not fire until
-    /// the caller has handled the requests that arrived before the timeout.
+    ///
+    /// The deadline can still be in the past right after a tick. This happens while older requests
+    /// are queued: a broker timeout fires only after the caller has handled them.
     pub fn deadline(&self, raft: &Raft) -> Option<Duration> {
         let active = self.active.as_ref().and_then(ActiveState::deadline);
         let snapshot = self

@@ -46,7 +46,8 @@ pub trait Coordinator: Sized {
         out: &mut Outbox<Self>,
     );
 
-    /// The value of [`Context::now`] at which [`Self::tick`] is next due. Read after every event.
+    /// Returns the time at which [`Self::tick`] is next due, on the clock of [`Context::now`]. The
+    /// runtime reads this deadline after every event.
     fn deadline(&self) -> Option<Duration>;
 
     /// Runs the timers that are due.
@@ -146,8 +147,9 @@ impl<C: Coordinator> Outbox<C> {
     }
 }
 
-/// Returns the partition that stores a group id or transactional id, in an internal topic with
-/// `partitions` partitions. Every broker must agree, so this uses Java's string hash.
+/// Maps a group id or transactional id to a partition of its internal topic. `partitions` is the
+/// topic's partition count. Uses Java's string hash, so that klamm and Apache Kafka brokers choose
+/// the same partition.
 pub fn partition_for(key: &str, partitions: usize) -> PartitionIndex {
     let step = |hash: i32, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit));
     let hash = key.encode_utf16().fold(0, step).checked_abs().unwrap_or(0);

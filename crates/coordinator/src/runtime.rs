@@ -47,8 +47,10 @@ struct HeldResponse<R> {
     deadline: Duration,
 }
 
-/// Runs a coordinator for one leader epoch of its partition. After calling any other method, drain
-/// the outputs by calling [`Runtime::poll_output`] until it returns `None`.
+/// Runs a coordinator during one leader epoch of its partition.
+///
+/// The methods queue their outputs. After each call, the caller must call [`Runtime::poll_output`]
+/// until it returns `None`.
 pub struct Runtime<C: Coordinator> {
     coordinator: C,
     log_end: Offset,
@@ -64,8 +66,8 @@ pub struct Runtime<C: Coordinator> {
 }
 
 impl<C: Coordinator> Runtime<C> {
-    /// Activates a coordinator that has replayed its log up to `log_end`. A response that waits for
-    /// the high watermark longer than `commit_timeout` fails.
+    /// Activates a coordinator that has replayed its log up to `log_end`. `commit_timeout` limits
+    /// how long a response waits for its records to commit; after that, the request fails.
     pub fn activate(
         coordinator: C,
         log_end: Offset,

@@ -42,7 +42,8 @@ pub(crate) struct ConsumerGroup {
     metadata_hash: i64,
     /// The topics that match each subscribed regular expression.
     regexes: BTreeMap<SmallString, ConsumerGroupRegularExpressionValue>,
-    /// An index of the partitions that are assigned to a member or pending revocation.
+    /// The partitions that currently have an owner. A member owns the partitions assigned to it and
+    /// those it has yet to revoke.
     owned: Partitions,
     /// The value of [`Scope::cluster_hash`] when the subscriptions were last resolved.
     resolved_for: Option<i64>,

@@ -29,9 +29,10 @@ pub(crate) const STREAMS_GROUP: i16 = 17;
 /// they share these three layouts.
 #[derive(Clone, Debug)]
 pub(crate) enum Key {
-    /// A record type that occurs once per group.
+    /// The key of a record that occurs once per group. Holds the record type.
     Group(i16),
-    /// A record type and a member id or regular expression.
+    /// The key of a per-member or per-regex record. Holds the record type, then the member id or
+    /// the regular expression.
     Named(i16, SmallString),
     /// The topic and partition of a committed offset.
     Offset(SmallString, i32),

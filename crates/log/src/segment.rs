@@ -94,7 +94,7 @@ impl Active {
     }
 
     /// Loads a segment's indexes, or returns `None` if they are missing or invalid. The caller must
-    /// [`Active::add`] the last indexed batch and all later ones.
+    /// then pass the last indexed batch, and every later batch, to [`Active::add`].
     pub(crate) fn load(
         files: &LogFiles,
         segment: Segment,
@@ -124,8 +124,8 @@ impl Active {
         Ok(Some(active))
     }
 
-    /// Completes a loaded segment: reads the first batch's timestamp, then scans from the last
-    /// indexed batch to the end.
+    /// Finishes loading a segment after `load` has read its indexes. Reads the first batch's
+    /// timestamp, then scans from the last indexed batch to the end.
     pub(crate) fn read_rest(&mut self, files: &LogFiles, segment: Segment) -> Result<(), LogError> {
         let read = || LogError::io("read", segment.path(files));
         if let Step::Batch(first) = segment
@@ -245,8 +245,8 @@ impl Active {
         }
     }
 
-    /// Whether either index has reached `max_bytes`, reserving space for the entry written on
-    /// close.
+    /// Whether the offset index or the time index has reached `max_bytes`. The time index counts as
+    /// full one entry early, because closing the segment adds a final entry.
     pub(crate) fn indexes_are_full(&self, max_bytes: u64) -> bool {
         let is_full = |index: &Index, spare| {
             index.count() + spare >= (max_bytes / index.entry_len()).max(spare + 1)
@@ -326,8 +326,8 @@ impl Segment {
         files.dir.file(&files.name(self.base, Kind::Log))
     }
 
-    /// Finds the first batch that ends at or after an offset, scanning from `hint`, a position from
-    /// the index. The inner error means that the hint is invalid.
+    /// Finds the first batch whose last offset is at least `offset`. The scan starts at `hint`, a
+    /// byte position from the offset index. Returns `Ok(Err(_))` if `hint` is invalid.
     pub(crate) fn find(
         &self,
         files: &LogFiles,
@@ -390,6 +390,7 @@ impl Segment {
     }
 }
 
-/// The error for an offset index entry that points to no batch, or to one past the wanted offset.
+/// The error for a wrong offset index entry. Either no batch starts at the entry's position, or the
+/// batch there starts after the requested offset.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct InvalidIndexEntry;

@@ -181,7 +181,8 @@ impl TransactionIndex {
             .filter_map(|(base, index)| index.is_dirty.then_some(*base))
     }
 
-    /// Records that the caller has fsynced the files of [`TransactionIndex::dirty_before`].
+    /// Marks the `.txnindex` files of the segments before `end` as durable. The caller must have
+    /// fsynced the files that [`TransactionIndex::dirty_before`] lists.
     pub(crate) fn mark_synced_before(&mut self, end: Offset) {
         for (_, index) in self.0.range_mut(..end) {
             index.is_dirty = false;

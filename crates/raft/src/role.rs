@@ -120,8 +120,8 @@ impl Role {
         }
     }
 
-    /// The candidate that this node voted for in the current epoch, if any. Returns `None` for a
-    /// leader because, as in Apache Kafka, a leader's persisted state omits its vote for itself.
+    /// The candidate that this node voted for in the current epoch, if any. Returns `None` on a
+    /// leader. This matches Apache Kafka, where a leader's persisted state has no vote.
     pub(crate) fn voted(&self, local: ReplicaKey) -> Option<ReplicaKey> {
         match self {
             Self::Unattached(role) => role.voted,

@@ -44,12 +44,12 @@ pub(crate) use status::Readiness;
 
 /// The most requests that the controller handles before it checks its timers again.
 const MAX_BATCH: usize = 100;
-/// The most broker ids tracked for rate-limiting the warning about rejected registrations. Peers
-/// choose the ids, so their number needs a bound.
+/// The maximum number of broker ids in the rate limiter for rejected-registration warnings. The
+/// limit is needed because a peer can send any number of different ids.
 const MAX_REJECTED_BROKERS: usize = 1_000;
 
-/// A callback that sends a response which was waiting for a metadata commit. The argument is true
-/// if the commit happened, and false if the controller lost leadership first.
+/// A callback that sends a response once its metadata records are committed. The argument is true
+/// after the commit, and false if the controller lost leadership first.
 pub(crate) struct Responder(Box<dyn FnOnce(bool) + Send>);
 
 impl std::fmt::Debug for Responder {
@@ -261,8 +261,8 @@ impl Controller {
         &self.quorum
     }
 
-    /// Attributes a connection to the broker that sent a Fetch or FetchSnapshot request on it, so
-    /// that the active controller can detect when that broker disconnects.
+    /// Records that `broker` sent a Fetch or FetchSnapshot request on the connection `peer`. The
+    /// active controller can then detect when that broker disconnects.
     pub(crate) fn broker_fetched(&mut self, peer: &Peer, broker: BrokerId) {
         if let Some(connection) = peer.id_if_open()
             && let Some(mut active) = self.active()

@@ -175,8 +175,9 @@ fn runtime_fault(flaw: Flaw) -> Option<Fault> {
     })
 }
 
-/// Injects a bug: if `records` fence or unfence a broker, drops the accompanying partition changes.
-/// `fenced` selects which case is affected: 1 for fencing, -1 for unfencing.
+/// Injects a bug that fences or unfences a broker without updating its partitions. The partition
+/// changes are dropped from `records`. Pass 1 as `fenced` to affect fencing, or -1 to affect
+/// unfencing.
 fn keep_only_fencing(records: &mut Vec<Record>, fenced: i8) {
     let is_fencing = |record: &Record| match record {
         Record::BrokerRegistrationChange(change) => change.fenced == fenced,

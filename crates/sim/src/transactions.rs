@@ -9,9 +9,9 @@
 //! Messages are delayed and lost. They are duplicated only in transaction version 2, because
 //! earlier versions cannot tell a late duplicate from the next transaction (KIP-890).
 //!
-//! After the faults stop, no transaction may remain open, and each must be visible in all of its
-//! partitions or in none: in all if its commit was acknowledged, and in none if its producer did not
-//! request a commit before it was fenced.
+//! After the faults stop, no transaction may remain open. Each transaction must be visible in all
+//! of its partitions or in none. It must be visible if its commit was acknowledged. It may be
+//! visible only if its producer requested a commit before being fenced.
 
 mod checker;
 mod clients;

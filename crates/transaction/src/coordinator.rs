@@ -1,4 +1,5 @@
-//! Routes requests and timers to transactions, and persists their transitions.
+//! The transaction coordinator. It applies requests and timeouts to each transaction's state, and
+//! writes the state changes to the log.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -41,7 +42,8 @@ impl Default for Config {
     }
 }
 
-/// The transactional ids stored in one partition of `__transaction_state`.
+/// The transaction coordinator for one partition of `__transaction_state`. It holds the state of
+/// that partition's transactional ids.
 #[derive(Debug)]
 pub struct TransactionCoordinator {
     config: Config,
@@ -244,7 +246,8 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Describes a transaction. A prepared one lists only the partitions that lack their marker.
+    /// Builds the DescribeTransactions result for a transaction. In PrepareCommit or PrepareAbort,
+    /// the result lists only the partitions whose marker is not yet acknowledged.
     fn describe(&self, id: &str, transaction: &Transaction) -> Reply {
         let pending = self.markers.get(id);
         let partitions = transaction.partitions.iter();

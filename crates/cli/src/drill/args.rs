@@ -131,8 +131,8 @@ impl DrillArgs {
         })
     }
 
-    /// Rejects a quorum that cannot survive the fault, and a `--duration` and `--rate` that would
-    /// produce more than `MAX_RECORDS` records.
+    /// Validates the drill's flags. The controller quorum must be large enough to survive
+    /// `--fault`. `--duration` and `--rate` must not produce more than `MAX_RECORDS` records.
     pub(super) fn check(&self) -> Result<(), Problem> {
         if self.fault == Fault::Controller && self.controllers() < 3 {
             return Err(
@@ -149,7 +149,7 @@ impl DrillArgs {
                     .because(format!(
                         "they would produce {records:.0} records; the limit is {MAX_RECORDS}"
                     ))
-                    .next("lower either; --rate 100 allows a duration of 13 hours"),
+                    .next("lower --rate or --duration; --rate 100 allows a duration of 13 hours"),
             );
         }
         Ok(())

@@ -119,8 +119,8 @@ pub(super) fn busiest(counts: &BTreeMap<BrokerId, usize>) -> Option<BrokerId> {
 pub(super) mod testing {
     use super::*;
 
-    /// Builds a snapshot. Each partition has three replicas and is given as (leader or -1, leader
-    /// epoch, ISR size).
+    /// Builds the partition state that the drill observes at one time. Each partition has three
+    /// replicas and is given as (leader or -1, leader epoch, ISR size).
     pub(in crate::drill) fn snapshot(
         at_ms: u64,
         brokers: &[i32],

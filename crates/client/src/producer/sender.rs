@@ -71,8 +71,8 @@ struct Sender {
 #[derive(Debug, Default)]
 struct Lane {
     in_flight: usize,
-    /// Whether the broker has responded since its last failure. Until then only one request is in
-    /// flight, because requests waiting for a connection could be reordered.
+    /// Whether the broker has responded since its last failure. While false, the producer sends it
+    /// one request at a time, because requests that wait for a connection could be reordered.
     is_warm: bool,
     failures: u32,
     not_before: Option<Instant>,
@@ -93,8 +93,8 @@ pub(super) struct Produced {
 }
 
 impl Lane {
-    /// Checks whether a request may be sent to the broker now. The error holds the end of the
-    /// backoff, or `None` if the limit of in-flight requests is reached.
+    /// Checks whether a request may be sent to the broker now. Returns `Err(Some(time))` if a
+    /// backoff lasts until `time`. Returns `Err(None)` if too many requests are in flight.
     fn opens(&self, most: usize, now: Instant) -> Result<(), Option<Instant>> {
         let most = if self.is_warm { most } else { 1 };
         match self.not_before {

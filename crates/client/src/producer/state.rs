@@ -31,7 +31,8 @@ pub(super) struct State {
     pub(super) fatal: Option<ProduceError>,
     /// The last error from a metadata or producer id request.
     pub(super) trouble: Option<Box<ProduceError>>,
-    /// The number of incomplete batches for each `Batch::flush_id`, which `flush` waits on.
+    /// Counts the incomplete batches by `Batch::flush_id`, so that `flush` can wait for them.
+    /// Batches share an id only after a split.
     incomplete: BTreeMap<u64, usize>,
     next_flush_id: u64,
     flush_through: Option<u64>,

@@ -79,7 +79,8 @@ pub struct ConnectionSummary {
     /// The connection's first 20 anomalies, such as missing or malformed data. If all of those are
     /// notices, the first later error replaces the last one.
     pub findings: Vec<Finding>,
-    /// The number of findings omitted from `findings`.
+    /// The number of further anomalies that were only counted, because the `findings` list was
+    /// full.
     pub more_findings: u64,
 }
 

@@ -1,4 +1,4 @@
-//! Decodes records fields and magic 2 batches.
+//! Decodes fields of type `records`, and record batches in format v2.
 
 use bytes::Bytes;
 use klamm_protocol::records::{
@@ -39,7 +39,7 @@ const HEADER: &[(&str, &str, usize)] = &[
 ];
 
 impl Walk {
-    /// Reads a records field.
+    /// Reads a field of type `records`, which holds record batches.
     pub(super) fn records_field(
         &mut self,
         form: LengthForm,
@@ -151,8 +151,8 @@ impl Walk {
         result
     }
 
-    /// Reads a magic 2 batch. `range` is its declared extent, which exceeds the input if it is
-    /// truncated.
+    /// Reads a record batch in format v2. `range` is the byte range that the batch declares. If the
+    /// batch is truncated, `range` extends past the end of the input.
     fn batch(&mut self, range: std::ops::Range<usize>, out: &mut Vec<Node>) -> Result<(), Halt> {
         let whole = (range.end <= self.end).then(|| self.bytes.slice(range.clone()));
         let mut facts = BatchContext::default();

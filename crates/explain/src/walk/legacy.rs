@@ -14,8 +14,8 @@ use crate::node::{Node, Part, Role, Severity, Value};
 const CRC_COVERS_FROM: usize = 16;
 
 impl Walk {
-    /// Reads a legacy message. `range` is its declared extent, which exceeds the input if it is
-    /// truncated.
+    /// Reads a message in format v0 or v1. `range` is the byte range that the message declares. If
+    /// the message is truncated, `range` extends past the end of the input.
     pub(super) fn legacy(
         &mut self,
         magic: u8,

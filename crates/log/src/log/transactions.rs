@@ -135,7 +135,8 @@ impl Log {
             .overlapping(&self.files, segment.base, slice.base_offset..end)
     }
 
-    /// An exclusive upper bound for the offsets of the batches that start before `position`.
+    /// Returns an offset greater than the last offset of every batch that starts before byte
+    /// `position` of `segment`.
     fn offset_bound(&self, segment: Segment, position: u64) -> Result<Offset, LogError> {
         let search =
             |index: &Index| index.last_where(&self.files, |entry| (entry.value as u64) < position);

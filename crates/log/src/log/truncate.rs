@@ -8,9 +8,9 @@ use crate::names::Kind;
 use crate::segment::{Active, Segment};
 
 impl Log {
-    /// Removes all batches with offsets at or after `offset` and returns the new log end offset,
-    /// which is lower if `offset` is inside a batch or a gap. Also removes the leader epochs that
-    /// start there or later, even if no batch is removed.
+    /// Removes all batches with offsets at or after `offset`, and returns the new log end offset.
+    /// The result is below `offset` if `offset` falls inside a batch or an offset gap. Leader
+    /// epochs that start at or after the new log end offset are removed too, even if no batch is.
     ///
     /// The truncation is durable on return, so removed records cannot reappear after a crash.
     pub fn truncate_to(&mut self, offset: Offset) -> Result<Offset, LogError> {

@@ -1,5 +1,5 @@
-//! The requests with which a node updates its own voter entry or automatically joins the voter set
-//! (KIP-853).
+//! Manages this node's own quorum membership (KIP-853). The node sends requests to update its voter
+//! entry or to join the voter set automatically.
 
 use klamm_protocol::messages::add_raft_voter::{self, AddRaftVoterRequest};
 use klamm_protocol::messages::describe_quorum::{
@@ -35,10 +35,12 @@ impl Raft {
         }
     }
 
-    /// Whether this node may start an election and become the leader. Voters may, and so may a
-    /// removed voter until its removal is committed. Otherwise elections could deadlock: nodes that
-    /// lack the removal record may need the removed voter's vote, but it rejects them because their
-    /// logs are shorter.
+    /// Whether this node may start an election and become the leader. This is true for voters, and
+    /// for a removed voter whose removal is not committed yet.
+    ///
+    /// The second case prevents a deadlock. Nodes that lack the removal record may still need the
+    /// removed voter's vote. The removed voter rejects them, because its own log is longer. It may
+    /// thus be the only node that can win.
     pub(super) fn may_campaign(&self) -> bool {
         let mut possible = self
             .voters

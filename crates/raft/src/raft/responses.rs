@@ -56,9 +56,10 @@ impl Raft {
         }
     }
 
-    /// Handles the epoch, leader and error of a response. Returns `None` if API-specific handling
-    /// should follow. Otherwise handling is complete, and `Some(false)` means that requests to the
-    /// node should back off.
+    /// Handles the fields that all responses share: the epoch, the leader and the error code.
+    /// Returns `None` if the caller must continue with API-specific handling. `Some` means that the
+    /// response is fully handled. `Some(false)` also tells the caller to back off before contacting
+    /// that node again.
     pub(super) fn common_response(&mut self, said: ResponseInfo, now: Now) -> Option<bool> {
         let ResponseInfo {
             node,

@@ -219,8 +219,9 @@ impl Raft {
         true
     }
 
-    /// Whether this node should transition to Follower on learning the current leader's
-    /// `endpoints`. A node that is already a follower does so only if it knew fewer endpoints.
+    /// Whether this node should start following the current leader at the newly learned
+    /// `endpoints`. A node that is already a follower switches only if `endpoints` has more entries
+    /// than its current list.
     fn wants(&self, endpoints: &Endpoints) -> bool {
         match &self.role {
             Role::Unattached(_) | Role::Candidate(_) => true,
@@ -290,8 +291,9 @@ impl Raft {
         now.after(self.settings.fetch_timeout.mul_f64(1.5))
     }
 
-    /// Prepares a role change by dropping in-flight requests. A leader also sets aside its delayed
-    /// fetches and pending voter change, which `complete_transition` then fails.
+    /// Prepares for a role change by dropping all in-flight requests. A leader also saves its
+    /// delayed fetches and its pending voter change. `complete_transition` later responds to those
+    /// with an error.
     fn leave_role(&mut self) {
         self.peers.reset();
         if let Role::Leader(leader) = &mut self.role {
@@ -300,9 +302,9 @@ impl Raft {
         }
     }
 
-    /// Finishes a role change: starts the election timer of an unattached voter, and persists and
-    /// announces the new state. If this node was the leader, also fails its delayed fetches and its
-    /// pending voter change.
+    /// Finishes a role change by persisting and announcing the new election state. An unattached
+    /// voter also starts its election timer. A former leader responds with an error to its delayed
+    /// fetches and its pending voter change.
     fn complete_transition(&mut self, now: Now) {
         let may_campaign = self.may_campaign();
         let random_at = now.after(self.random.spread(self.settings.election_timeout));

@@ -23,8 +23,8 @@ use super::replicas::Replicas;
 use crate::settings::HostConfig;
 pub(crate) use shard::Shard;
 
-/// A group or transaction coordinator that can run in a Tokio task, because it and its associated
-/// types are `Send`.
+/// A group or transaction coordinator that can run in a Tokio task. This trait only adds `Send` and
+/// `'static` bounds to `Coordinator`.
 pub(crate) trait Hosted:
     Coordinator<Request: Send, Response: Send, Effect: Send> + Send + 'static
 {
@@ -67,8 +67,9 @@ struct Leadership {
 }
 
 impl<C: Hosted> Host<C> {
-    /// Creates the host, and spawns a task that starts a coordinator whenever this broker becomes
-    /// the leader of a partition of the internal topic. Must be called on the broker's runtime.
+    /// Starts hosting the coordinators of one internal topic. A background task starts a
+    /// coordinator whenever this broker becomes the leader of one of the topic's partitions. Must
+    /// be called on the broker's runtime.
     pub(crate) fn start(
         config: HostConfig,
         replicas: Replicas,

@@ -18,7 +18,8 @@ use crate::settings::CoordinatorSettings;
 use markers::MarkerWriter;
 pub(crate) use verification::{ADD_PARTITIONS_FROM_BROKER, partition_results};
 
-/// This broker's transaction coordinators, and its access to those of other brokers.
+/// The broker's entry point for transactions. It hosts the local transaction coordinators, and
+/// sends requests to coordinators on other brokers.
 pub(crate) struct Transactions {
     pub(crate) host: Host<TransactionCoordinator>,
     pub(crate) markers: Arc<MarkerWriter>,

@@ -105,8 +105,8 @@ impl<'a, I: Deref<Target = Image>> Access<'a, I> {
         is_allowed
     }
 
-    /// Like [`Self::allows`] without logging, for checks that do not fail the request: those that
-    /// filter a listing or have a fallback.
+    /// Like [`Self::allows`], but does not log a denial. Use this when a denial does not fail the
+    /// request, because the caller is filtering a listing or has a fallback.
     pub(crate) fn allows_quietly(
         &self,
         operation: Operation,
@@ -151,8 +151,9 @@ impl<'a, I: Deref<Target = Image>> Access<'a, I> {
             .fold(0, |bits, operation| bits | 1 << operation.to_wire())
     }
 
-    /// The `ClusterAuthorizedOperations` field of a response, which is empty without DESCRIBE on
-    /// the cluster.
+    /// Computes the `ClusterAuthorizedOperations` bit field of a response. No bit is set if the
+    /// client lacks DESCRIBE permission on the cluster. Returns `i32::MIN` if the field was not
+    /// requested.
     pub(crate) fn cluster_operations(&self, is_requested: bool) -> i32 {
         if !is_requested {
             i32::MIN

@@ -44,7 +44,7 @@ pub(crate) enum RequestError {
     Close,
 }
 
-/// How an API is authorized. A [`Route`] cannot be built without one.
+/// How the requests of an API are authorized. Every [`Route`] must specify this.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Authorization {
     /// Any client may send the request.
@@ -175,9 +175,9 @@ pub(crate) fn respond<R: Request>(header: &RequestHeader, response: &R::Response
     Ok(Some(encode::<R>(header, response)?.into()))
 }
 
-/// Encodes a response, leaving out the record bytes that are sent directly from files. `gaps` has
-/// an entry for each non-null records field: the number of bytes left out, or `None` to encode the
-/// field normally.
+/// Encodes a response, but omits the record bytes that will be sent directly from files. `gaps` has
+/// one entry for each non-null `records` field of the response. `Some(n)` omits that field's `n`
+/// bytes, and `None` encodes the field normally.
 pub(crate) fn encode_around<R: Request>(
     header: &RequestHeader,
     response: &R::Response,

@@ -30,7 +30,7 @@ pub struct BrokerPlan {
     pub rebalance_every: Option<Duration>,
     /// The average time between admin client requests.
     pub request_every: Duration,
-    /// The average time between batches of the producers, and between reads of the consumer.
+    /// The average interval between produce requests. Consumer reads use the same interval.
     pub produce_every: Duration,
     /// The average time between resets of all connections of a broker.
     pub reset_every: Option<Duration>,
@@ -67,8 +67,8 @@ pub enum Flaw {
     HidesDivergence,
     /// A leader sometimes falsely reports that a follower's log diverges at offset 0.
     SaysAllDiverges,
-    /// A leader returns its high watermark to clients while it may still be stale after an
-    /// election, or despite a leader epoch mismatch.
+    /// A leader returns its high watermark to clients without the usual checks. The high watermark
+    /// may still be stale after an election, or the client's leader epoch may not match.
     TellsOffsetsEarly,
     /// A restarted broker loses its producer state.
     ForgetsProducers,

@@ -86,7 +86,7 @@ impl World {
         self.load_coordinator(log.batches[..kept].to_vec(), epoch + 1);
     }
 
-    /// Advances the current coordinator's high watermark, and runs all timers.
+    /// Advances the transaction state log's high watermark, and runs every coordinator's timers.
     pub(super) fn run_coordinators(&mut self) {
         let end = self.coordinators[0].log.batches.len();
         if !self.strikes(2) {

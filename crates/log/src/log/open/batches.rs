@@ -12,16 +12,17 @@ use crate::segment::{Active, SCAN_WINDOW, Segment};
 pub(super) struct End {
     pub(super) position: u64,
     pub(super) damage: Option<Damage>,
-    /// The first missing offset, if an offset gap directly precedes the last valid batch.
+    /// The start of the offset gap just before the last valid batch, or `None` if there is no gap
+    /// there.
     pub(super) after_gap: Option<Offset>,
 }
 
 impl Opening {
-    /// Validates a segment's batches. If given, `known` is the already indexed start of the
-    /// segment, which is skipped.
+    /// Validates a segment's batches. If the first part of the segment is already indexed, `known`
+    /// describes that part and the scan starts after it.
     ///
-    /// `ended` is an offset at which the log once ended, such as the recovery point. A batch that
-    /// skips over this offset is invalid, even in a log that allows offset gaps.
+    /// `ended` is a former log end offset, such as the recovery point. A batch that skips over this
+    /// offset is invalid, even in a log that allows offset gaps.
     pub(super) fn scan(
         &mut self,
         segment: Segment,
@@ -81,9 +82,10 @@ impl Opening {
         Ok((active, end))
     }
 
-    /// Rejects a batch whose leader epoch is newer than `leader-epoch-checkpoint` shows for its
-    /// offset, since an epoch is checkpointed before its batches are written. The check is skipped
-    /// if the previous batch's epoch also differs from that checkpoint entry.
+    /// Checks a batch's leader epoch against the `leader-epoch-checkpoint` entry for its offset.
+    ///
+    /// An epoch is checkpointed before its batches are written, so a batch with a newer epoch is
+    /// corrupt. The check applies only if the previous batch has the entry's epoch.
     fn check_epoch(&self, header: &BatchHeader) -> Result<(), Damage> {
         let said = header.partition_leader_epoch;
         let known = self.known.of(header.base_offset);
@@ -93,9 +95,10 @@ impl Opening {
         }
     }
 
-    /// Adds the scanned batch's leader epoch to the epoch cache if the cache disagrees with it.
-    /// Otherwise the cache is left unchanged, because it may list epochs whose records were all
-    /// compacted away.
+    /// Corrects the leader epoch cache if it has the wrong epoch for the batch just scanned.
+    ///
+    /// Correct entries are kept rather than rebuilt from the batches. A rebuild would lose the
+    /// epochs whose records were all removed by compaction.
     fn learn_epoch(&mut self, base_offset: Offset) {
         if self.epoch.0 >= 0 && self.epochs.of(base_offset) != Some(self.epoch) {
             self.epochs.truncate(base_offset);

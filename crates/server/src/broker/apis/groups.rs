@@ -35,7 +35,8 @@ pub(super) const fn route<R: GroupApi>() -> Route<Call> {
     })
 }
 
-/// Implements the APIs whose request goes to one coordinator unchanged.
+/// Implements `GroupApi` for requests that concern a single group. Each request is authorized and
+/// then passed unchanged to that group's coordinator.
 macro_rules! single_group_apis {
     ($($variant:ident($request:ty) requires $operation:ident,)*) => {$(
         impl GroupApi for $request {

@@ -71,9 +71,9 @@ impl<C: Hosted> Shard<C> {
         self.submit(request, None).await.await
     }
 
-    /// Queues a request for the coordinator, and returns a future that resolves to the response.
-    /// The verification `guard` (KIP-890) is required if the request makes a transaction's first
-    /// write to the coordinator's partition.
+    /// Queues a request for the coordinator, and returns a future for the response. `guard` is the
+    /// result of transaction verification (KIP-890). It is required for a transaction's first write
+    /// to the coordinator's partition.
     pub(crate) async fn submit(
         &self,
         request: C::Request,
@@ -187,7 +187,9 @@ impl<C: Hosted> Task<C> {
         let _ = host.shard(leadership.partition);
     }
 
-    /// Waits for `work`. Once it has taken longer than `grace`, fails all requests with `error`.
+    /// Runs `work` to completion while the coordinator cannot serve requests. Incoming requests
+    /// stay queued for the `grace` period. After that, they are rejected with `error` until `work`
+    /// completes.
     async fn reject_during<T>(
         &mut self,
         work: impl Future<Output = T>,
@@ -270,9 +272,11 @@ impl<C: Hosted> Task<C> {
         }
     }
 
-    /// Returns the latest metadata image, or NOT_LEADER_OR_FOLLOWER if the partition's leadership
-    /// has changed in that image. This keeps an outgoing coordinator from acting on a topic so new
-    /// that the next coordinator may not have it in its metadata yet.
+    /// Returns the latest metadata image. Fails with NOT_LEADER_OR_FOLLOWER if that image shows a
+    /// leadership change for the coordinator's partition.
+    ///
+    /// An outgoing coordinator must not act on metadata from after that change. It could otherwise
+    /// use a new topic that the next coordinator does not know yet.
     fn image_while_leader(&self) -> Result<Arc<Image>, ErrorCode> {
         let image = Arc::clone(&self.host.0.published.borrow().image);
         match self.host.leadership(&image, self.leadership.partition) == Some(self.leadership) {

@@ -1,8 +1,8 @@
 //! Handles Fetch requests from consumers and followers.
 //!
-//! A fetch session checks only the partitions that changed, so idle partitions cost nothing. As a
-//! result, an idle partition does not see a follower's repeated fetches. The follower's last fetch
-//! time is instead updated just before the next append (`Replica::asked_again`), so that the
+//! A fetch session checks only the partitions that changed, so idle partitions cost nothing. This
+//! means that a Fetch does not update the follower's last fetch time on an idle partition.
+//! `Replica::asked_again` updates that time just before the partition's next append, so the
 //! follower does not appear to lag.
 
 mod access;

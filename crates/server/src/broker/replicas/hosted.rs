@@ -230,8 +230,8 @@ impl State {
         }
     }
 
-    /// Flushes the log once `flush.messages` records are unflushed. Runs before an append can be
-    /// acknowledged.
+    /// Flushes the log if it has at least `flush.messages` unflushed records. This runs after an
+    /// append and before the append is acknowledged.
     fn flush_by_count(&mut self) -> Result<(), LogError> {
         if self.log.end().0 - self.log.flushed().0 >= self.topic.flush_messages {
             self.log.flush()?;
@@ -393,9 +393,9 @@ impl State {
         Ok(Ok(()))
     }
 
-    /// Checks whether the followers have also deleted the records below `before`. If so, returns
-    /// the low watermark. Otherwise returns `Err` with a receiver that yields the low watermark
-    /// once it reaches `before`.
+    /// Starts waiting for the followers to delete the records below offset `before`. Returns the
+    /// low watermark if it has already reached that offset. Otherwise `Err` holds a receiver that
+    /// yields the low watermark once it does.
     pub(super) fn await_deletion(
         &mut self,
         before: Offset,
@@ -515,8 +515,8 @@ impl State {
     }
 }
 
-/// Splits a log result: the outer error is a disk error, which takes the log directory offline; the
-/// inner error fails only the request.
+/// Separates disk errors from other log errors. A disk error becomes the outer `Err`, and takes the
+/// log directory offline. Any other error becomes the inner `Err`, and fails only the request.
 pub(super) fn split_disk_error<T>(
     outcome: Result<T, LogError>,
 ) -> Result<Result<T, LogError>, LogError> {

@@ -47,7 +47,8 @@ pub(crate) struct PendingCommit {
 }
 
 impl Replicas {
-    /// Returns a partition that this broker leads, in `epoch` if one is given.
+    /// Returns a handle to the log of a partition that this broker leads. If `epoch` is given, it
+    /// must be the partition's current leader epoch.
     pub(crate) fn partition(
         &self,
         topic: &str,

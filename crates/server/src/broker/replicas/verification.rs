@@ -16,8 +16,8 @@ const WITH_ABORTABLE: i16 = 11;
 /// The first Produce version that adds its partitions to the transaction (transaction version 2).
 const WITH_IMPLICIT_ADD: i16 = 12;
 
-/// The verification state of a Produce request, by topic and partition. Partitions in which the
-/// transaction is already open have no entry.
+/// The transaction verification status (KIP-890) of each partition in a Produce request. A
+/// partition has no entry if the transaction is already open there.
 #[derive(Debug, Default)]
 pub(crate) struct Verifications {
     producer: Option<(i64, i16)>,
@@ -34,14 +34,15 @@ enum Status {
 }
 
 impl Replicas {
-    /// Whether the leader must send AddPartitionsToTxn to the coordinator before a transaction's
-    /// first write to a partition. Always true in transaction version 2 (`bumps_epoch`), where the
-    /// leader, not the producer, adds the partition to the transaction.
+    /// Whether the leader must send AddPartitionsToTxn before a transaction's first write to a
+    /// partition. `bumps_epoch` means transaction version 2. That version always needs the request,
+    /// because the producer does not add partitions itself.
     pub(crate) fn needs_coordinator(&self, bumps_epoch: bool) -> bool {
         bumps_epoch || self.0.log_settings.verifies_transactions
     }
 
-    /// Finds the partitions in which a Produce request would start a transaction.
+    /// Starts transaction verification (KIP-890) for a Produce request. Finds the partitions that
+    /// the transaction is writing to for the first time.
     pub(crate) fn begin_verification(
         &self,
         request: &ProduceRequest,
@@ -138,8 +139,9 @@ impl Verifications {
         }
     }
 
-    /// Returns a partition's transaction verification result: the verification guard to pass to the
-    /// append, `None` if no verification was needed, or the error code for the response.
+    /// Returns the result of transaction verification for one partition. `Ok(Some(_))` holds the
+    /// verification guard to pass to the append. `Ok(None)` means that no verification was needed.
+    /// `Err` holds the error code for the response.
     pub(super) fn result(
         &self,
         topic: &str,

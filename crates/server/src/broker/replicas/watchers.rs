@@ -19,8 +19,8 @@ pub(super) struct Watch {
     changed: Mutex<Vec<u64>>,
     /// Whether the waiting fetch must complete immediately.
     is_recalled: AtomicBool,
-    /// Whether this subscription is registered in `Recalls`, the list of follower fetches that the
-    /// broker can complete early.
+    /// Whether this fetch session is registered in `Recalls`. Registration lets the broker respond
+    /// early to the session's waiting Fetch.
     is_listed: AtomicBool,
     wakes: Notify,
 }
@@ -59,7 +59,7 @@ impl Watch {
         self.wakes.notify_one();
     }
 
-    /// Prepares for a new Fetch by clearing the flag that makes a waiting Fetch complete early.
+    /// Resets the "respond immediately" flag at the start of a new Fetch.
     ///
     /// Returns false on the first call only. The caller must then register this subscription in
     /// `Recalls`, the list of follower fetches that the broker can complete early.
@@ -84,8 +84,8 @@ impl Watch {
     }
 }
 
-/// The fetch sessions to notify when one partition next changes. Each entry includes the key by
-/// which that session identifies the partition.
+/// The fetch sessions that are waiting for this partition to change. The `u64` is the partition's
+/// id within that session.
 #[derive(Debug, Default)]
 pub(super) struct Watchers(Vec<(Weak<Watch>, u64)>);
 

@@ -1,8 +1,9 @@
 //! AddPartitionsToTxn, on the coordinator and on the partition leader that sends it.
 //!
-//! Before a leader appends a transaction's first batch, the coordinator must know the partition, or
-//! no marker would ever follow (KIP-890). In transaction version 2 the leader adds the partition.
-//! In earlier versions the producer has added it, and the leader only verifies that.
+//! A partition must be added to a transaction before its leader appends the first batch (KIP-890).
+//! Otherwise the coordinator would never write a marker to that partition. In transaction version
+//! 2, the leader adds the partition. In earlier versions, the producer adds it and the leader only
+//! verifies that it was added.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +23,8 @@ use crate::broker::coordinator::{coordinator_of, partition_of};
 use crate::broker::replicas::Verifications;
 use crate::settings::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 
-/// The first AddPartitionsToTxn version that brokers send and clients may not.
+/// The first AddPartitionsToTxn version that is reserved for brokers. Clients must use an older
+/// version.
 pub(crate) const ADD_PARTITIONS_FROM_BROKER: i16 = 4;
 /// The first TxnOffsetCommit version with TRANSACTION_ABORTABLE.
 const OFFSET_COMMIT_WITH_ABORTABLE: i16 = 4;
@@ -86,9 +88,9 @@ impl Transactions {
         })
     }
 
-    /// Verifies with the transaction coordinator each partition that this Produce request writes to
-    /// for the first time in its transaction (KIP-890). If there are no such partitions, the future
-    /// completes on its first poll.
+    /// Runs transaction verification (KIP-890) for a Produce request. The coordinator must confirm
+    /// each partition before the transaction's first write to it. If no partition needs
+    /// confirmation, the future completes on its first poll.
     pub(crate) async fn verify_produce(
         &self,
         request: &ProduceRequest,
@@ -118,8 +120,9 @@ impl Transactions {
         verifications
     }
 
-    /// Verifies for TxnOffsetCommit that the group's `__consumer_offsets` partition is part of the
-    /// transaction. Returns the verification guard to pass to the append, if one is needed.
+    /// Runs transaction verification for a TxnOffsetCommit request. The group's
+    /// `__consumer_offsets` partition must be part of the transaction. Returns the verification
+    /// guard to pass to the append, if one is needed.
     pub(crate) async fn verify_offset_commit(
         &self,
         id: &str,

@@ -27,15 +27,15 @@ pub(super) struct Call {
     /// The request's connection and client. For a forwarded request, the client is the one that the
     /// Envelope names.
     pub(super) origin: Origin,
-    /// The broker that forwarded this request in an Envelope, and the permission that this broker
-    /// must have. `None` if the request was not forwarded.
+    /// For a request inside an Envelope: the forwarding broker's identity, and the permission
+    /// needed to forward. `None` if the request was not forwarded.
     pub(super) envelope: Option<(Client, Authorization)>,
     pub(super) arrived: klamm_controller::Now,
     pub(super) controller: Handle,
 }
 
-/// A handler's result: the response and the metadata offset that must be committed before it is
-/// sent.
+/// A handler's result. On success it holds a response and a metadata offset. The response is sent
+/// once that offset is committed.
 pub(super) type Outcome<R> = Result<Pending<<R as Request>::Response>, CommitError>;
 
 /// An API that only the active controller serves.
@@ -50,14 +50,15 @@ pub(super) trait ReadHandler: ErrorResponse {
     /// those responses would deadlock, because voters must connect before they can commit anything.
     const READS_UNCOMMITTED: bool = true;
 
-    /// Whether the request fails with NOT_CONTROLLER if the controller loses leadership before the
-    /// metadata that the handler read is committed.
+    /// Whether a loss of leadership fails the request with NOT_CONTROLLER. This applies while the
+    /// response is waiting for metadata to be committed.
     const FAILS_ON_STEP_DOWN: bool = false;
 
     fn handle(&self, call: &Call, controller: &Controller) -> Self::Response;
 }
 
-/// Returns a result from the controller's task to the connection's.
+/// The channel that carries a request's result from the controller task back to the connection
+/// task.
 pub(super) struct Reply<T>(oneshot::Sender<Result<T, RequestError>>);
 
 impl<T> Reply<T> {
@@ -86,9 +87,9 @@ impl Call {
         }
     }
 
-    /// Queues a request for the controller's task, which authorizes it and then runs `work`. For a
-    /// forwarded request, the forwarding broker must be authorized too. If the client is not
-    /// authorized, `denied` converts the error response to the result type `T`.
+    /// Queues a request for the controller task and waits for the result. That task authorizes the
+    /// client and any forwarding broker, and then runs `work`. If the client is not authorized, the
+    /// result is `denied(error_response)` instead.
     pub(super) async fn submit<R: ErrorResponse, T: Send + 'static>(
         self,
         request: R,

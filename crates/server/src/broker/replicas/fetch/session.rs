@@ -64,8 +64,8 @@ impl Session {
         }
     }
 
-    /// Adds, updates and removes the session's partitions as a Fetch request specifies. Added and
-    /// updated partitions are marked to be checked for records.
+    /// Applies a Fetch request to the session by adding, updating and removing partitions. The next
+    /// scan for records will include every added or updated partition.
     pub(super) fn take(&mut self, request: &FetchRequest, uses_ids: bool) {
         let key = |name: &SmallString, id: Uuid| match uses_ids {
             true => TopicKey::Id(id),
@@ -126,8 +126,8 @@ impl Session {
         self.wanted.insert(slot, wanted);
     }
 
-    /// Returns the next value of the session's counter. The values serve as partition identifiers
-    /// within the session and as positions in the round-robin order.
+    /// Returns a new, increasing number that is unique within this session. The session uses these
+    /// numbers to identify partitions and to order them for round-robin reads.
     fn number(&mut self) -> u64 {
         self.next += 1;
         self.next
@@ -148,14 +148,14 @@ impl Session {
         &self.watch
     }
 
-    /// Returns the key under which the fetch session subscribes to a partition's changes. `slot`
-    /// identifies the partition within the session.
+    /// Converts a partition's id within this fetch session, `slot`, to the key used in change
+    /// notifications.
     pub(super) fn watch_name(slot: Slot) -> u64 {
         slot.0
     }
 
-    /// Returns the partitions to check for records in round-robin order, including those that
-    /// changed since the last call.
+    /// Returns the partitions that the Fetch must check for records, in round-robin order. This
+    /// includes every partition that changed since the last call.
     pub(super) fn due(&mut self) -> Vec<Slot> {
         for name in self.watch.take_changed() {
             let slot = Slot(name);
@@ -173,7 +173,8 @@ impl Session {
         self.slots.keys().map(|(topic, _)| topic).collect()
     }
 
-    /// Includes the partitions of the selected topics in the next scan, even if they are unchanged.
+    /// Forces the next scan for records to check every partition of the selected topics. Normally a
+    /// scan skips unchanged partitions.
     pub(super) fn mark_due(&mut self, is_selected: impl Fn(&TopicKey) -> bool) {
         let selected = self.wanted.iter().filter(|(_, it)| is_selected(&it.topic));
         self.due.extend(selected.map(|(slot, it)| (it.turn, *slot)));
