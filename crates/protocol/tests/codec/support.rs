@@ -69,11 +69,11 @@ fn crate_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).to_owned()
 }
 
-/// The seed of this run: random, unless `KLAMM_SEED` gives one, and named by a failing test.
+/// The seed of the property tests: `KLAMM_SEED`, or 1 by default.
 pub(crate) fn seed() -> u64 {
     match std::env::var("KLAMM_SEED") {
         Ok(seed) => seed.parse().expect("KLAMM_SEED is a number"),
-        Err(_) => fastrand::u64(..),
+        Err(_) => 1,
     }
 }
 

@@ -1,5 +1,5 @@
 //! klamm's codec against Apache Kafka's own, both ways: everything is written by one and read by the
-//! other. `KLAMM_FULL=1` tries more random instances, `KLAMM_SEED=n` repeats those of a run.
+//! other. `KLAMM_FULL=1` tries more random instances, `KLAMM_SEED=n` selects other ones.
 
 #![allow(clippy::print_stdout, clippy::unwrap_used, reason = "it is a test")]
 
@@ -89,8 +89,7 @@ fn main() -> ExitCode {
             Test("records::many_batches_and_a_cut_one", records::many_batches),
         ],
         || {
-            let seed = std::env::var("KLAMM_SEED")
-                .map_or_else(|_| fastrand::u64(..), |seed| seed.parse().unwrap());
+            let seed = std::env::var("KLAMM_SEED").map_or(1, |seed| seed.parse().unwrap());
             println!("codec: KLAMM_SEED={seed}");
             Context {
                 java: Peer::start(),

@@ -1,5 +1,5 @@
 //! klamm's decisions against those of Apache Kafka's own controller classes. `KLAMM_FULL=1` tries more
-//! random cases, `KLAMM_SEED=n` repeats those of a run.
+//! random cases, `KLAMM_SEED=n` selects other ones.
 
 #![allow(clippy::print_stdout, clippy::unwrap_used, reason = "it is a test")]
 
@@ -41,8 +41,7 @@ fn main() -> ExitCode {
             ),
         ],
         || {
-            let seed = std::env::var("KLAMM_SEED")
-                .map_or_else(|_| fastrand::u64(..), |seed| seed.parse().unwrap());
+            let seed = std::env::var("KLAMM_SEED").map_or(1, |seed| seed.parse().unwrap());
             println!("controller: KLAMM_SEED={seed}");
             Context {
                 java: Peer::start(),

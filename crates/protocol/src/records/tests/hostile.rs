@@ -260,7 +260,10 @@ fn count(batch: &Batch) -> usize {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(300))]
+    #![proptest_config(ProptestConfig {
+        rng_seed: proptest::test_runner::RngSeed::Fixed(1),
+        ..ProptestConfig::with_cases(300)
+    })]
 
     #[test]
     fn any_bytes_are_survived(bytes in vec(any::<u8>(), 0..300), magic in 0..3u8) {

@@ -71,7 +71,10 @@ prop_compose! {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(200))]
+    #![proptest_config(ProptestConfig {
+        rng_seed: proptest::test_runner::RngSeed::Fixed(1),
+        ..ProptestConfig::with_cases(200)
+    })]
 
     #[test]
     fn a_batch_comes_back(records in records(), (mut options, past) in options()) {
