@@ -1,28 +1,46 @@
-//! Translates the command-line spellings that Apache Kafka's tools accept and clap does not.
+//! Parses the command line, including spellings that Apache Kafka's tools accept and clap does not.
 
 use std::ffi::OsString;
 
-use clap::Command;
+use clap::{Command, CommandFactory, FromArgMatches};
+
+use crate::args::Cli;
+
+/// Parses the process's arguments, which start with the program name.
+pub(crate) fn parse(args: Vec<OsString>) -> Result<Cli, clap::Error> {
+    let mut root = Cli::command();
+    if args
+        .get(1)
+        .and_then(|name| root.find_subcommand(name))
+        .is_none()
+    {
+        // Subcommands are defined lazily, but the top-level help describes all of them.
+        root.build();
+    }
+    let args = normalize(&root, args);
+    Cli::from_arg_matches_mut(&mut root.try_get_matches_from(args)?)
+}
 
 /// Rewrites arguments into spellings that clap accepts: `-flag` becomes `--flag`, and
 /// `--topic -name` becomes `--topic=-name`.
 ///
 /// Unlike clap's `allow_hyphen_values`, this never takes a flag as a topic name. Otherwise,
 /// `--topic $TOPIC --dry-run` with an empty `$TOPIC` would parse `--dry-run` as the topic.
-pub(crate) fn normalize(root: &Command, args: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+fn normalize(root: &Command, args: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut args = args.into_iter().peekable();
     let mut normalized: Vec<_> = args.by_ref().take(2).collect();
-    if let Some(command) = normalized
+    if let Some(mut command) = normalized
         .get(1)
-        .and_then(|name| root.find_subcommand(name))
+        .and_then(|name| root.find_subcommand(name).cloned())
     {
+        command.build();
         while let Some(arg) = args.next_if(|arg| arg != "--") {
             let single_dash = arg
                 .to_str()
                 .and_then(|arg| arg.strip_prefix('-'))
                 .filter(|rest| !rest.starts_with('-'));
             match (single_dash, normalized.last_mut()) {
-                (Some(flag), _) if is_long_flag(command, flag) => {
+                (Some(flag), _) if is_long_flag(&command, flag) => {
                     normalized.push(format!("--{flag}").into())
                 }
                 (Some(name), Some(previous)) if previous == "--topic" => {
@@ -38,10 +56,9 @@ pub(crate) fn normalize(root: &Command, args: impl IntoIterator<Item = OsString>
 
 fn is_long_flag(command: &Command, flag: &str) -> bool {
     let name = flag.split_once('=').map_or(flag, |(name, _)| name);
-    name == "help"
-        || command
-            .get_arguments()
-            .any(|arg| arg.get_long() == Some(name))
+    command
+        .get_arguments()
+        .any(|arg| arg.get_long() == Some(name))
         || command
             .get_subcommands()
             .any(|nested| is_long_flag(nested, flag))
@@ -49,10 +66,7 @@ fn is_long_flag(command: &Command, flag: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
-
     use super::*;
-    use crate::args::Cli;
 
     #[test]
     fn only_long_flags_and_topic_names_are_rewritten() {

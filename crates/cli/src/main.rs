@@ -39,16 +39,13 @@ mod up;
 use std::future::Future;
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser};
-
-use args::{Cli, Command};
+use args::Command;
 use errors::Problem;
 use exit::Exit;
 use output::Output;
 
 fn main() -> ExitCode {
-    let argv = argv::normalize(&Cli::command(), std::env::args_os());
-    let cli = match Cli::try_parse_from(argv) {
+    let cli = match argv::parse(std::env::args_os().collect()) {
         Ok(cli) => cli,
         Err(error) => {
             // Help goes to standard output and errors to standard error. Either may be closed.
