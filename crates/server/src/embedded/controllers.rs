@@ -93,6 +93,9 @@ impl EmbeddedCluster {
     /// which may be before it has caught up.
     pub async fn start_controller_node(&mut self, id: BrokerId) -> Result<(), EmbeddedError> {
         let properties = self.controller_properties(id)?;
+        // A connection to a port that is not yet registered would bypass network partitions.
+        let port = self.controller(id)?.port;
+        self.links.register(id, port);
         let connector = self.links.connector(id, Network::TCP);
         let controller = self.controller(id)?;
         if controller.node.is_some() {
@@ -104,8 +107,6 @@ impl EmbeddedCluster {
         let _reservation = reservation.filter(|_| cfg!(target_os = "linux"));
         let started = ControllerNode::start_with_connector(settings, connector).await;
         controller.node = Some(started.map_err(|error| EmbeddedError::start(id, error))?);
-        let port = controller.port;
-        self.links.register(id, port);
         Ok(())
     }
 
