@@ -9,9 +9,19 @@ use crate::output::{Output, WriteError};
 
 /// Runs `klamm completions`.
 pub(crate) fn completions(args: &CompletionsArgs, out: &Output) -> Result<Exit, Problem> {
-    let mut text = Vec::new();
-    clap_complete::generate(args.shell, &mut Cli::command(), "klamm", &mut text);
-    print(&String::from_utf8_lossy(&text), out)
+    print(&completion_script(args.shell), out)
+}
+
+fn completion_script(shell: clap_complete::Shell) -> String {
+    // clap copies the descriptions for `klamm help` before it defines the lazy subcommands.
+    let mut root = Cli::command().mut_subcommands(|lazy| {
+        let mut defined = lazy.clone();
+        defined.build();
+        lazy.about(defined.get_about().cloned().unwrap_or_default())
+    });
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut root, "klamm", &mut script);
+    String::from_utf8_lossy(&script).into_owned()
 }
 
 /// Runs `klamm man`.

@@ -85,11 +85,21 @@ fn man_pages() {
 }
 
 #[test]
+fn lazy_subcommands_are_described_in_help_and_completions() {
+    let description = "Print a man page";
+    for line in ["klamm", "klamm -h", "klamm help", "klamm man -h"] {
+        let help = crate::argv::parse(line.split(' ').map(Into::into).collect()).expect_err("help");
+        assert!(help.to_string().contains(description), "{line}: {help}");
+    }
+    // Once for `klamm man`, and once for `klamm help man`.
+    let script = super::completion_script(clap_complete::Shell::Fish);
+    assert_eq!(script.matches(description).count(), 2);
+}
+
+#[test]
 fn completions_know_every_flag() {
     for shell in clap_complete::Shell::value_variants() {
-        let mut text = Vec::new();
-        clap_complete::generate(*shell, &mut Cli::command(), "klamm", &mut text);
-        let text = String::from_utf8(text).expect("text");
+        let text = super::completion_script(*shell);
         for flag in [
             "path-to-json-file",
             "admin.config",
