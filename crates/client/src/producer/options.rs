@@ -45,7 +45,8 @@ pub struct ProducerOptions {
     /// `max.block.ms`: how long `send` waits for room in the buffer, for the topic's metadata and
     /// for the producer's id.
     pub max_block: Duration,
-    /// `delivery.timeout.ms`: the time after which an unacknowledged record fails.
+    /// `delivery.timeout.ms`: the time after which an unacknowledged record fails. A request that
+    /// is sent shortly before that time still gets one second to complete.
     pub delivery_timeout: Duration,
     /// `compression.type`, and the level of the codec.
     pub compression: Codec,

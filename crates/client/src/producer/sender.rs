@@ -26,6 +26,12 @@ use crate::{ClientError, ItemError, TopicPartition};
 /// How long the task sleeps when nothing is to be done.
 const IDLE: Duration = Duration::from_secs(3600);
 
+/// The minimum time that a Produce request gets, even if one of its batches expires sooner.
+///
+/// After a long outage under steady load, the oldest queued batch is always about to expire. If
+/// that bounded each request, every request would time out and the producer would never recover.
+const MIN_ATTEMPT: Duration = Duration::from_secs(1);
+
 /// Runs the sender task until the producer is dropped.
 ///
 /// This task does all scheduling. Each request runs in a separate task.
@@ -226,7 +232,7 @@ impl Sender {
                 }
             };
             let left = batch.opened + shared.options.delivery_timeout;
-            within = within.min(left.saturating_duration_since(now));
+            within = within.min(left.saturating_duration_since(now).max(MIN_ATTEMPT));
             batch.attempts += 1;
             let id = shared.state().leaders.id(&partition.topic);
             draft.add(&partition, id, bytes);

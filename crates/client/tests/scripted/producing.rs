@@ -381,3 +381,33 @@ async fn unknown_topics_and_partitions_are_said() {
     let error = producer.send(record("1")).await.unwrap_err();
     assert!(matches!(error, ProduceError::Closed), "{error}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn steady_load_recovers_from_an_outage_longer_than_the_delivery_timeout() {
+    const REPLICATION_MS: i32 = 20;
+    for outage in [|| Reply::Close, || Reply::Silence] {
+        let (cluster, logs) = two_brokers();
+        let (log, start) = (logs.clone(), Instant::now());
+        cluster.broker(1).on(move |_, request: ProduceRequest| {
+            if start.elapsed() < 3 * SECOND {
+                outage()
+            } else if request.timeout_ms < REPLICATION_MS {
+                Reply::Answer(refusal(&request, ErrorCode::REQUEST_TIMED_OUT))
+            } else {
+                Reply::Answer(log.answer(&request))
+            }
+        });
+        let options = ProducerOptions {
+            delivery_timeout: 2 * SECOND,
+            ..Default::default()
+        };
+        let value = "x".repeat(options.batch_size);
+        let producer = producer(&cluster, options).await;
+        while start.elapsed() < 8 * SECOND {
+            drop(send(&producer, &value).await);
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        send(&producer, "last").await.await.unwrap();
+        assert_eq!(logs.values(0).last().unwrap(), "last");
+    }
+}
