@@ -99,7 +99,7 @@ impl Cluster {
         }
         let behind = self.nodes.iter().find(|(_, node)| {
             let raft = node.raft.as_ref();
-            raft.and_then(|raft| raft.high_watermark()) != Some(end)
+            raft.and_then(|raft| raft.high_watermark()) != Some(end) && !self.is_stranded(node)
         });
         if let Some((id, _)) = behind {
             return Some(format!("{id} has a stale high watermark"));
@@ -194,7 +194,9 @@ impl Cluster {
             self.truth.holds(*id, broker.image(), broker.run.applied)?;
         }
         for (id, node) in &self.nodes {
-            if let Some(runtime) = &node.runtime {
+            if let Some(runtime) = &node.runtime
+                && !self.is_stranded(node)
+            {
                 self.truth.holds(*id, runtime.image(), end)?;
             }
         }

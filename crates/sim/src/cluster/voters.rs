@@ -9,7 +9,7 @@ use klamm_raft::{KRaftVersion, Request, RequestId, Settings, VoterSet};
 use super::Cluster;
 use super::events::Event;
 use super::network::Delivery;
-use super::node::RaftRequest;
+use super::node::{Node, RaftRequest};
 use super::setup::voter_ids;
 use crate::disk::Disk;
 use crate::wire::{Offers, encode_request};
@@ -43,6 +43,25 @@ impl Cluster {
                 self.request_change(id, &addition(settings));
             }
         }
+    }
+
+    /// Whether `node` is a removed voter that cannot fetch because its epoch exceeds the leader's.
+    ///
+    /// This is expected only if a controller lacks pre-vote, as Apache Kafka 3.9 does. A voter that
+    /// missed its own removal then keeps starting elections among other removed voters.
+    pub(super) fn is_stranded(&self, node: &Node) -> bool {
+        let lacks_pre_vote = |id| self.nodes[&id].offers.vote < Offers::LATEST.vote;
+        let rafts = self.nodes.values().filter_map(|node| node.raft.as_ref());
+        let leader = rafts
+            .filter(|raft| raft.is_leader())
+            .max_by_key(|raft| raft.epoch());
+        let (Some(leader), Some(raft)) = (leader, &node.raft) else {
+            return false;
+        };
+        voter_ids(&self.plan).any(lacks_pre_vote)
+            && voter_ids(&self.plan).any(|id| id == node.settings.id)
+            && !leader.voters().contains(node.settings.replica())
+            && raft.epoch() > leader.epoch()
     }
 
     fn request_change(&mut self, to: BrokerId, request: &Request) {

@@ -261,3 +261,9 @@ fn rejected_broker_registers_after_a_long_session_expires() {
     let plan = plan(7, |brokers| brokers.session = Duration::from_secs(90));
     run(plan).expect("every broker is unfenced again");
 }
+
+/// In this seed two removed voters, without pre-vote, raise their epoch above the leader's.
+#[test]
+fn cluster_recovers_while_removed_voters_hold_elections() {
+    hold(Plan::controller, 2_123..2_124);
+}
