@@ -172,7 +172,7 @@ pub(crate) fn oauth(f: &mut Fixture) {
     f.rejects(
         "SASL",
         &[&file(&url, client), one_attempt],
-        &["not trusted", "JAAS options"],
+        &["not trusted", "sasl.jaas.config"],
     );
     f.rejects(
         "SASL",
