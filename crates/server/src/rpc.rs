@@ -2,7 +2,7 @@
 //!
 //! A listener accepts connections within its limits and runs each on its own task. The connection
 //! completes TLS and SASL, then passes each frame to the node's [`Service`], which looks the API up
-//! in its route table and runs the handler. Responses are written in request order.
+//! in its route table and runs the handler. A connection handles one request at a time.
 
 mod accounts;
 mod authorizer;
@@ -11,7 +11,6 @@ mod connection;
 mod dispatch;
 mod error_response;
 mod handshake;
-mod in_flight;
 mod limits;
 mod listener;
 mod memory;
@@ -31,7 +30,7 @@ pub(crate) use dispatch::{
 pub(crate) use error_response::ErrorResponse;
 pub(crate) use handshake::{NodeVersions, reject_sasl};
 pub(crate) use limits::{Limits, ListenerRegistry};
-pub(crate) use listener::{BoundListener, Origin, Pipelining, Service, listen};
+pub(crate) use listener::{BoundListener, Origin, Service, listen};
 pub(crate) use memory::RequestMemory;
 pub(crate) use peer::{ConnectionId, Peer};
 pub(crate) use response::{FileRegion, Response};

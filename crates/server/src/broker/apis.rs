@@ -28,15 +28,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use klamm_controller::DelegationTokenConfig;
 use klamm_metadata::Operation::{Describe, DescribeConfigs};
-use klamm_protocol::{ApiKey, BrokerId, frame, messages as api};
+use klamm_protocol::{BrokerId, messages as api};
 use tokio::sync::watch;
 
 use super::replicas::Replicas;
 use super::{ControllerChannel, Groups, Published, Transactions};
 use crate::rpc::Authorization::{InHandler, Open};
 use crate::rpc::{
-    Account, AccountQuery, Authorizer, Origin, Pipelining, RequestResult, Route, Service, dispatch,
-    reject_sasl,
+    Account, AccountQuery, Authorizer, Origin, RequestResult, Route, Service, dispatch, reject_sasl,
 };
 use crate::settings::BrokerSettings;
 use alter_configs::validated;
@@ -154,35 +153,6 @@ impl Service for BrokerService {
     async fn account(&self, query: AccountQuery) -> Option<Account> {
         query.find(&self.0.published().image, &self.0.tokens)
     }
-
-    /// Decides whether a request may run concurrently with others on its connection. Only
-    /// non-transactional Produce requests may. They append in order and then wait for replication
-    /// together, so one follower Fetch can cover them all.
-    ///
-    /// A transactional Produce request runs alone. It may have to wait for the transaction
-    /// coordinator, and a later request could otherwise append ahead of it.
-    fn pipelining(&self, frame: &Bytes) -> Pipelining {
-        match frame::peek_request(frame) {
-            Ok(api) if api.key == ApiKey::PRODUCE && lacks_transactional_id(frame, api.version) => {
-                Pipelining::Overlapping
-            }
-            _ => Pipelining::Exclusive,
-        }
-    }
-}
-
-/// Checks whether an encoded Produce request has a null transactional id, without decoding the
-/// whole request. Returns false if in doubt.
-fn lacks_transactional_id(frame: &[u8], version: i16) -> bool {
-    // The client id follows the API key, the version and the correlation id.
-    let Some([high, low, rest @ ..]) = frame.get(8..) else {
-        return false;
-    };
-    let client_id_len = usize::try_from(i16::from_be_bytes([*high, *low])).unwrap_or(0);
-    // Flexible versions continue with an empty list of tagged fields and a compact string.
-    let null = if version >= 9 { [0, 0] } else { [0xff, 0xff] };
-    rest.get(client_id_len..)
-        .is_some_and(|body| body.starts_with(&null))
 }
 
 #[cfg(test)]
@@ -190,7 +160,7 @@ mod tests {
     use super::versions::announced;
     use super::*;
     use crate::rpc::Authorization;
-    use klamm_protocol::{Listener, VersionRange};
+    use klamm_protocol::{ApiKey, Listener, VersionRange};
 
     #[test]
     fn routes_are_sorted_and_belong_to_this_listener_type() {
@@ -239,29 +209,6 @@ mod tests {
             Route::find(ROUTES, ApiKey::ELECT_LEADERS)
                 .is_some_and(|route| route.authorization == Authorization::ByController)
         );
-    }
-
-    #[test]
-    fn transactional_id_is_detected_in_every_produce_version() {
-        let versions = Route::find(ROUTES, ApiKey::PRODUCE).unwrap().versions;
-        for version in versions.min..=versions.max {
-            for (client_id, id) in [
-                (None, None),
-                (Some("c"), None),
-                (None, Some("")),
-                (Some("c"), Some("t")),
-            ] {
-                let request = api::produce::ProduceRequest {
-                    transactional_id: id.map(Into::into),
-                    ..Default::default()
-                };
-                let frame =
-                    frame::encode_request(1, client_id.map(Into::into).as_ref(), version, &request)
-                        .unwrap();
-                let frame = frame.into_bytes();
-                assert_eq!(lacks_transactional_id(&frame[4..], version), id.is_none());
-            }
-        }
     }
 
     #[test]

@@ -1,4 +1,8 @@
 //! Serves one connection over any transport: reads requests and writes their responses in order.
+//!
+//! As in Apache Kafka, a request starts only after the previous response has been written. The
+//! idempotent producer depends on this. A producer snapshot holds only a producer's last batch, so
+//! a restarted leader would not recognize the retry of an earlier, still unacknowledged one.
 
 use std::future::pending;
 use std::io;
@@ -16,12 +20,12 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::in_flight::InFlight;
 use super::memory::{Account, HOLD_TIMEOUT, Reservation, SMALL_REQUEST_BYTES};
 use super::response::{ResponseSink, WriteError};
 use super::sasl::{Authenticator, Failure};
 use super::write_timeout::WriteTimeout;
 use super::{Origin, RequestError, Service};
+use crate::os::or_pending;
 use crate::settings::ConnectionSettings;
 
 /// How long the TLS handshake and the first SASL login may each take.
@@ -129,12 +133,10 @@ impl<S: Service> Connection<S> {
         // A read outlives the turns of the loop, so that it keeps its place in the memory queue.
         let receive = |mut frames| async move { (self.receive(&mut frames).await, frames) };
         let mut receiving = pin!(receive(frames));
-        let mut in_flight = InFlight::new();
+        let mut in_progress = None;
         let mut next: Option<Received> = None;
         loop {
-            let admitted =
-                next.take_if(|next| in_flight.admits(self.service.pipelining(&next.frame)));
-            if let Some(request) = admitted {
+            if let Some(request) = next.take_if(|_| in_progress.is_none()) {
                 if let Some(sasl) = &mut sasl
                     && sasl.intercepts(&request.frame)
                 {
@@ -152,31 +154,31 @@ impl<S: Service> Connection<S> {
                 }
                 self.wait_while_paused().await;
                 let origin = origin.clone();
-                let pipelining = self.service.pipelining(&request.frame);
-                let response = async move {
+                in_progress = Some(Box::pin(async move {
                     let _reservation = request.reservation;
                     self.service.serve(origin, request.frame).await
-                };
-                in_flight.start(pipelining, response).await;
+                }));
             }
-            let is_idle = in_flight.is_empty();
+            let is_idle = in_progress.is_none();
             tokio::select! {
                 biased;
-                result = in_flight.oldest(), if !is_idle => match result {
-                    Ok(None) => {}
-                    Ok(Some(response)) => {
-                        self.wait_while_paused().await;
-                        tokio::select! {
-                            biased;
-                            written = response.write(&mut write) => if let Err(error) = written {
-                                return error.into();
-                            },
-                            reason = self.memory_timeout() => return reason,
-                        }
+                result = or_pending(in_progress.as_mut()) => {
+                    in_progress = None;
+                    let response = match result {
+                        Ok(Some(response)) => response,
+                        Ok(None) => continue,
+                        Err(RequestError::Close) => return CloseReason::Disconnected,
+                        Err(error) => return CloseReason::BadRequest(error.to_string()),
+                    };
+                    self.wait_while_paused().await;
+                    tokio::select! {
+                        biased;
+                        written = response.write(&mut write) => if let Err(error) = written {
+                            return error.into();
+                        },
+                        reason = self.memory_timeout() => return reason,
                     }
-                    Err(RequestError::Close) => return CloseReason::Disconnected,
-                    Err(error) => return CloseReason::BadRequest(error.to_string()),
-                },
+                }
                 // Reading one request ahead detects a disconnect while a response is pending.
                 (result, frames) = &mut receiving, if next.is_none() => match result {
                     Ok(request) => {

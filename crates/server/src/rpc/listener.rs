@@ -31,26 +31,10 @@ pub(crate) struct Origin {
     pub(crate) peer: Peer,
 }
 
-/// How a request is scheduled relative to others on its connection. Responses are always sent in
-/// request order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Pipelining {
-    /// The request starts after all earlier responses are sent, and later requests wait for it.
-    Exclusive,
-    /// The request may run concurrently with other `Overlapping` requests. Each handler does its
-    /// work on the first poll and then only waits for the result, so the requests still take effect
-    /// in order.
-    Overlapping,
-}
-
 /// Handles the requests of a listener.
 pub(crate) trait Service: Clone + Send + Sync + 'static {
     /// Handles one frame, given without its size prefix.
     fn serve(&self, origin: Origin, frame: Bytes) -> impl Future<Output = RequestResult> + Send;
-
-    fn pipelining(&self, _frame: &Bytes) -> Pipelining {
-        Pipelining::Exclusive
-    }
 
     /// Looks up the user or delegation token of a SCRAM login.
     fn account(&self, _query: AccountQuery) -> impl Future<Output = Option<Account>> + Send {

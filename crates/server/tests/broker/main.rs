@@ -13,6 +13,7 @@ mod eligible;
 mod features;
 mod groups;
 mod http;
+mod idempotence;
 mod load;
 mod metadata;
 mod records;

@@ -87,9 +87,6 @@ impl Replicas {
     /// Handles a Produce request after transaction verification: appends the batches and responds
     /// once `acks` is satisfied. If the response redirects the client to another leader (KIP-951),
     /// it gives that leader's endpoint for `listener`.
-    ///
-    /// All appends happen in this future's first poll, so the connection can then start its next
-    /// Produce without reordering batches.
     pub(crate) async fn produce_verified(
         &self,
         request: ProduceRequest,

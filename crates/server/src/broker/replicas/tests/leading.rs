@@ -148,7 +148,7 @@ async fn acks_all_is_rejected_below_min_isr() {
     assert!(values(&fetch(broker, 0, 0).await).is_empty());
 }
 
-/// A connection starts its next Produce after the first poll.
+/// A partition's append must not wait until another partition's batch is committed.
 #[tokio::test]
 async fn first_poll_appends_all_batches() {
     let cluster = Cluster::start(1, "").await;

@@ -83,13 +83,7 @@ final class Producing {
         @Override
         public void run() {
             Map<String, Object> config = new HashMap<>(client);
-            config.put("acks", "all");
-            config.put("enable.idempotence", "true");
             config.put("delivery.timeout.ms", DELIVERY_MS);
-            // Any higher limit applies per connection, not per partition. While a batch waits at
-            // the old leader, later ones can evict it from the new leader's duplicate cache, and
-            // every retry then fails with OUT_OF_ORDER_SEQUENCE_NUMBER.
-            config.put("max.in.flight.requests.per.connection", 1);
             Semaphore inFlight = new Semaphore(MOST_IN_FLIGHT);
             try (Producer<Long, Long> producer =
                     new KafkaProducer<>(config, new LongSerializer(), new LongSerializer())) {

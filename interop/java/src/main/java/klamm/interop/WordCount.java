@@ -70,17 +70,19 @@ final class WordCount {
             .to("counts", Produced.valueSerde(Serdes.Long()));
         streams = new KafkaStreams(builder.build(), config);
         streams.start();
-        // A leader that learns of the new topic late could reject the first of several batches in
-        // flight and accept the second. The first would then be out of sequence on every retry.
         input = new KafkaProducer<>(
-            Map.of("bootstrap.servers", bootstrap, "max.in.flight.requests.per.connection", 1),
-            new StringSerializer(), new StringSerializer());
+            Map.of("bootstrap.servers", bootstrap), new StringSerializer(), new StringSerializer());
         output = new KafkaConsumer<>(
             Map.of(
                 "bootstrap.servers", bootstrap,
                 "isolation.level", "read_committed",
                 "auto.offset.reset", "earliest"),
             new StringDeserializer(), new LongDeserializer());
+        // Wait until the leaders know the new topic. Like Apache Kafka, a leader that rejects a
+        // producer's first batch accepts the second, and the first is then out of sequence forever.
+        output.endOffsets(input.partitionsFor("lines").stream()
+            .map(partition -> new TopicPartition(partition.topic(), partition.partition()))
+            .toList());
         output.assign(List.of(new TopicPartition("counts", 0)));
         counts = Peer.NODES.objectNode();
         return counts;
