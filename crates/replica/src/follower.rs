@@ -1,4 +1,10 @@
 //! Follower fetching and truncation.
+//!
+//! A follower detects divergence by the leader epoch of its last record. An empty log has no such
+//! epoch, and after an unclean election the leader may hold new records below that log's start
+//! offset. A follower that resumed there would join the ISR without them. It therefore *probes*
+//! first: it fetches at offset 0, which cannot admit it to the ISR ahead of any committed record,
+//! and restarts its log at the leader's log start offset.
 
 use bytes::Bytes;
 use klamm_protocol::data::clients::AbortedTxn;
@@ -12,6 +18,20 @@ use crate::{FetchedError, Output, Replica};
 #[derive(Debug, Default)]
 pub(crate) struct Follower {
     phase: Phase,
+    /// Whether the leader is known to have no records below this log's start offset, other than
+    /// those that this replica deleted.
+    is_start_verified: bool,
+}
+
+impl Follower {
+    /// `is_electable` is whether the replica is in the ISR or the ELR. Such a replica has had every
+    /// committed record, and must not give up its log end offset for a probe.
+    pub(crate) fn new(is_electable: bool) -> Self {
+        Self {
+            phase: Phase::Fetching,
+            is_start_verified: is_electable,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -31,7 +51,8 @@ pub struct Fetch {
     pub leader: BrokerId,
     /// The leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The fetch offset.
+    /// The fetch offset. This is the log end offset, or 0 while an empty log has yet to be compared
+    /// with the leader's log start offset.
     pub offset: Offset,
     /// The leader epoch of the record before the fetch offset; `None` is -1 on the wire.
     pub last_fetched_epoch: Option<LeaderEpoch>,
@@ -64,8 +85,8 @@ pub enum Fetched {
     /// Write these batches, then call [`Replica::replicated`].
     Append(Replication),
     /// The follower's log diverges from the leader's. The caller must execute the queued
-    /// `Output::Truncate` and then fetch again. Truncation below the high watermark loses committed
-    /// records and indicates an unclean leader election.
+    /// `Output::Truncate` or `Output::Restart` and then fetch again. Truncation below the high
+    /// watermark loses committed records and indicates an unclean leader election.
     Cut {
         /// Whether committed records are truncated.
         below_high_watermark: bool,
@@ -114,10 +135,21 @@ impl Replica {
         Some(Fetch {
             leader,
             leader_epoch: self.leader_epoch,
-            offset: self.log.end(),
+            offset: match self.is_probing() {
+                true => Offset(0),
+                false => self.log.end(),
+            },
             last_fetched_epoch: self.log.last_epoch(),
             log_start: self.log.start(),
         })
+    }
+
+    /// Whether the follower must learn the leader's log start offset before it replicates.
+    fn is_probing(&self) -> bool {
+        matches!(&self.role, Role::Follower(it) if !it.is_start_verified)
+            && self.log.start() > Offset(0)
+            && self.log.start() == self.log.end()
+            && self.log.last_epoch().is_none()
     }
 
     /// Handles the response to [`Replica::next_fetch`]. An error means that the records are
@@ -133,6 +165,12 @@ impl Replica {
             return Ok(Fetched::Stale);
         }
         match (answer.error, answer.diverging) {
+            (ErrorCode::NONE, None) if self.is_probing() => {
+                self.restart(asked.offset);
+                Ok(Fetched::Cut {
+                    below_high_watermark: false,
+                })
+            }
             (ErrorCode::NONE, None) => self.take_records(asked, answer),
             (ErrorCode::NONE, Some(diverging)) => Ok(self.cut(diverging)),
             (ErrorCode::OFFSET_OUT_OF_RANGE, _) => {
@@ -150,6 +188,12 @@ impl Replica {
     fn set_phase(&mut self, phase: Phase) {
         if let Role::Follower(follower) = &mut self.role {
             follower.phase = phase;
+        }
+    }
+
+    pub(crate) fn set_start_verified(&mut self, is_verified: bool) {
+        if let Role::Follower(follower) = &mut self.role {
+            follower.is_start_verified = is_verified;
         }
     }
 
@@ -267,31 +311,35 @@ impl Replica {
     }
 
     /// Handles the leader's log start and end offsets, which the caller requested after an
-    /// out-of-range fetch ([`Fetched::AskOffsets`]). If `leader` is an error, the caller must back
-    /// off before it retries.
+    /// out-of-range fetch ([`Fetched::AskOffsets`]). If [`Replica::next_fetch`] is unchanged
+    /// afterwards, as after an error, the caller must back off before it retries.
     pub fn leader_offsets(&mut self, asked: &Fetch, leader: Result<LeaderOffsets, ErrorCode>) {
         let is_open = matches!(&self.role, Role::Follower(it) if it.phase == Phase::OutOfRange);
         if !is_open || asked.leader_epoch != self.leader_epoch {
             return;
         }
         let leader = match leader {
-            Ok(leader) => leader,
+            Ok(leader) if (Offset(0)..=leader.end).contains(&leader.start) => leader,
             Err(ErrorCode::FENCED_LEADER_EPOCH) => return self.set_phase(Phase::Fenced),
-            Err(_) => return self.set_phase(Phase::Fetching),
+            Ok(_) | Err(_) => return self.set_phase(Phase::Fetching),
         };
         self.set_phase(Phase::Fetching);
+        let is_disjoint = leader.start > self.log.end() || leader.end < self.log.start();
         let last = self.log.epochs().last();
         if let Some(last) = last.filter(|last| last.epoch > self.leader_epoch) {
             // That epoch never existed: the field, which the CRC does not cover, is corrupt.
             self.truncate(last.start);
+        } else if is_disjoint || self.is_probing() {
+            self.set_start_verified(true);
+            if leader.start != self.log.start() {
+                self.restart(leader.start);
+            }
         } else if leader.end < self.log.end() {
             self.truncate(leader.end);
-        } else if leader.start > self.log.end() {
-            self.restart(leader.start);
         }
     }
 
-    fn restart(&mut self, at: Offset) {
+    pub(crate) fn restart(&mut self, at: Offset) {
         self.log.restart(at);
         self.producers = crate::Producers::new(at);
         self.outputs.push_back(Output::Restart(at));

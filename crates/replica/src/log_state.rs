@@ -64,7 +64,7 @@ impl LogState {
             Some(own) => own.end.min(diverging.end),
             None => diverging.end,
         };
-        cut.min(self.end)
+        cut.min(self.end).max(Offset(0))
     }
 
     pub(crate) fn begin_epoch(&mut self, epoch: LeaderEpoch) -> bool {
@@ -98,6 +98,8 @@ impl LogState {
         rises
     }
 
+    /// Removes the records at and after `end`. The log start offset does not change; see
+    /// [`LogState::restart`] for that.
     pub(crate) fn truncate(&mut self, end: Offset) {
         self.end = self.end.min(end).max(self.start);
         self.high_watermark = self.high_watermark.min(self.end);

@@ -19,7 +19,8 @@ pub enum Output {
     /// may end up shorter than requested. The caller must then report the actual end with
     /// [`Replica::truncated`](crate::Replica::truncated).
     Truncate(Offset),
-    /// Delete all records and restart the log at this offset.
+    /// Delete all records and restart the log at this offset, which may be below the log start
+    /// offset.
     Restart(Offset),
     /// The caller must rebuild the producer state, because it includes records that are no longer
     /// in the log. Load the latest snapshot at or before the log end offset, and replay the

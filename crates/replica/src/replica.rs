@@ -186,7 +186,7 @@ impl Replica {
             self.lead(partition, previous_epoch, is_known_isr, now);
             self.advance(now, brokers);
         } else {
-            self.follow(self.leader_epoch > previous_epoch);
+            self.follow(partition, self.leader_epoch > previous_epoch);
         }
         true
     }
@@ -223,11 +223,13 @@ impl Replica {
         }
     }
 
-    fn follow(&mut self, is_new_epoch: bool) {
+    fn follow(&mut self, partition: &Partition, is_new_epoch: bool) {
         self.refuse_waiters(ReplicaError::NotLeader);
         self.verifications.clear();
         if is_new_epoch || !matches!(self.role, Role::Follower(_)) {
-            self.role = Role::Follower(Follower::default());
+            let is_electable =
+                partition.isr().contains(&self.broker) || partition.elr().contains(&self.broker);
+            self.role = Role::Follower(Follower::new(is_electable));
         }
         // Without leader epochs divergence is undetectable, so keep only committed records.
         if is_new_epoch && self.log.last_epoch().is_none() {
@@ -248,8 +250,13 @@ impl Replica {
         }
     }
 
-    /// Truncates the in-memory state and queues the truncation of the log.
+    /// Truncates the in-memory state and queues the truncation of the log. If `end` is below the
+    /// log start offset, the log restarts there.
     pub(crate) fn truncate(&mut self, end: Offset) {
+        if end < self.log.start() {
+            self.set_start_verified(false);
+            return self.restart(end);
+        }
         self.log.truncate(end);
         self.outputs.push_back(Output::Truncate(self.log.end()));
         if self.producers.end() > self.log.end() {

@@ -14,11 +14,17 @@ fn follower() -> Replica {
     epochs.assign(LeaderEpoch(2), Offset(0));
     epochs.assign(LeaderEpoch(4), Offset(5));
     let log = LogState::new(Offset(0), Offset(10), Offset(6), epochs);
-    let producers = Producers::new(Offset(10));
+    follower_with(log, &[1], &[])
+}
+
+/// Broker 0 as a follower of broker 1 in epoch 7.
+fn follower_with(log: LogState, isr: &[i32], elr: &[i32]) -> Replica {
+    let producers = Producers::new(log.end());
     let mut replica = Replica::new(BrokerId(0), log, producers, Settings::default());
     let record = PartitionRecord {
         replicas: [0, 1][..].into(),
-        isr: [1][..].into(),
+        isr: isr.into(),
+        eligible_leader_replicas: Some(elr.into()),
         leader: 1,
         leader_epoch: 7,
         ..Default::default()
@@ -197,4 +203,77 @@ fn retention_during_a_fetch_does_not_lose_the_high_watermark() {
     replica.log_start_moved(Offset(3));
     replica.fetched(&request, answer(&[])).unwrap();
     assert_eq!(outputs(&mut replica), [Output::HighWatermark(Offset(10))]);
+}
+
+fn empty_log(at: i64) -> LogState {
+    LogState::new(Offset(at), Offset(at), Offset(at), LeaderEpochs::default())
+}
+
+/// Fails the next fetch as out of range, and reports the leader's offsets.
+fn out_of_range(replica: &mut Replica, start: i64, end: i64) {
+    let request = replica.next_fetch().unwrap();
+    let mut response = answer(&[]);
+    response.error = ErrorCode::OFFSET_OUT_OF_RANGE;
+    replica.fetched(&request, response).unwrap();
+    let (start, end) = (Offset(start), Offset(end));
+    replica.leader_offsets(&request, Ok(LeaderOffsets { start, end }));
+}
+
+#[test]
+fn divergence_below_the_log_start_offset_restarts_the_log() {
+    let mut replica = follower();
+    replica.log_start_moved(Offset(6));
+    let mut diverging = answer(&[]);
+    diverging.diverging = Some(EpochEnd {
+        epoch: LeaderEpoch(2),
+        end: Offset(3),
+    });
+    give(&mut replica, diverging).unwrap();
+    assert_eq!(outputs(&mut replica), [Output::Restart(Offset(3))]);
+    assert_eq!(*replica.log(), empty_log(3));
+    // The deleted records may have diverged even earlier.
+    assert_eq!(replica.next_fetch().unwrap().offset, Offset(0));
+}
+
+#[test]
+fn leader_that_ends_below_the_log_start_offset_is_fetched_from_its_start() {
+    let mut replica = follower();
+    replica.log_start_moved(Offset(6));
+    out_of_range(&mut replica, 1, 3);
+    assert_eq!(outputs(&mut replica), [Output::Restart(Offset(1))]);
+    assert_eq!(replica.next_fetch().unwrap().offset, Offset(1));
+}
+
+#[test]
+fn empty_log_outside_the_isr_restarts_at_the_leaders_log_start_offset() {
+    for leader_start in [0, 10, 100, 110] {
+        let mut replica = follower_with(empty_log(100), &[1], &[]);
+        outputs(&mut replica);
+        assert_eq!(replica.next_fetch().unwrap().offset, Offset(0));
+        match leader_start {
+            0 => drop(give(&mut replica, answer(&[(0, 7)])).unwrap()),
+            _ => out_of_range(&mut replica, leader_start, 120),
+        }
+        let restart = (leader_start != 100).then_some(Output::Restart(Offset(leader_start)));
+        assert_eq!(outputs(&mut replica), Vec::from_iter(restart));
+        assert_eq!(replica.next_fetch().unwrap().offset, Offset(leader_start));
+    }
+}
+
+#[test]
+fn empty_log_of_an_electable_replica_keeps_its_offset() {
+    for (isr, elr) in [(&[0, 1][..], &[][..]), (&[1], &[0])] {
+        let replica = follower_with(empty_log(100), isr, elr);
+        assert_eq!(replica.next_fetch().unwrap().offset, Offset(100));
+    }
+}
+
+#[test]
+fn invalid_leader_offsets_are_ignored() {
+    for (start, end) in [(-1, -1), (0, -1), (-1, 5), (20, 15)] {
+        let mut replica = follower();
+        out_of_range(&mut replica, start, end);
+        assert_eq!(outputs(&mut replica), []);
+        assert_eq!(replica.next_fetch().unwrap().offset, Offset(10));
+    }
 }

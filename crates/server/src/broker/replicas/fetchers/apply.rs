@@ -215,23 +215,24 @@ impl Fetcher {
         requested: &Requested,
         offsets: Result<LeaderOffsets, ErrorCode>,
     ) {
-        let context = shared.context();
-        let place = requested.hosted.place;
-        // `with` logs disk errors.
-        let _ = shared.with(&requested.hosted, &context, |state| {
-            state.replica.leader_offsets(&requested.fetch, offsets);
-            Ok(())
+        let Requested { hosted, fetch } = requested;
+        let next = shared.with(hosted, &shared.context(), |state| {
+            state.replica.leader_offsets(fetch, offsets);
+            Ok(state.replica.next_fetch())
         });
-        match offsets {
-            Ok(LeaderOffsets { start, end }) => {
-                let name = requested.hosted.name.name();
-                tracing::warn!(
-                    partition = %name, offset = %requested.fetch.offset, %start, %end,
-                    "fetch offset is out of range on the leader"
-                );
-                self.succeeded(place);
-            }
-            Err(_) => self.failed(place, shared.settings.fetch.backoff),
+        // An empty follower fetches below its log start offset on purpose, to learn these offsets.
+        if let Ok(LeaderOffsets { start, end }) = offsets
+            && fetch.offset >= fetch.log_start
+        {
+            tracing::warn!(
+                partition = %hosted.name.name(), offset = %fetch.offset, %start, %end,
+                "fetch offset is out of range on the leader"
+            );
+        }
+        match offsets.is_ok() && next.is_ok_and(|next| next != Some(*fetch)) {
+            true => self.succeeded(hosted.place),
+            // The same request would fail again.
+            false => self.failed(hosted.place, shared.settings.fetch.backoff),
         }
     }
 }
