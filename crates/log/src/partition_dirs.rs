@@ -121,6 +121,31 @@ impl PartitionDirs {
         why: SetAside,
         unique: Uuid,
     ) -> Result<String, LogError> {
+        let name = self.rename(partition, why, unique)?;
+        self.sync()?;
+        Ok(name)
+    }
+
+    /// Like [`PartitionDirs::set_aside`] for several partitions, with a single fsync.
+    pub fn set_aside_all<'a>(
+        &self,
+        partitions: impl IntoIterator<Item = (&'a PartitionDir, Uuid)>,
+        why: SetAside,
+    ) -> Result<Vec<String>, LogError> {
+        let names = partitions
+            .into_iter()
+            .map(|(partition, unique)| self.rename(partition, why, unique))
+            .collect::<Result<_, _>>()?;
+        self.sync()?;
+        Ok(names)
+    }
+
+    fn rename(
+        &self,
+        partition: &PartitionDir,
+        why: SetAside,
+        unique: Uuid,
+    ) -> Result<String, LogError> {
         let hex: String = unique
             .as_bytes()
             .iter()
@@ -132,7 +157,6 @@ impl PartitionDirs {
         let name = format!("{}{suffix}", topic.unwrap_or(&partition.topic));
         let (from, to) = (self.root.join(partition.name()), self.root.join(&name));
         fs::rename(&from, &to).map_err(self.error("rename", &from))?;
-        self.sync()?;
         Ok(name)
     }
 

@@ -41,6 +41,17 @@ impl Log {
         up_to: Offset,
     ) -> Result<usize, LogError> {
         self.check()?;
+        let start = self.start_after_retention(retention, now_ms, up_to)?;
+        self.delete_before(start)
+    }
+
+    /// The log start offset that [`Log::retain`] would leave.
+    pub fn start_after_retention(
+        &self,
+        retention: &Retention,
+        now_ms: i64,
+        up_to: Offset,
+    ) -> Result<Offset, LogError> {
         let mut start = self.start;
         let mut excess = retention
             .bytes
@@ -66,7 +77,7 @@ impl Log {
             excess = excess.map(|excess| excess.saturating_sub(segment.len));
             start = end;
         }
-        self.delete_before(start)
+        Ok(start)
     }
 
     /// A segment's largest timestamp, or its modification time if its records have none.

@@ -129,6 +129,8 @@ impl Log {
     ///
     /// The caller must persist the offset, in `log-start-offset-checkpoint` or as a metadata
     /// snapshot. Otherwise the reopened log starts at its first segment.
+    ///
+    /// If `offset` is the log end offset, only a producer snapshot at that offset survives.
     pub fn delete_before(&mut self, offset: Offset) -> Result<usize, LogError> {
         self.check()?;
         if offset > self.end {

@@ -5,8 +5,7 @@ use std::sync::{Arc, PoisonError};
 use klamm_log::{LogError, OffsetCheckpoint};
 
 use super::hosted::{HostedReplica, ReplicaContext};
-use super::log_dir::LogDir;
-use super::opening::CHECKPOINTS;
+use super::log_dir::{CHECKPOINTS, LogDir};
 use super::{Replicas, Shared, periodic, producers};
 
 impl Replicas {
@@ -55,8 +54,7 @@ impl Shared {
         for hosted in inside {
             let end = hosted.end(context, |state| {
                 let end = state.log.finish()?;
-                producers::save(&mut state.log, state.replica.producers())?;
-                Ok(end)
+                producers::save(&mut state.log, state.replica.producers()).map(|()| end)
             })?;
             points.push(periodic::entry(&hosted.name, end));
         }

@@ -192,8 +192,8 @@ impl HostedReplica {
     pub(super) fn end<T>(
         &self,
         context: &ReplicaContext,
-        close: impl FnOnce(&mut State) -> Result<T, LogError>,
-    ) -> Result<T, LogError> {
+        close: impl FnOnce(&mut State) -> T,
+    ) -> T {
         let mut state = self.state();
         let closed = close(&mut state);
         state.fail(context, self);
@@ -444,17 +444,19 @@ impl State {
                         false => end,
                     };
                     hosted.dir.lower_recovery_point(&hosted.name, point)?;
+                    hosted.dir.lower_checkpoints(&[(&hosted.name, end)])?;
                     let reason = match self.log.last_epoch() {
                         Some(_) => "diverged from the leader",
                         None => "uncommitted records have no leader epoch",
                     };
                     let end = removal::truncate(&mut self.log, &hosted.name, end, reason)?;
                     // In a compaction gap, the log ends below the requested offset.
-                    hosted.dir.lower_recovery_point(&hosted.name, end)?;
+                    hosted.dir.lower_checkpoints(&[(&hosted.name, end)])?;
                     self.replica.truncated(end);
                 }
                 Output::Restart(at) => {
                     hosted.dir.lower_recovery_point(&hosted.name, Offset(0))?;
+                    hosted.dir.lower_checkpoints(&[(&hosted.name, at)])?;
                     removal::truncate_fully(&mut self.log, &hosted.name, at)?;
                 }
                 Output::RebuildProducers => {
@@ -468,7 +470,7 @@ impl State {
                         RoleKind::Leader => "DeleteRecords request",
                         _ => "the leader's log start offset advanced",
                     };
-                    removal::delete_before(&mut self.log, &hosted.name, offset, reason)?;
+                    removal::delete_before(self, &hosted.name, offset, reason)?;
                     self.watchers.wake();
                 }
                 Output::AlterPartition(proposal) => {

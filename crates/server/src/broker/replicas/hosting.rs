@@ -18,7 +18,6 @@ use super::opening::{Opened, UnassignedLog, open_log, set_stray};
 use super::topic::TopicSettings;
 use super::{Replicas, Shared, ignored_configs};
 use crate::broker::{MetadataDelta, Published};
-use crate::os::random_id;
 
 /// The maximum number of new replicas that the broker creates while it applies a metadata update.
 /// Clients see the update only afterwards, so a small topic is writable as soon as it is visible. A
@@ -112,10 +111,7 @@ impl Shared {
         let (here, gone): (Vec<_>, Vec<_>) = places
             .into_iter()
             .partition(|place| is_here(place).is_some());
-        let mut moved = Vec::new();
-        for place in gone {
-            moved.extend(self.remove(place, &context));
-        }
+        let moved = self.remove(&gone, &context);
         if *delta == MetadataDelta::All {
             self.set_strays(&image);
         }
@@ -198,7 +194,6 @@ impl Shared {
         };
         for UnassignedLog { name, dir, opened } in strays {
             drop(opened);
-            dir.changed();
             if let Err(error) = set_stray(&dir, &name) {
                 self.fail_dir(&dir, &error);
             }
@@ -300,7 +295,11 @@ impl Shared {
     /// Creates a partition's directory and empty log. If the broker crashes before the topic id is
     /// written, the next startup marks the directory as stray.
     fn create(&self, place: Place, name: &PartitionDir, dir: &LogDir) -> Result<Opened, LogError> {
-        dir.forget_recovery_point(name)?;
+        if dir.contains(name) {
+            // For example, the duplicate of a deleted topic's log that was ignored at startup.
+            set_stray(dir, name)?;
+        }
+        dir.remove_from_checkpoints(name)?;
         let root = dir.partitions().create(name)?;
         let metadata = PartitionMetadata {
             topic_id: place.topic,
@@ -342,26 +341,35 @@ impl Shared {
             .cloned()
     }
 
-    /// Stops a replica that is no longer assigned here and renames its directory for deletion.
-    fn remove(&self, place: Place, context: &ReplicaContext) -> Option<(Arc<LogDir>, String)> {
+    /// Stops the replicas that are no longer assigned here, and renames their directories for
+    /// deletion.
+    fn remove(&self, places: &[Place], context: &ReplicaContext) -> Vec<(Arc<LogDir>, String)> {
+        let stopped = Vec::from_iter(places.iter().filter_map(|it| self.stop(*it, context)));
+        let mut moved = Vec::new();
+        for dir in &self.dirs {
+            let inside = stopped.iter().filter(|it| Arc::ptr_eq(&it.dir, dir));
+            let names = Vec::from_iter(inside.map(|hosted| &hosted.name));
+            if names.is_empty() {
+                continue;
+            }
+            match dir.set_aside(&names, SetAside::Delete) {
+                Ok(names) => moved.extend(names.into_iter().map(|it| (Arc::clone(dir), it))),
+                Err(error) => self.fail_dir(dir, &error),
+            }
+        }
+        moved
+    }
+
+    /// Stops a replica permanently, and returns it if it was hosted.
+    fn stop(&self, place: Place, context: &ReplicaContext) -> Option<Arc<HostedReplica>> {
         let hosted = {
             let mut all = self.hosted.write().unwrap_or_else(PoisonError::into_inner);
             all.remove(&place)?
         };
         self.fetchers.forget(place);
-        let HostedReplica { dir, name, .. } = &*hosted;
-        dir.replica_count.fetch_sub(1, Ordering::Relaxed);
-        let aside = hosted.end(context, |_| {
-            let partitions = dir.partitions();
-            partitions.set_aside(name, SetAside::Delete, random_id())
-        });
-        match aside {
-            Ok(aside) => Some((Arc::clone(dir), aside)),
-            Err(error) => {
-                self.fail_dir(dir, &error);
-                None
-            }
-        }
+        hosted.dir.replica_count.fetch_sub(1, Ordering::Relaxed);
+        hosted.end(context, |_| ());
+        Some(hosted)
     }
 
     /// Applies changed configs to the replicas.

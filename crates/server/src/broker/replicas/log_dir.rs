@@ -1,4 +1,8 @@
 //! A log directory with its checkpoint files and clean shutdown marker.
+//!
+//! Checkpoints are keyed by topic name, and are written only periodically. An offset that is too
+//! low costs recovery time or delays a deletion, but one that is too high hides or exposes records
+//! after a crash. The files are therefore updated *before* a log is created or truncated.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -7,11 +11,19 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use klamm_log::{
     CleanShutdown, Dir, LogError, OffsetCheckpoint, OpenMode, OsDir, PartitionDir, PartitionDirs,
-    PartitionOffset,
+    PartitionOffset, SetAside,
 };
 use klamm_protocol::{Offset, Uuid};
 
 use super::cleaner::checkpoint::FirstDirtyOffsets;
+use crate::os::random_id;
+
+/// The kinds of offset checkpoint file in a log directory.
+pub(super) const CHECKPOINTS: [OffsetCheckpoint; 3] = [
+    OffsetCheckpoint::RecoveryPoint,
+    OffsetCheckpoint::LogStart,
+    OffsetCheckpoint::HighWatermark,
+];
 
 /// The name of an empty marker file. If the file exists, all logs in the log directory have
 /// complete transaction indexes. The marker is needed because earlier klamm releases replicated
@@ -30,8 +42,8 @@ pub(crate) struct LogDir {
     pub(super) first_dirty: FirstDirtyOffsets,
     failed: AtomicBool,
     written: Mutex<CheckpointCache>,
-    /// Counts log truncations, and is incremented before each one. If the count changes while the
-    /// checkpoint writer collects recovery points, those recovery points may be too high.
+    /// Counts the truncations and removals of logs. If the count changes while the checkpoint
+    /// writer collects offsets, those offsets may be too high.
     lowered: AtomicU64,
     /// Incremented whenever a checkpointed value changes.
     changes: AtomicU64,
@@ -202,8 +214,8 @@ impl LogDir {
     }
 
     /// Writes a checkpoint file if its content changed. `collect` must return the offset of every
-    /// log. If a log is truncated while `collect` runs, the offsets may be stale, so `collect` is
-    /// called again.
+    /// log. If a log is truncated or removed while `collect` runs, the offsets may be stale, so
+    /// `collect` is called again.
     pub(super) fn checkpoint(
         &self,
         checkpoint: OffsetCheckpoint,
@@ -231,35 +243,87 @@ impl LogDir {
         }
     }
 
-    /// Resets a partition's checkpointed recovery point and first dirty offset to 0 before its log
-    /// is created. The checkpoints may still hold the offsets of a deleted log with the same name.
-    pub(super) fn forget_recovery_point(&self, partition: &PartitionDir) -> Result<(), LogError> {
-        self.first_dirty.truncate(partition, Offset(0))?;
-        let is_known = find(&mut self.written().recovery_points.entries, partition).is_some();
-        match is_known {
-            true => self.lower_recovery_point(partition, Offset(0)),
-            false => Ok(()),
-        }
+    /// Whether a directory with this partition's name exists.
+    pub(super) fn contains(&self, partition: &PartitionDir) -> bool {
+        self.path.join(partition.name()).exists()
     }
 
-    /// Lowers a partition's checkpointed recovery point and first dirty offset to at most `end`.
-    /// Call this before truncating the log to `end`, so that neither offset exceeds the log end
-    /// offset after a crash.
+    /// Renames the directories of logs that are no longer in use, and returns the new names.
+    pub(super) fn set_aside(
+        &self,
+        partitions: &[&PartitionDir],
+        why: SetAside,
+    ) -> Result<Vec<String>, LogError> {
+        self.lowered.fetch_add(1, Ordering::AcqRel);
+        self.changed();
+        let partitions = partitions.iter().map(|it| (*it, random_id()));
+        self.partitions.set_aside_all(partitions, why)
+    }
+
+    /// Removes a partition from all checkpoints, which may still hold the offsets of a deleted log
+    /// with the same name. Call this before creating the partition's directory.
+    pub(super) fn remove_from_checkpoints(&self, partition: &PartitionDir) -> Result<(), LogError> {
+        self.first_dirty.truncate(partition, Offset(0))?;
+        let mut written = self.written();
+        for checkpoint in CHECKPOINTS {
+            let entries = &mut written.of(checkpoint).entries;
+            if find(entries, partition).is_some() {
+                // Remove all deleted logs, so that a recreated topic costs one write per file.
+                entries.retain(|entry| {
+                    self.contains(&PartitionDir {
+                        topic: entry.topic.clone(),
+                        partition: entry.partition,
+                    })
+                });
+                checkpoint.write(&*self.root, entries)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Lowers all checkpointed offsets of each log to at most its new log end offset. Call this
+    /// before truncating a log, and after recovery, which may have lost the log's tail.
+    pub(super) fn lower_checkpoints(
+        &self,
+        ends: &[(&PartitionDir, Offset)],
+    ) -> Result<(), LogError> {
+        self.lower(&CHECKPOINTS, ends)
+    }
+
+    /// Lowers only a partition's checkpointed recovery point and first dirty offset.
     pub(super) fn lower_recovery_point(
         &self,
         partition: &PartitionDir,
-        end: Offset,
+        point: Offset,
     ) -> Result<(), LogError> {
-        self.first_dirty.truncate(partition, end)?;
+        self.lower(&[OffsetCheckpoint::RecoveryPoint], &[(partition, point)])
+    }
+
+    fn lower(
+        &self,
+        checkpoints: &[OffsetCheckpoint],
+        limits: &[(&PartitionDir, Offset)],
+    ) -> Result<(), LogError> {
+        for (partition, limit) in limits {
+            self.first_dirty.truncate(partition, *limit)?;
+        }
         let mut written = self.written();
         self.lowered.fetch_add(1, Ordering::AcqRel);
-        let CachedCheckpoint { entries, at } = &mut written.recovery_points;
-        *at = None;
-        match find(entries, partition) {
-            Some(entry) if entry.offset > end => entry.offset = end,
-            _ => return Ok(()),
+        for checkpoint in checkpoints {
+            let CachedCheckpoint { entries, at } = written.of(*checkpoint);
+            let mut is_lowered = false;
+            for (partition, limit) in limits {
+                if let Some(entry) = find(entries, partition).filter(|it| it.offset > *limit) {
+                    entry.offset = *limit;
+                    is_lowered = true;
+                }
+            }
+            if is_lowered {
+                *at = None;
+                checkpoint.write(&*self.root, entries)?;
+            }
         }
-        OffsetCheckpoint::RecoveryPoint.write(&*self.root, entries)
+        Ok(())
     }
 
     /// Whether the transaction indexes in this directory can be trusted.
@@ -423,5 +487,24 @@ mod tests {
             .of(&partition(0))
             .recovery_point;
         assert_eq!(point, Some(Offset(4)));
+    }
+
+    /// The topic is deleted and recreated between the scan and the write.
+    #[test]
+    fn stale_scan_does_not_restore_the_offsets_of_a_deleted_log() {
+        let temporary = tempfile::tempdir().unwrap();
+        let dir = LogDir::open(temporary.path(), Uuid::from_bytes([1; 16])).unwrap();
+        dir.partitions().create(&partition(0)).unwrap();
+        let scan = || {
+            if !dir.contains(&partition(0)) {
+                return Vec::new();
+            }
+            dir.set_aside(&[&partition(0)], SetAside::Delete).unwrap();
+            dir.remove_from_checkpoints(&partition(0)).unwrap();
+            vec![entry(0, 80)]
+        };
+        dir.checkpoint(OffsetCheckpoint::LogStart, scan).unwrap();
+        let checkpoints = dir.load_checkpoints().unwrap();
+        assert_eq!(checkpoints.of(&partition(0)).log_start, Offset(0));
     }
 }

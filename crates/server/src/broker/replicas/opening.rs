@@ -8,8 +8,7 @@ use std::sync::{Arc, Mutex, RwLock};
 use std::thread;
 
 use klamm_log::{
-    Log, LogError, LogOptions, OffsetCheckpoint, OpenFiles, PartitionDir, PartitionMetadata,
-    Recover, SetAside,
+    Log, LogError, LogOptions, OpenFiles, PartitionDir, PartitionMetadata, Recover, SetAside,
 };
 use klamm_metadata::{BrokerEpoch, Image, Place};
 use klamm_net::Connector;
@@ -25,7 +24,7 @@ use super::{
     producers, removal,
 };
 use crate::format::METADATA_DIR;
-use crate::os::{Clock, Descriptors, random_id};
+use crate::os::{Clock, Descriptors};
 use crate::settings::ReplicaSettings;
 use crate::settings::logs::LogSettings;
 
@@ -98,9 +97,10 @@ impl Opened {
     pub(super) fn follow(&mut self, dir: &LogDir, name: &PartitionDir) -> Result<(), LogError> {
         if let Some(end) = self.unsure_from.take() {
             let end = end.max(self.log.start());
-            dir.lower_recovery_point(name, end)?;
+            dir.lower_checkpoints(&[(name, end)])?;
             let reason = "the offset of the last unflushed batch cannot be verified";
             removal::truncate(&mut self.log, name, end, reason)?;
+            self.high_watermark = self.high_watermark.min(self.log.end());
             self.producers = producers::load(&mut self.log, end, self.high_watermark)?;
         }
         Ok(())
@@ -258,6 +258,8 @@ fn load(dir: &Arc<LogDir>, open_files: &Arc<OpenFiles>) -> Result<Loaded, LogErr
         let dir = Arc::clone(dir);
         logs.push((place, UnassignedLog { name, dir, opened }));
     }
+    let ends = logs.iter().map(|(_, it)| (&it.name, it.opened.log.end()));
+    dir.lower_checkpoints(&Vec::from_iter(ends))?;
     dir.mark_transaction_indexes()?;
     let epoch = checkpoints.clean.and_then(|mark| mark.broker_epoch);
     let epoch = epoch.map(BrokerEpoch);
@@ -300,9 +302,9 @@ pub(super) fn open_log(
     };
     let producers = producers::load(&mut log, indexed_to, known.high_watermark)?;
     Ok(Opened {
+        high_watermark: known.high_watermark.min(log.end()),
         log,
         producers,
-        high_watermark: known.high_watermark,
         unsure_from: recovery.unsure_from,
     })
 }
@@ -310,19 +312,11 @@ pub(super) fn open_log(
 /// Renames a partition directory as stray, so that it is kept but no longer loaded. Used for logs
 /// that have no topic id or are not assigned to this broker.
 pub(super) fn set_stray(dir: &LogDir, name: &PartitionDir) -> Result<(), LogError> {
-    let aside = dir
-        .partitions()
-        .set_aside(name, SetAside::Stray, random_id())?;
-    tracing::warn!(
-        partition = %name.name(), dir = %dir.path().join(&aside).display(),
-        "renamed a stray log that is not in the metadata; delete it if it is not needed"
-    );
+    for aside in dir.set_aside(&[name], SetAside::Stray)? {
+        tracing::warn!(
+            partition = %name.name(), dir = %dir.path().join(&aside).display(),
+            "renamed a stray log that is not in the metadata; delete it if it is not needed"
+        );
+    }
     Ok(())
 }
-
-/// The kinds of offset checkpoint file in a log directory.
-pub(super) const CHECKPOINTS: [OffsetCheckpoint; 3] = [
-    OffsetCheckpoint::RecoveryPoint,
-    OffsetCheckpoint::LogStart,
-    OffsetCheckpoint::HighWatermark,
-];

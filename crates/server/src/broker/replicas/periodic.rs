@@ -162,17 +162,8 @@ pub(super) fn retain(shared: &Shared) {
                 return Ok(false);
             }
             let before = state.log.start();
-            let up_to = state.replica.log().high_watermark();
             if state.topic.deletes && state.replica.role() != RoleKind::Offline {
-                let retention = state.topic.retention;
-                removal::apply_retention(
-                    &mut state.log,
-                    &hosted.name,
-                    retention,
-                    context.now_ms,
-                    up_to,
-                )?;
-                state.replica.log_start_moved(state.log.start());
+                removal::apply_retention(state, &hosted.name, context.now_ms)?;
             }
             let has_moved = state.log.start() != before;
             if has_moved {

@@ -4,6 +4,9 @@
 use klamm_log::{Log, LogError, PartitionDir, Retention};
 use klamm_protocol::Offset;
 
+use super::hosted::State;
+use super::producers;
+
 /// Removes the records at and after `offset`, and returns the new log end offset.
 pub(super) fn truncate(
     log: &mut Log,
@@ -29,7 +32,7 @@ pub(super) fn truncate_fully(
     log.reset_to(to)?;
     let reason = match to > from {
         true => "behind the leader's log start offset",
-        false => "the leader's log starts inside a batch",
+        false => "the leader has records below the log start offset",
     };
     tracing::warn!(partition = %partition.name(), %start, %from, %to, reason, "truncated log fully");
     Ok(())
@@ -37,26 +40,38 @@ pub(super) fn truncate_fully(
 
 /// Removes the records before `offset`.
 pub(super) fn delete_before(
-    log: &mut Log,
+    State { log, replica, .. }: &mut State,
     partition: &PartitionDir,
     offset: Offset,
     reason: &str,
 ) -> Result<(), LogError> {
-    delete(log, partition, reason, |log| log.delete_before(offset))
+    let from = log.start();
+    if offset <= from {
+        return Ok(());
+    }
+    replica.log_start_moved(offset);
+    if offset == log.end() {
+        // No record will be left from which to rebuild the producer state.
+        producers::save(log, replica.producers())?;
+    }
+    let segments = log.delete_before(offset)?;
+    tracing::info!(
+        partition = %partition.name(), %from, to = %offset, segments, reason, "deleted records"
+    );
+    Ok(())
 }
 
 /// Deletes the segments below the high watermark that exceed a retention limit.
 pub(super) fn apply_retention(
-    log: &mut Log,
+    state: &mut State,
     partition: &PartitionDir,
-    retention: Retention,
     now_ms: i64,
-    high_watermark: Offset,
 ) -> Result<(), LogError> {
+    let retention = state.topic.retention;
+    let up_to = state.replica.log().high_watermark();
     let mut apply = |limit: Retention, reason: String| {
-        delete(log, partition, &reason, |log| {
-            log.retain(&limit, now_ms, high_watermark)
-        })
+        let start = state.log.start_after_retention(&limit, now_ms, up_to)?;
+        delete_before(state, partition, start, &reason)
     };
     if let Some(bytes) = retention.bytes {
         let limit = Retention {
@@ -71,21 +86,6 @@ pub(super) fn apply_retention(
             ..retention
         };
         apply(limit, format!("retention.ms={ms} exceeded"))?;
-    }
-    Ok(())
-}
-
-fn delete(
-    log: &mut Log,
-    partition: &PartitionDir,
-    reason: &str,
-    deletion: impl FnOnce(&mut Log) -> Result<usize, LogError>,
-) -> Result<(), LogError> {
-    let from = log.start();
-    let segments = deletion(log)?;
-    let to = log.start();
-    if to > from {
-        tracing::info!(partition = %partition.name(), %from, %to, segments, reason, "deleted records");
     }
     Ok(())
 }

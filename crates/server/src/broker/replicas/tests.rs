@@ -11,6 +11,7 @@ mod directories;
 mod elections;
 mod following;
 mod leading;
+mod log_start;
 mod minimum;
 mod offsets;
 mod removal;

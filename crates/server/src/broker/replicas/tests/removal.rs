@@ -35,7 +35,7 @@ fn logged_removals(scenario: impl Future<Output = ()>) -> String {
 }
 
 /// Broker 1 leads and has offsets 0 to 2. Broker 2 is stopped and has only offset 0.
-async fn with_lagging_follower() -> Cluster {
+pub(super) async fn with_lagging_follower() -> Cluster {
     let mut cluster = Cluster::start(2, "").await;
     cluster.create(&[&[1, 2]]);
     cluster.hosts(1, 0).await;
@@ -48,7 +48,7 @@ async fn with_lagging_follower() -> Cluster {
     cluster
 }
 
-async fn rejoin(cluster: &mut Cluster, id: i32) {
+pub(super) async fn rejoin(cluster: &mut Cluster, id: i32) {
     cluster.start_broker(id).await;
     let is_in_sync = || cluster.controller.isr(0).contains(&id).then_some(());
     eventually("the broker rejoins the ISR", is_in_sync).await;
