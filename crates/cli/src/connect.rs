@@ -1,15 +1,21 @@
 //! Turns the connection flags, the environment and the client properties file into a client.
 
+mod args;
+pub(crate) mod cluster;
+pub(crate) mod metadata;
+
 use std::path::Path;
 use std::time::Duration;
 
+use klamm_client::leadership::LeadershipError;
 use klamm_client::{Admin, Bootstrap, BuildError, ClientBuilder, ClientError, ServerAddress};
 use klamm_config::Properties;
 
-use crate::args::ConnectionArgs;
-use crate::errors::Problem;
-use crate::output::Output;
-use crate::properties;
+pub(crate) use args::ConnectionArgs;
+
+use crate::ui::errors::Problem;
+use crate::ui::output::Output;
+use crate::ui::properties;
 
 const BOOTSTRAP_VARIABLE: &str = "KLAMM_BOOTSTRAP_SERVER";
 const CONFIG_VARIABLE: &str = "KLAMM_COMMAND_CONFIG";
@@ -219,6 +225,43 @@ fn bootstrap_override(
             _ => return Ok(None),
         },
     ))
+}
+
+/// Resolves the connection arguments of a command that needs topic metadata.
+pub(crate) fn broker_target(args: &ConnectionArgs, out: &Output) -> Result<Target, Problem> {
+    let target = Target::new(args, out)?;
+    if target.is_controllers() {
+        return Err(
+            Problem::misuse("this command does not work with --bootstrap-controller")
+                .because("controllers do not serve topic metadata")
+                .next("use --bootstrap-server with a broker"),
+        );
+    }
+    Ok(target)
+}
+
+pub(crate) fn read_problem(error: LeadershipError) -> Problem {
+    let what = "failed to read the cluster's state";
+    match error {
+        LeadershipError::Client(error) => client_problem(what, &error),
+        error => Problem::failure(what).because(error.to_string()),
+    }
+}
+
+/// Runs a client command on a single-threaded runtime, which starts fastest.
+pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, Problem>>) -> Result<T, Problem> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    let runtime = runtime.map_err(|error| {
+        Problem::failure("failed to start the async runtime")
+            .because(error.to_string())
+            .next("check the open file limit (ulimit -n)")
+    })?;
+    let result = runtime.block_on(work);
+    // A hung DNS lookup must not delay the exit.
+    runtime.shutdown_background();
+    result
 }
 
 #[cfg(test)]

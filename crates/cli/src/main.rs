@@ -1,48 +1,21 @@
 //! The klamm command: inspects and moves Kafka partition leadership, decodes the protocol, and
 //! formats and runs nodes.
 
-mod area;
 mod args;
 mod argv;
-mod broker;
-mod check;
-mod cluster;
+mod commands;
 mod connect;
-mod controller;
-mod drill;
-mod duration;
-mod elect;
-mod errors;
-mod escape;
-mod execution;
-mod exit;
-mod explain;
-mod history;
-mod input;
-mod interrupt;
-mod leaders;
-mod leadership;
-mod logging;
-mod metadata;
-mod node;
-mod number;
-mod output;
-mod pages;
-mod patterns;
-mod properties;
-mod quorum;
-mod server;
-mod storage;
-mod table;
-mod up;
+mod engines;
+mod ui;
 
-use std::future::Future;
 use std::process::ExitCode;
 
-use args::Command;
-use errors::Problem;
-use exit::Exit;
-use output::Output;
+use clap::CommandFactory;
+
+use crate::args::{Cli, Command};
+use crate::ui::exit::Exit;
+use crate::ui::logging;
+use crate::ui::output::Output;
 
 fn main() -> ExitCode {
     let cli = match argv::parse(std::env::args_os().collect()) {
@@ -61,27 +34,27 @@ fn main() -> ExitCode {
     connect::apply_krb5_config();
     let out = Output::detect();
     let result = match &cli.command {
-        Command::Elect(args) => elect::run(args, &out),
-        Command::Leaders(args) => leaders::run(args, &out),
-        Command::Drain(args) => leadership::drain(args, &out),
-        Command::Restore(args) => leadership::restore(args, &out),
-        Command::Transfer(args) => leadership::transfer(args, &out),
-        Command::Balance(args) => leadership::balance(args, &out),
-        Command::Apply(args) => leadership::apply(args, &out),
-        Command::Check(args) => check::run(args, &out),
-        Command::Explain(args) => explain::run(args, &out),
-        Command::Format(args) => storage::format(args, &out),
-        Command::Info(args) => storage::info(args, &out),
-        Command::RandomUuid(args) => storage::random_uuid(args, &out),
-        Command::Controller(args) => controller::run(args, &out),
-        Command::Broker(args) => broker::run(args, &out),
-        Command::Server(args) => server::run(args, &out),
-        Command::Up(args) => up::run(args, &out),
-        Command::Drill(args) => drill::run(args, &out),
-        Command::History(args) => history::run(args, &out),
-        Command::Quorum(args) => quorum::run(args, &out),
-        Command::Completions(args) => pages::completions(args, &out),
-        Command::Man(args) => pages::man(args, &out),
+        Command::Elect(args) => commands::elect::run(args, &out),
+        Command::Leaders(args) => commands::leaders::run(args, &out),
+        Command::Drain(args) => commands::drain::run(args, &out),
+        Command::Restore(args) => commands::restore::run(args, &out),
+        Command::Transfer(args) => commands::transfer::run(args, &out),
+        Command::Balance(args) => commands::balance::run(args, &out),
+        Command::Apply(args) => commands::apply::run(args, &out),
+        Command::Check(args) => commands::check::run(args, &out),
+        Command::Explain(args) => commands::explain::run(args, &out),
+        Command::Format(args) => commands::storage::format(args, &out),
+        Command::Info(args) => commands::storage::info(args, &out),
+        Command::RandomUuid(args) => commands::storage::random_uuid(args, &out),
+        Command::Controller(args) => commands::controller::run(args, &out),
+        Command::Broker(args) => commands::broker::run(args, &out),
+        Command::Server(args) => commands::server::run(args, &out),
+        Command::Up(args) => commands::up::run(args, &out),
+        Command::Drill(args) => commands::drill::run(args, &out),
+        Command::History(args) => commands::history::run(args, &out),
+        Command::Quorum(args) => commands::quorum::run(args, &out),
+        Command::Completions(args) => commands::pages::completions(args, Cli::command(), &out),
+        Command::Man(args) => commands::pages::man(args, Cli::command(), &out),
     };
     logging::flush();
     match result {
@@ -92,20 +65,4 @@ fn main() -> ExitCode {
             exit.into()
         }
     }
-}
-
-/// Runs a client command on a single-threaded runtime, which starts fastest.
-fn block_on<T>(work: impl Future<Output = Result<T, Problem>>) -> Result<T, Problem> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build();
-    let runtime = runtime.map_err(|error| {
-        Problem::failure("failed to start the async runtime")
-            .because(error.to_string())
-            .next("check the open file limit (ulimit -n)")
-    })?;
-    let result = runtime.block_on(work);
-    // A hung DNS lookup must not delay the exit.
-    runtime.shutdown_background();
-    result
 }

@@ -24,7 +24,7 @@ fn server(list: &str) -> ConnectionArgs {
 #[track_caller]
 fn refused(args: &ConnectionArgs, text: &str, expected: &Expect) {
     let problem = join(args, text).expect_err("refused");
-    assert_eq!(problem.exit(), crate::exit::Exit::Misuse);
+    assert_eq!(problem.exit(), crate::ui::exit::Exit::Misuse);
     expected.assert_eq(&problem.to_string());
 }
 

@@ -1,0 +1,28 @@
+//! `klamm apply`: executes a saved plan.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use crate::engines::leadership::{CommonArgs, Session, Source, epilogue};
+use crate::ui::errors::Problem;
+use crate::ui::exit::Exit;
+use crate::ui::output::Output;
+
+/// Execute a saved plan.
+///
+/// Makes the changes that a command saved with --plan, typically during a dry run. Partitions whose
+/// assignment has changed since are reported and left alone.
+#[derive(Debug, Args)]
+#[command(after_long_help = epilogue("apply balance.json"))]
+pub(crate) struct ApplyArgs {
+    /// The file that was saved with --plan.
+    file: PathBuf,
+
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+pub(crate) fn run(args: &ApplyArgs, out: &Output) -> Result<Exit, Problem> {
+    Session::new(Source::Stored, Some(&args.file), &args.common, out)?.run_stored()
+}

@@ -1,0 +1,18 @@
+//! `klamm elect`: runs preferred or unclean leader elections.
+//!
+//! [`request`] validates the arguments, [`plan`] selects the partitions from metadata, [`report`]
+//! collects the results and [`render`] formats them. [`run()`] and [`election`] do the I/O.
+
+mod advice;
+mod args;
+mod election;
+mod file;
+mod outcome;
+mod plan;
+mod render;
+mod report;
+mod request;
+mod run;
+
+pub(crate) use args::ElectArgs;
+pub(crate) use run::run;

@@ -1,0 +1,208 @@
+use klamm_client::{BrokerId, PartitionDescription};
+
+use crate::connect::cluster::Cluster;
+
+use super::args::ElectionType;
+use super::outcome::{Failure, NOT_ASKED, OUTCOME_UNKNOWN};
+
+/// The advice printed when ElectLeaders times out. The controller quorum is the likely cause: the
+/// command's earlier requests succeeded, and ElectLeaders is the first that needs the quorum.
+pub(crate) const CHECK_CONTROLLER: &str = "elections need the active \
+    controller, which may be down or unreachable: check the controller quorum, or raise \
+    --timeout if it is only slow";
+
+/// Advice for each error code that an election can return, sorted by code.
+const ADVICE: &[(i16, &str)] = &[
+    (
+        -1,
+        "The controller hit an unexpected error. Find the cause in its log, fix it, and \
+         retry.",
+    ),
+    (
+        3,
+        "The topic or partition does not exist. Check the name and number with 'klamm leaders \
+         --partitions', and omit deleted topics.",
+    ),
+    (
+        7,
+        "The controller did not respond in time; completed elections remain in effect. Check \
+         that the controller quorum has a leader, then retry with a longer --timeout or in \
+         waves (--batch-size).",
+    ),
+    (
+        13,
+        "The connection closed before the response arrived. Check the leaders with 'klamm \
+         leaders --partitions', then retry; completed elections are not repeated.",
+    ),
+    (17, "The topic name is invalid. Correct it."),
+    (
+        29,
+        "This user lacks DESCRIBE on the topic, so there is no forecast. Grant it to get one. \
+         The election itself needs only ALTER on the cluster, and may succeed.",
+    ),
+    (
+        31,
+        "This user is not authorized to elect leaders. Run as a user with ALTER on the \
+         cluster, or have an administrator grant it.",
+    ),
+    (
+        35,
+        "The cluster does not support this election type. Requesting an unclean election \
+         needs Kafka 2.4 or later on every node.",
+    ),
+    (
+        41,
+        "The active controller was changing. Retry; if the error persists, check the \
+         controller quorum.",
+    ),
+    (
+        42,
+        "The cluster rejected the request because of a duplicate partition or an unknown \
+         election type. If the list is correct, upgrade the older of klamm and the cluster.",
+    ),
+    (
+        44,
+        "The request exceeds the cluster's limit on elections (Apache Kafka: 10,000). Use \
+         waves: --batch-size 1000.",
+    ),
+    (
+        56,
+        "The replica's log directory is offline. Check that broker's disks and log, then \
+         retry.",
+    ),
+    (
+        80,
+        "The preferred replica cannot lead: its broker is down, or it is not in sync. Start \
+         the broker, wait until the replica is in the ISR ('klamm leaders --partitions \
+         --under-replicated'), then run the election again.",
+    ),
+    (
+        83,
+        "All replicas are offline. Start a broker that hosts the partition, preferably the \
+         last leader, which has all the records.",
+    ),
+    (
+        84,
+        "No action is needed: the partition already has the requested leader.",
+    ),
+    (
+        89,
+        "The cluster is throttling metadata changes. Use waves: --batch-size 100 --pause 10s.",
+    ),
+];
+
+/// Returns advice for the operator about a Kafka error code.
+pub(crate) fn advice_for_code(code: i16) -> &'static str {
+    match ADVICE.binary_search_by_key(&code, |(code, _)| *code) {
+        Ok(index) => ADVICE[index].1,
+        Err(_) => "This error is unexpected for an election. Check the controller's log.",
+    }
+}
+
+/// Returns advice for the operator about a partition's failed election. Covers Kafka error codes,
+/// requests that got no response, and requests that were never sent.
+pub(crate) fn advice(failure: &Failure) -> &'static str {
+    match failure.code {
+        Some(code) => advice_for_code(code),
+        None if failure.name == OUTCOME_UNKNOWN => {
+            "The request was sent but no response arrived, so the leaders may have changed or may \
+             still change. Check them with 'klamm leaders --partitions', then retry; completed \
+             elections are not repeated."
+        }
+        None if failure.name == NOT_ASKED => {
+            "The command stopped before requesting these elections. Run it again; completed \
+             elections are not repeated."
+        }
+        None => "Check the controller's log.",
+    }
+}
+
+/// Explains why a partition's election failed, such as "preferred broker 2 is down". Returns `None`
+/// if the metadata shows no reason.
+pub(crate) fn detail(
+    election: ElectionType,
+    failure: &Failure,
+    cluster: &Cluster,
+    partition: &PartitionDescription,
+) -> Option<String> {
+    match (election, failure.code?) {
+        (ElectionType::Preferred, 80) => {
+            let preferred = partition.preferred_leader()?;
+            let isr = ids(&partition.isr);
+            if !cluster.is_up(preferred) {
+                Some(format!("preferred broker {preferred} is down"))
+            } else if partition.offline.contains(&preferred) {
+                Some(format!(
+                    "the log directory of preferred broker {preferred} is offline"
+                ))
+            } else if !partition.isr.contains(&preferred) {
+                Some(format!(
+                    "preferred broker {preferred} is not in the ISR [{isr}]"
+                ))
+            } else {
+                None
+            }
+        }
+        (_, 80 | 83) => {
+            let down = |id: &BrokerId| !cluster.is_online(*id, partition);
+            let down: Vec<_> = partition.replicas.iter().copied().filter(down).collect();
+            (!down.is_empty()).then(|| format!("not running: {}", ids(&down)))
+        }
+        _ => None,
+    }
+}
+
+fn ids(ids: &[BrokerId]) -> String {
+    ids.iter()
+        .map(ToString::to_string)
+        .collect::<Vec<_>>()
+        .join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::connect::cluster::testing::cluster;
+
+    /// The top-level and partition errors of ElectLeaders, including client-side ones.
+    const CAN_HAPPEN: [i16; 16] = [-1, 3, 7, 13, 17, 29, 31, 35, 41, 42, 44, 56, 80, 83, 84, 89];
+
+    #[test]
+    fn every_code_that_can_happen_has_advice() {
+        let codes: Vec<_> = ADVICE.iter().map(|(code, _)| *code).collect();
+        assert_eq!(codes, CAN_HAPPEN, "ascending, each once");
+        for (code, text) in ADVICE {
+            assert!(text.ends_with('.'), "{code}");
+        }
+        assert!(advice(&Failure::of_kafka(120, "X")).contains("controller's log"));
+        assert!(advice(&Failure::unknown()).contains("klamm leaders"));
+        assert!(advice(&Failure::not_requested()).contains("Run it again"));
+    }
+
+    #[test]
+    fn details_come_from_metadata() {
+        let cluster = cluster(
+            &[1, 2],
+            &[("a", 0, 1, &[3, 1], &[1]), ("a", 1, 1, &[2, 1], &[1])],
+        );
+        let details: Vec<_> = cluster
+            .partitions
+            .values()
+            .map(|p| {
+                let failure = Failure::of_kafka(80, "X");
+                detail(ElectionType::Preferred, &failure, &cluster, p).unwrap_or_default()
+            })
+            .collect();
+        let down = "preferred broker 3 is down";
+        assert_eq!(details, [down, "preferred broker 2 is not in the ISR [1]"]);
+    }
+
+    #[test]
+    fn details_of_unclean_elections_name_who_is_down() {
+        let cluster = cluster(&[1], &[("a", 0, -1, &[2, 3], &[2])]);
+        let partition = cluster.partitions.values().next().expect("one");
+        let failure = Failure::of_kafka(83, "X");
+        let detail = detail(ElectionType::Unclean, &failure, &cluster, partition);
+        assert_eq!(detail.as_deref(), Some("not running: 2,3"));
+    }
+}

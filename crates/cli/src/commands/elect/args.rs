@@ -1,0 +1,97 @@
+use std::path::PathBuf;
+
+use clap::{Args, ValueEnum};
+
+use crate::connect::ConnectionArgs;
+use crate::engines::leadership::ExecutionArgs;
+use crate::ui::partitions::PartitionSet;
+use crate::ui::patterns::TopicArg;
+
+/// Elect partition leaders.
+///
+/// Accepts the flags and files of Apache Kafka's kafka-leader-election.sh. Select partitions with
+/// exactly one of --topic, --all-topic-partitions and --path-to-json-file.
+#[derive(Clone, Debug, Args)]
+#[command(after_long_help = "\
+Examples:
+  Give every partition back to its preferred leader, 500 at a time:
+    klamm elect --bootstrap-server kafka-1:9092 --election-type preferred \\
+        --all-topic-partitions --batch-size 500 --pause 10s
+
+  See what that would do:
+    klamm elect --bootstrap-server kafka-1:9092 --election-type preferred \\
+        --all-topic-partitions --dry-run
+
+  All partitions of some topics (quote patterns, or the shell expands them):
+    klamm elect --bootstrap-server kafka-1:9092 --election-type preferred \\
+        --topic 'orders.*' --topic payments
+
+  One leaderless partition, accepting that records may be lost:
+    klamm elect --bootstrap-server kafka-1:9092 --election-type unclean \\
+        --topic orders.eu --partition 3
+
+Exit status:
+  0    everything was elected, or needed no election
+  1    a partition failed, a request failed, or the prompt was declined
+  2    invalid arguments or input files
+  130  interrupted with Ctrl-C; partial results are reported
+  143  the same with SIGTERM (129 with SIGHUP)
+
+Formats of --output json and plain: docs/elect.md")]
+pub(crate) struct ElectArgs {
+    /// Election type (case-insensitive).
+    #[arg(long, value_name = "TYPE", ignore_case = true)]
+    pub(crate) election_type: ElectionType,
+
+    /// Topic name or glob pattern. May be repeated.
+    ///
+    /// In a pattern, * matches any characters and ? matches one; dots are literal. A single topic
+    /// name requires --partition.
+    #[arg(long, value_name = "TOPIC", help_heading = "Partitions")]
+    pub(crate) topic: Vec<TopicArg>,
+
+    /// Partitions of each --topic: 3, 0,2,5-7 or all.
+    ///
+    /// Required with a single topic name; otherwise the default is all.
+    #[arg(long, value_name = "PARTITION", help_heading = "Partitions")]
+    pub(crate) partition: Option<PartitionSet>,
+
+    /// Every partition of the cluster that the election type applies to.
+    #[arg(long, help_heading = "Partitions")]
+    pub(crate) all_topic_partitions: bool,
+
+    /// A JSON file that lists partitions, - for standard input.
+    ///
+    /// Format: {"partitions": [{"topic": "orders", "partition": 0}]}. Duplicates are rejected.
+    #[arg(long, value_name = "FILE", help_heading = "Partitions")]
+    pub(crate) path_to_json_file: Option<PathBuf>,
+
+    /// Save the plan of a preferred election here, for 'klamm apply'.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) plan: Option<PathBuf>,
+
+    #[command(flatten)]
+    pub(crate) execution: ExecutionArgs,
+
+    #[command(flatten)]
+    pub(crate) connection: ConnectionArgs,
+}
+
+/// Kafka's election types.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum ElectionType {
+    /// The first replica of the assignment, if it is in sync.
+    Preferred,
+    /// Any live replica, for leaderless partitions. May lose records.
+    Unclean,
+}
+
+impl ElectionType {
+    /// The name used in reports.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Preferred => "preferred",
+            Self::Unclean => "unclean",
+        }
+    }
+}

@@ -1,0 +1,193 @@
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use crate::connect::cluster::Cluster;
+use crate::ui::errors::Problem;
+use crate::ui::partitions::PartitionSet;
+use crate::ui::patterns::TopicArg;
+use klamm_client::TopicPartition;
+
+use super::args::{ElectArgs, ElectionType};
+
+/// The validated arguments of `klamm elect`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Request {
+    pub(crate) election: ElectionType,
+    pub(crate) scope: Scope,
+    pub(crate) dry_run: bool,
+    pub(crate) batch_size: Option<NonZeroUsize>,
+    pub(crate) pause: Duration,
+    pub(crate) wait: Option<Duration>,
+    pub(crate) plan_file: Option<PathBuf>,
+}
+
+/// The partitions to elect.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Scope {
+    /// Every partition in the cluster that needs an election of the requested type.
+    All,
+    /// Partitions that the user listed by topic name and partition number. Their existence has not
+    /// been checked.
+    Listed(Vec<TopicPartition>),
+    /// Partitions that must be looked up in metadata, as for a topic pattern or `--partition all`.
+    Selected(Selection),
+    /// Partitions listed in a file; `None` is standard input.
+    File(Option<PathBuf>),
+}
+
+/// Topic and partition criteria that need cluster metadata to resolve to a list of partitions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Selection {
+    pub(crate) topics: Vec<TopicArg>,
+    pub(crate) partitions: PartitionSet,
+}
+
+impl Request {
+    /// Validates the combination of flags, following Apache Kafka's tool.
+    pub(crate) fn new(args: &ElectArgs) -> Result<Self, Problem> {
+        let scope = scope(args)?;
+        let request = Self {
+            election: args.election_type,
+            scope,
+            dry_run: args.execution.dry_run,
+            batch_size: args.execution.batch_size,
+            pause: args.execution.pause.unwrap_or_default(),
+            wait: args.execution.wait,
+            plan_file: args.plan.clone(),
+        };
+        if request.election == ElectionType::Unclean
+            && (request.wait.is_some() || request.plan_file.is_some())
+        {
+            return Err(Problem::misuse(
+                "--wait and --plan require --election-type preferred",
+            ));
+        }
+        Ok(request)
+    }
+
+    /// Whether to send ElectLeaders with a null partition list, which means the whole cluster.
+    pub(crate) fn uses_null_list(&self) -> bool {
+        self.scope == Scope::All && self.batch_size.is_none()
+    }
+
+    /// Rejects options that need topic metadata, which controllers do not serve.
+    pub(crate) fn check_for_controllers(&self) -> Result<(), Problem> {
+        let broker = "use --bootstrap-server with a broker";
+        let (what, next) = match &self.scope {
+            _ if self.dry_run => ("--dry-run", broker.to_owned()),
+            _ if self.wait.is_some() => ("--wait", broker.to_owned()),
+            _ if self.plan_file.is_some() => ("--plan", broker.to_owned()),
+            Scope::Selected(_) => (
+                "a topic pattern, or --topic without partition numbers,",
+                format!("{broker}, or name topics and partitions"),
+            ),
+            Scope::All if self.batch_size.is_some() => (
+                "--batch-size with --all-topic-partitions",
+                format!("{broker}, or leave --batch-size out"),
+            ),
+            _ => return Ok(()),
+        };
+        Err(
+            Problem::misuse(format!("{what} does not work with --bootstrap-controller"))
+                .because("controllers do not serve topic metadata")
+                .next(next),
+        )
+    }
+}
+
+fn scope(args: &ElectArgs) -> Result<Scope, Problem> {
+    let one_of = "--topic, --all-topic-partitions and --path-to-json-file";
+    let has_topic = !args.topic.is_empty();
+    let given = [
+        (has_topic, "--topic"),
+        (args.all_topic_partitions, "--all-topic-partitions"),
+        (args.path_to_json_file.is_some(), "--path-to-json-file"),
+    ];
+    let given: Vec<_> = given
+        .iter()
+        .filter(|(given, _)| *given)
+        .map(|(_, flag)| *flag)
+        .collect();
+    match given[..] {
+        [] if args.partition.is_some() => {
+            return Err(Problem::misuse("--partition without --topic")
+                .next("specify the topic with --topic"));
+        }
+        [] => {
+            return Err(Problem::misuse("no partitions are selected")
+                .next(format!("specify exactly one of {one_of}")));
+        }
+        [flag] if !has_topic && args.partition.is_some() => {
+            return Err(
+                Problem::misuse(format!("--partition cannot be used with {flag}"))
+                    .next("use --partition only with --topic"),
+            );
+        }
+        [_] => {}
+        _ => {
+            return Err(Problem::misuse(format!(
+                "{} cannot be used together",
+                given.join(" and ")
+            ))
+            .next(format!("specify exactly one of {one_of}")));
+        }
+    }
+    if args.all_topic_partitions {
+        return Ok(Scope::All);
+    }
+    if let Some(path) = &args.path_to_json_file {
+        return Ok(Scope::File((path.as_os_str() != "-").then(|| path.clone())));
+    }
+    topics(&args.topic, args.partition.as_ref())
+}
+
+fn topics(topics: &[TopicArg], partition: Option<&PartitionSet>) -> Result<Scope, Problem> {
+    let names: Option<Vec<&str>> = topics.iter().map(TopicArg::name).collect();
+    match (names.as_deref(), partition) {
+        (Some([name]), None) => Err(Problem::misuse(format!("--topic {name} needs --partition"))
+            .next("specify a partition, such as --partition 0, or --partition all")),
+        (Some(names), Some(set @ PartitionSet::Numbers(_))) => {
+            let mut listed: Vec<_> = set.of(names).collect();
+            listed.sort();
+            listed.dedup();
+            Ok(Scope::Listed(listed))
+        }
+        _ => Ok(Scope::Selected(Selection {
+            topics: topics.to_vec(),
+            partitions: partition.cloned().unwrap_or(PartitionSet::All),
+        })),
+    }
+}
+
+impl Selection {
+    /// Returns the partitions that `--topic` and `--partition` select. A topic pattern matches only
+    /// existing partitions. A partition given by exact topic name and number is included even if it
+    /// does not exist, so that the server returns an error for it.
+    pub(crate) fn select(&self, cluster: &Cluster) -> Vec<TopicPartition> {
+        let meant = |tp: &&TopicPartition| {
+            self.names(&tp.topic) && self.partitions.contains(tp.partition.0)
+        };
+        let found = cluster.partitions.keys().filter(meant).cloned();
+        let names: Vec<_> = self.topics.iter().filter_map(TopicArg::name).collect();
+        let mut selected: Vec<_> = found.chain(self.partitions.of(&names)).collect();
+        selected.sort();
+        selected.dedup();
+        selected
+    }
+
+    /// Whether the selection includes `topic`.
+    pub(crate) fn names(&self, topic: &str) -> bool {
+        self.topics.iter().any(|arg| arg.matches(topic))
+    }
+
+    /// The names and patterns that match no topic.
+    pub(crate) fn unmatched<'a>(&'a self, cluster: &Cluster) -> Vec<&'a TopicArg> {
+        let matched =
+            |topic: &TopicArg| cluster.partitions.keys().any(|tp| topic.matches(&tp.topic));
+        self.topics.iter().filter(|topic| !matched(topic)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests;

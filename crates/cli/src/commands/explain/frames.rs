@@ -1,0 +1,112 @@
+use klamm_explain::decode::{self, Stream};
+use klamm_explain::{Direction, Tree, is_readable, json, text};
+use klamm_protocol::{ApiVersion, Bytes};
+
+use crate::ui::errors::Problem;
+use crate::ui::exit::Exit;
+
+use super::args::Format;
+use super::input::Source;
+use super::run::{EarlyExit, Explain, api, no_bytes, no_version, version};
+
+impl Explain<'_> {
+    /// Decodes and prints a sequence of size-prefixed Kafka requests or responses. With
+    /// `--body-only`, the input is instead one message body without a header.
+    pub(super) fn frames(&self, source: Source) -> Result<Exit, EarlyExit> {
+        let args = self.args;
+        let options = self.options();
+        let api = self.api_from_flags()?;
+        let bytes = self.read_frames(source)?;
+        if args.body_only {
+            let Some(api) = api else {
+                return Ok(Exit::Done);
+            };
+            let tree = decode::body(bytes, api, self.body_direction(), &options);
+            return self.show(&tree, None);
+        }
+        let stream = Stream::new(bytes, api, &options);
+        let is_single = stream.is_single();
+        let mut exit = Exit::Done;
+        for (offset, tree) in stream {
+            let place = (!is_single).then_some(offset);
+            if self.show(&tree, place)? != Exit::Done {
+                exit = Exit::Failed;
+            }
+        }
+        Ok(exit)
+    }
+
+    /// Reads the whole input as size-prefixed Kafka messages. With `--no-size`, the input lacks the
+    /// 4-byte size prefix, so this prepends one.
+    pub(super) fn read_frames(&self, source: Source) -> Result<Bytes, Problem> {
+        match source.read_all()? {
+            bytes if bytes.is_empty() => Err(no_bytes()),
+            bytes if self.args.no_size => Ok(decode::with_size(&bytes)),
+            bytes => Ok(bytes.into()),
+        }
+    }
+
+    /// Returns whether to decode a message body as a request (the default) or as a response
+    /// (`--response`).
+    pub(super) fn body_direction(&self) -> Direction {
+        if self.args.response {
+            Direction::Response
+        } else {
+            Direction::Request
+        }
+    }
+
+    /// Returns the API key and version from `--api` and `--version`, which are needed to decode a
+    /// response or a body without a header. Returns `None` if the input consists of complete
+    /// requests, because their headers contain both values.
+    pub(super) fn api_from_flags(&self) -> Result<Option<ApiVersion>, Problem> {
+        let args = self.args;
+        let Some(name) = &args.api else {
+            if args.response {
+                return Err(Problem::misuse("--response needs --api")
+                    .because("a response does not contain its API key or version")
+                    .next("add --api, and --version unless it is the latest"));
+            }
+            if args.version.is_some() {
+                return Err(Problem::misuse("--version needs --api")
+                    .because("a request header already contains the version")
+                    .next("remove --version, or add --api with --response or --body-only"));
+            }
+            return Ok(None);
+        };
+        if !args.response && !args.body_only {
+            return Err(Problem::misuse("--api needs --response or --body-only")
+                .because("a request header already contains the API key")
+                .next("remove --api, or add one of these flags"));
+        }
+        let key = api(name)?;
+        let version = version(key, args.version)?;
+        let api = ApiVersion { key, version };
+        if !is_readable(api, self.body_direction()) {
+            return Err(no_version(key, version));
+        }
+        Ok(Some(api))
+    }
+
+    /// Prints the tree of decoded fields of one message or record batch. `place`, if given, is its
+    /// byte position in the input and is printed as a label. Malformed input is printed too, but
+    /// yields a failure exit status.
+    pub(super) fn show(&self, tree: &Tree, place: Option<usize>) -> Result<Exit, EarlyExit> {
+        match self.args.output {
+            Format::Json => self.out.results(&json::decoded(tree, place))?,
+            Format::Text | Format::Html => {
+                let decoded = text::decoded(tree, self.look());
+                self.out.results(&match place {
+                    Some(0) => format!("At byte 0: {decoded}"),
+                    Some(place) => format!("\nAt byte {place}: {decoded}"),
+                    None => decoded,
+                })?;
+            }
+        }
+        Ok(if tree.is_sound() {
+            Exit::Done
+        } else {
+            Exit::Failed
+        })
+    }
+}

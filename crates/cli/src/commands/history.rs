@@ -1,0 +1,39 @@
+//! `klamm history`: leader changes and their causes, reconstructed from the metadata log.
+
+mod args;
+mod page;
+mod report;
+
+pub(crate) use args::HistoryArgs;
+
+use crate::connect::Target;
+use crate::engines::history::{directory, live};
+use crate::ui::errors::Problem;
+use crate::ui::exit::Exit;
+use crate::ui::output::{Output, WriteError};
+
+pub(crate) fn run(args: &HistoryArgs, out: &Output) -> Result<Exit, Problem> {
+    let filter = &args.filter;
+    filter.validate()?;
+    let page_file = args.html.as_deref().map(page::open).transpose()?;
+    let (history, read_error) = match &args.dir {
+        Some(dir) => directory::read(dir, filter, out)?,
+        None => {
+            let target = Target::new(&args.connection, out)?;
+            (crate::connect::block_on(live::read(&target, filter))?, None)
+        }
+    };
+    match out.results(&report::render(&history, args.output, out.look())) {
+        Ok(()) | Err(WriteError::Closed) => {}
+        Err(WriteError::Problem(problem)) => return Err(problem),
+    }
+    if history.changes.is_empty() {
+        for hint in filter.topics.iter().filter_map(|topic| topic.regex_hint()) {
+            out.warn(&hint);
+        }
+    }
+    if let Some(file) = page_file {
+        file.write(&page::render(&history, filter))?;
+    }
+    read_error.map_or(Ok(Exit::Done), Err)
+}

@@ -1,0 +1,52 @@
+use std::path::PathBuf;
+
+use clap::Args;
+
+use crate::connect::ConnectionArgs;
+use crate::engines::history::Filter;
+use crate::ui::output::Format;
+
+/// Show past leader changes and their causes.
+///
+/// Replays the KRaft metadata log from a directory or from the active controller. Reading from a
+/// controller requires its controller listener and CLUSTER_ACTION on the cluster.
+#[derive(Clone, Debug, Args)]
+#[command(
+    mut_arg("bootstrap_server", |arg| arg.hide(true)),
+    mut_arg("bootstrap_controller", |arg| {
+        arg.help("Controllers to fetch the metadata log from").long_help(None)
+    }),
+    after_long_help = "\
+Examples:
+  Leadership that broker 3 gained or lost in the last two hours:
+    klamm history --bootstrap-controller kafka-1:9093 --broker 3 --since 2h
+
+  One topic, from a node's disk, with a timeline:
+    klamm history --dir /var/lib/kafka --topic orders --html orders.html
+
+Causes and output formats: docs/history.md"
+)]
+pub(crate) struct HistoryArgs {
+    /// Read this metadata log directory, or its __cluster_metadata-0. The node may be running.
+    #[arg(
+        long,
+        value_name = "DIR",
+        conflicts_with = "ConnectionArgs",
+        required_unless_present = "ConnectionArgs"
+    )]
+    pub(super) dir: Option<PathBuf>,
+
+    /// Output format.
+    #[arg(long, value_name = "FORMAT", default_value = "table")]
+    pub(super) output: Format,
+
+    /// Also write a timeline to this file, as a self-contained HTML page.
+    #[arg(long, value_name = "FILE")]
+    pub(super) html: Option<PathBuf>,
+
+    #[command(flatten)]
+    pub(super) filter: Filter,
+
+    #[command(flatten)]
+    pub(super) connection: ConnectionArgs,
+}

@@ -1,0 +1,118 @@
+use std::time::Duration;
+
+use clap::Args;
+use klamm_client::BrokerId;
+
+use crate::connect::ConnectionArgs;
+use crate::ui::duration;
+use crate::ui::output::Format;
+use crate::ui::patterns::TopicArg;
+
+/// Show partition leadership by broker.
+///
+/// For each broker, shows the current and preferred leader counts, their difference, and the number
+/// of out-of-sync replicas. Offline brokers are included if they have assigned replicas.
+#[derive(Clone, Debug, Args)]
+#[command(after_long_help = "\
+Examples:
+  How leadership is spread over the brokers, every 5 seconds:
+    klamm leaders --bootstrap-server kafka-1:9092 --watch 5
+
+  Partitions of some topics that are off their preferred leader:
+    klamm leaders --bootstrap-server kafka-1:9092 --not-preferred \\
+        --topic 'orders.*'
+
+  How many partitions are under-replicated:
+    klamm leaders --bootstrap-server kafka-1:9092 --under-replicated \\
+        --output json | jq .counts.under_replicated
+
+Exit status:
+  0    success
+  1    failed to fetch metadata
+  2    invalid usage
+  130  interrupted with Ctrl-C
+  143  the same with SIGTERM (129 with SIGHUP)
+
+Formats of --output json and plain: docs/leaders.md")]
+pub(crate) struct LeadersArgs {
+    /// Only topics that match this name or glob pattern. May be repeated.
+    ///
+    /// In a pattern, * matches any characters and ? matches one; dots are literal.
+    #[arg(long, value_name = "TOPIC", help_heading = "Filters")]
+    pub(crate) topic: Vec<TopicArg>,
+
+    /// Only these brokers, and the partitions with a replica on them.
+    #[arg(
+        long,
+        value_name = "ID,...", help_heading = "Filters", value_delimiter = ',', value_parser = broker_id
+    )]
+    pub(crate) broker: Vec<i32>,
+
+    /// Only partitions that their preferred replica does not lead; implies --partitions.
+    #[arg(long, help_heading = "Filters")]
+    pub(crate) not_preferred: bool,
+
+    /// Only partitions without a leader; implies --partitions.
+    #[arg(long, help_heading = "Filters")]
+    pub(crate) leaderless: bool,
+
+    /// Only partitions with a replica that is out of sync; implies --partitions.
+    #[arg(long, help_heading = "Filters")]
+    pub(crate) under_replicated: bool,
+
+    /// List partitions: leader, preferred leader, ISR and ELR.
+    #[arg(long)]
+    pub(crate) partitions: bool,
+
+    /// Refresh at this interval: 5 (seconds), 500ms, 1m. The default is 2 seconds.
+    ///
+    /// On a terminal, redraws in place and shows the age of the data. Otherwise appends each
+    /// result.
+    #[arg(
+        long,
+        value_name = "INTERVAL",
+        num_args = 0..=1,
+        default_missing_value = "2",
+        value_parser = duration::parse_interval
+    )]
+    pub(crate) watch: Option<Duration>,
+
+    /// Output format.
+    #[arg(long, value_name = "FORMAT", default_value = "table")]
+    pub(crate) output: Format,
+
+    #[command(flatten)]
+    pub(crate) connection: ConnectionArgs,
+}
+
+fn broker_id(text: &str) -> Result<i32, String> {
+    let id = text.trim().parse().ok().filter(|id| *id >= 0);
+    id.ok_or_else(|| "expected broker ids, such as 3 or 1,2,3".to_owned())
+}
+
+/// Which partitions and brokers to show.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Filter {
+    pub(crate) topics: Vec<TopicArg>,
+    pub(crate) brokers: Vec<BrokerId>,
+    pub(crate) not_preferred: bool,
+    pub(crate) leaderless: bool,
+    pub(crate) under_replicated: bool,
+}
+
+impl LeadersArgs {
+    pub(crate) fn filter(&self) -> Filter {
+        Filter {
+            topics: self.topic.clone(),
+            brokers: self.broker.iter().copied().map(BrokerId).collect(),
+            not_preferred: self.not_preferred,
+            leaderless: self.leaderless,
+            under_replicated: self.under_replicated,
+        }
+    }
+
+    /// Whether to list partitions.
+    pub(crate) fn lists_partitions(&self) -> bool {
+        self.partitions || self.not_preferred || self.leaderless || self.under_replicated
+    }
+}

@@ -1,0 +1,271 @@
+//! `klamm up`: runs an embedded cluster until a signal stops it.
+
+use std::io::ErrorKind;
+use std::net::IpAddr;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use clap::{Args, ValueEnum};
+use klamm_client::BrokerId;
+use klamm_server::{CreateTopicError, EmbeddedCluster, EmbeddedError};
+use serde_json::json;
+
+use crate::engines::node::{self, LogLevel};
+use crate::ui::errors::Problem;
+use crate::ui::escape::json_line;
+use crate::ui::exit::Exit;
+use crate::ui::interrupt::Interrupt;
+use crate::ui::output::{Output, WriteError};
+use crate::ui::{number, patterns, properties};
+
+/// Run a Kafka cluster in one process, for development and tests.
+///
+/// Starts controllers and brokers, and prints the bootstrap servers once every broker is ready.
+/// SIGINT, SIGTERM and SIGHUP start a controlled shutdown; a second SIGINT or SIGTERM exits
+/// immediately. Without --dir, the data is deleted on exit.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "\
+Examples:
+  klamm up
+  klamm up --brokers 1 --port 0 --output json
+  klamm up --topic orders:6 --bind 0.0.0.0 --advertised-host kafka
+  klamm up --dir ./cluster --property min.insync.replicas=2
+
+Exit status: 0 stopped by a signal, 1 fatal error, 2 invalid usage.")]
+pub(crate) struct UpArgs {
+    /// Number of brokers.
+    #[arg(long, value_name = "N", default_value_t = 3,
+        value_parser = number::between::<u16>(1, 99))]
+    brokers: u16,
+
+    /// Number of controllers; 1 by default, or as many as the cluster in --dir has.
+    #[arg(long, value_name = "N", value_parser = number::between::<u16>(1, 9))]
+    controllers: Option<u16>,
+
+    /// Create a topic unless it exists. May be repeated.
+    ///
+    /// It gets one replica per broker, up to 3, unless default.replication.factor is set.
+    #[arg(long = "topic", value_name = "NAME:PARTITIONS", value_parser = parse_topic)]
+    topics: Vec<(String, u16)>,
+
+    /// IP address that the brokers listen on.
+    #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1")]
+    bind: IpAddr,
+
+    /// Host name or IP address that clients connect to.
+    ///
+    /// The default is the --bind address, or the loopback address if that is a wildcard.
+    #[arg(long, value_name = "HOST")]
+    advertised_host: Option<String>,
+
+    /// Port of the first broker; the others use consecutive ports.
+    ///
+    /// With 0, each broker uses any free port.
+    #[arg(long, value_name = "PORT", default_value_t = 9092)]
+    port: u16,
+
+    /// Data directory; an existing cluster is reused.
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
+
+    /// Enable TLS, SASL and ACLs, and write a client file with generated credentials.
+    ///
+    /// A cluster in --dir keeps its credentials and stays secured.
+    #[arg(long)]
+    secure: bool,
+
+    /// Set a Kafka property on all nodes. May be repeated.
+    #[arg(long = "property", value_name = "KEY=VALUE", value_parser = properties::parse_entry)]
+    properties: Vec<(String, String)>,
+
+    /// Format of the ready line.
+    #[arg(long, value_name = "FORMAT", default_value = "text")]
+    output: Form,
+
+    /// Minimum log level.
+    #[arg(long, value_name = "LEVEL", default_value = "warn")]
+    log_level: LogLevel,
+}
+
+/// Format of the ready line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Form {
+    /// A sentence.
+    Text,
+    /// One JSON object.
+    Json,
+}
+
+pub(crate) fn run(args: &UpArgs, out: &Output) -> Result<Exit, Problem> {
+    crate::ui::logging::init(args.log_level.into())?;
+    node::run(serve(args, out))
+}
+
+async fn serve(args: &UpArgs, out: &Output) -> Result<Exit, Problem> {
+    let mut interrupt = Interrupt::new();
+    let mut builder = EmbeddedCluster::builder()
+        .brokers(args.brokers)
+        .bind(args.bind)
+        .first_port(args.port);
+    if let Some(host) = &args.advertised_host {
+        builder = builder.advertised_host(host);
+    }
+    for (key, value) in &args.properties {
+        builder = builder.property(key, value);
+    }
+    if let Some(count) = args.controllers {
+        builder = builder.controllers(count);
+    }
+    if let Some(dir) = &args.dir {
+        builder = builder.dir(dir);
+    }
+    if args.secure {
+        builder = builder.secure();
+    }
+    let began = Instant::now();
+    let Ok(started) = interrupt.race(builder.start()).await else {
+        return Ok(Exit::Done);
+    };
+    let mut cluster = started.map_err(|error| start_problem(&error, args))?;
+    let created = interrupt.race(create_topics(&cluster, args)).await;
+    if !matches!(created, Ok(Ok(()))) {
+        let stopped = stop(cluster).await;
+        return created.unwrap_or(Ok(())).and(stopped);
+    }
+    let ready = ready(&cluster, began.elapsed(), args.output);
+    tracing::info!(bootstrap_servers = %cluster.bootstrap_servers(), "cluster is ready");
+    let hint = out
+        .stderr_is_terminal
+        .then(|| match cluster.is_temporary() {
+            true => "Press Ctrl-C to stop. The data is then deleted (use --dir to keep it).",
+            false => "Press Ctrl-C to stop. The same command restarts the cluster with its data.",
+        });
+    // Blocked or unwritable output must neither stop the cluster nor delay its shutdown.
+    tokio::task::spawn_blocking(move || {
+        let out = Output::detect();
+        if let Err(WriteError::Problem(error)) = out.results(&ready) {
+            tracing::warn!(%error, "failed to print the bootstrap servers");
+        }
+        if let Some(hint) = hint {
+            out.talk(hint);
+        }
+    });
+    if let Ok(error) = interrupt.race(cluster.failed()).await {
+        return Err(Problem::failure("the cluster has stopped").because(error.to_string()));
+    }
+    stop(cluster).await
+}
+
+async fn stop(cluster: EmbeddedCluster) -> Result<Exit, Problem> {
+    match Interrupt::new().race(cluster.stop()).await {
+        Ok(stopped) => stopped.map_err(|error| {
+            Problem::failure("the cluster failed to shut down cleanly").because(error.to_string())
+        })?,
+        Err(_) => tracing::warn!("forced shutdown: logs will be recovered at the next start"),
+    }
+    Ok(Exit::Done)
+}
+
+fn parse_topic(text: &str) -> Result<(String, u16), String> {
+    let Some((name, partitions)) = text.split_once(':') else {
+        return Err("expected NAME:PARTITIONS, such as orders:6".to_owned());
+    };
+    patterns::check_name(name).map_err(|error| error.to_string())?;
+    match partitions.parse() {
+        Ok(count @ 1..) => Ok((name.to_owned(), count)),
+        _ => Err(format!("the partition count must be 1 to {}", u16::MAX)),
+    }
+}
+
+async fn create_topics(cluster: &EmbeddedCluster, args: &UpArgs) -> Result<(), Problem> {
+    let mut properties = args.properties.iter();
+    let has_default = properties.any(|(key, _)| key == "default.replication.factor");
+    let replicas = (!has_default).then(|| args.brokers.min(3).cast_signed());
+    for (name, partitions) in &args.topics {
+        if let Err(error) = cluster.create_topic(name, *partitions, replicas).await {
+            let summary = format!("failed to create topic {name}");
+            let problem = match error {
+                CreateTopicError::Unavailable(_) => Problem::failure(summary),
+                _ => Problem::misuse(summary).next("correct --topic or --property"),
+            };
+            return Err(problem.because(error.to_string()));
+        }
+    }
+    Ok(())
+}
+
+/// Formats the line that announces that the cluster is ready and lists its bootstrap servers.
+fn ready(cluster: &EmbeddedCluster, took: Duration, form: Form) -> String {
+    let servers = cluster.bootstrap_servers();
+    let count = cluster.brokers().count();
+    let client_config = cluster
+        .client_config()
+        .map(|path| path.display().to_string());
+    match form {
+        Form::Text => {
+            let brokers = match count {
+                1 => "1 broker".to_owned(),
+                count => format!("{count} brokers"),
+            };
+            let seconds = took.as_secs_f64();
+            let file = client_config
+                .map(|path| format!("client config: {path}\n"))
+                .unwrap_or_default();
+            format!("ready: {brokers} in {seconds:.2} s, bootstrap servers {servers}\n{file}")
+        }
+        Form::Json => {
+            let node = |(id, address): (BrokerId, Option<SocketAddr>)| {
+                let address = address.map(|address| address.to_string());
+                json!({ "id": id.0, "address": address })
+            };
+            let controller = cluster.controller_address();
+            let ready = json!({
+                "bootstrap_servers": servers,
+                "brokers": cluster.brokers().map(node).collect::<Vec<_>>(),
+                "client_config": client_config,
+                "controller": controller.map(|address| address.to_string()),
+                "controllers": cluster.controllers().map(node).collect::<Vec<_>>(),
+                "dir": cluster.dir().display().to_string(),
+                "is_temporary": cluster.is_temporary(),
+                "ready_ms": took.as_millis() as u64,
+            });
+            json_line(&ready)
+        }
+    }
+}
+
+fn start_problem(error: &EmbeddedError, args: &UpArgs) -> Problem {
+    let problem = match error {
+        EmbeddedError::Count(_)
+        | EmbeddedError::Ports { .. }
+        | EmbeddedError::DirName(_)
+        | EmbeddedError::OwnProperty(_)
+        | EmbeddedError::Properties(_)
+        | EmbeddedError::Config { .. } => Problem::misuse("invalid cluster configuration"),
+        EmbeddedError::OtherCount { .. } => {
+            Problem::misuse("--brokers does not match the existing cluster in --dir")
+        }
+        _ => Problem::failure("the cluster could not start"),
+    };
+    let problem = problem.because(error.to_string());
+    match error {
+        EmbeddedError::Listen { source, .. } if source.kind() == ErrorKind::AddrNotAvailable => {
+            problem.next("choose an address of this machine with --bind")
+        }
+        EmbeddedError::Listen { id, .. } if *id < EmbeddedCluster::CONTROLLER && args.port != 0 => {
+            let (first, last) = (args.port, args.port + (args.brokers - 1));
+            let ports = match args.brokers {
+                1 => format!("a port other than {first}"),
+                _ => format!("a first port other than {first} (the brokers use {first} to {last})"),
+            };
+            problem.next(format!(
+                "choose {ports} with --port, or use --port 0 for free ports"
+            ))
+        }
+        EmbeddedError::Dir { .. } | EmbeddedError::Foreign { .. } if args.dir.is_some() => {
+            problem.next("fix the directory, or choose another with --dir")
+        }
+        _ => problem,
+    }
+}

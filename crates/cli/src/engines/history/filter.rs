@@ -1,0 +1,94 @@
+use std::num::NonZeroUsize;
+
+use clap::Args;
+use jiff::tz::Offset;
+use jiff::{Span, SpanRelativeTo, Timestamp, civil};
+
+use crate::ui::errors::Problem;
+use crate::ui::number;
+use crate::ui::partitions::PartitionSet;
+use crate::ui::patterns::TopicArg;
+
+/// Which leader changes to show.
+#[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Filters")]
+pub(crate) struct Filter {
+    /// Only topics that match this name or glob pattern. May be repeated.
+    #[arg(long = "topic", value_name = "TOPIC")]
+    pub(crate) topics: Vec<TopicArg>,
+
+    /// Only these partition numbers or ranges, such as 0,2,5-7.
+    #[arg(long = "partition", value_name = "N,...")]
+    partitions: Vec<PartitionSet>,
+
+    /// Only changes in which one of these brokers gained or lost leadership.
+    #[arg(long = "broker", value_name = "ID,...", value_delimiter = ',')]
+    #[arg(value_parser = number::between(0, i32::MAX))]
+    brokers: Vec<i32>,
+
+    /// Only changes at or after this time: 2026-03-01T14:30+01:00, 2026-03-01 (UTC), or 2h (ago).
+    #[arg(long, value_name = "TIME")]
+    #[arg(value_parser = |text: &str| parse_time(text, Timestamp::now()))]
+    pub(super) since: Option<Timestamp>,
+
+    /// Only changes before this time.
+    #[arg(long, value_name = "TIME")]
+    #[arg(value_parser = |text: &str| parse_time(text, Timestamp::now()))]
+    pub(crate) until: Option<Timestamp>,
+
+    /// Only the latest N matching changes.
+    #[arg(long, value_name = "N", default_value = "10000")]
+    pub(crate) limit: NonZeroUsize,
+}
+
+impl Filter {
+    pub(crate) fn validate(&self) -> Result<(), Problem> {
+        match (self.since, self.until) {
+            (Some(since), Some(until)) if since >= until => {
+                Err(Problem::misuse("--since must be earlier than --until")
+                    .because(format!("--since is {since:.3} and --until is {until:.3}")))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn matches_partition(&self, index: i32) -> bool {
+        self.partitions.is_empty() || self.partitions.iter().any(|set| set.contains(index))
+    }
+
+    pub(crate) fn matches_leader(&self, leader: Option<i32>) -> bool {
+        self.brokers.is_empty() || leader.is_some_and(|id| self.brokers.contains(&id))
+    }
+}
+
+fn parse_time(text: &str, now: Timestamp) -> Result<Timestamp, &'static str> {
+    let in_utc = || {
+        // A civil time would parse with a zone name in brackets, and ignore it.
+        let time: civil::DateTime = text.parse().ok().filter(|_| !text.contains('['))?;
+        Offset::UTC.to_timestamp(time).ok()
+    };
+    let ago = || {
+        let span: Span = text.parse().ok()?;
+        let age = span.abs().to_duration(SpanRelativeTo::days_are_24_hours());
+        now.checked_sub(age.ok()?).ok()
+    };
+    let time = text.parse().ok().or_else(in_utc).or_else(ago);
+    time.ok_or("expected a time such as 2026-03-01T14:30Z, or an age such as 30m, 2h or 7d")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_absolute_or_relative() {
+        let now = "2026-03-03T00:00Z".parse().unwrap();
+        for text in ["2026-03-01", "2026-03-01T01:00+01:00", "2d", "48h ago"] {
+            let time = parse_time(text, now).unwrap();
+            assert_eq!(time.to_string(), "2026-03-01T00:00:00Z", "{text}");
+        }
+        for text in ["", "5", "2026-02-30", "2026-03-01T01:00[Europe/Vienna]"] {
+            assert!(parse_time(text, now).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,67 @@
+use std::num::NonZeroUsize;
+use std::time::Duration;
+
+use clap::Args;
+
+use crate::connect::ConnectionArgs;
+use crate::ui::duration;
+use crate::ui::output::Format;
+
+/// The end of a plan command's long help.
+pub(crate) fn epilogue(example: &str) -> String {
+    format!(
+        "\
+Example:
+  klamm {example} --bootstrap-server kafka-1:9092
+
+Exit status:
+  0         every partition reached the planned state, or this was a dry run
+  1         a partition was skipped or failed, or the command stopped early
+  2         invalid arguments or an unreadable plan file
+  128+N     interrupted by signal N; run the command again to finish
+
+Reference: docs/leadership.md"
+    )
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct CommonArgs {
+    #[command(flatten)]
+    pub(super) execution: ExecutionArgs,
+
+    #[command(flatten)]
+    pub(super) connection: ConnectionArgs,
+}
+
+#[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Execution")]
+pub(crate) struct ExecutionArgs {
+    /// Show what would change, without changing the cluster.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+
+    /// Change this many partitions per wave, so that clients do not all move at once.
+    #[arg(long, value_name = "COUNT", value_parser = batch_size)]
+    pub(crate) batch_size: Option<NonZeroUsize>,
+
+    /// Pause between waves: 500ms, 10s, 1m.
+    #[arg(long, value_name = "DURATION", requires = "batch_size", value_parser = duration::parse)]
+    pub(crate) pause: Option<Duration>,
+
+    /// First wait up to this long for the new leaders to be in sync. A dry run does not wait.
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    pub(crate) wait: Option<Duration>,
+
+    /// Do not prompt for confirmation. There is no prompt without a terminal.
+    #[arg(long)]
+    pub(crate) yes: bool,
+
+    /// Output format.
+    #[arg(long, value_name = "FORMAT", default_value = "table")]
+    pub(crate) output: Format,
+}
+
+fn batch_size(text: &str) -> Result<NonZeroUsize, &'static str> {
+    text.parse()
+        .map_err(|_| "must be a whole number of at least 1")
+}

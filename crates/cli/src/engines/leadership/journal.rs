@@ -1,0 +1,75 @@
+//! Loads and saves the `--plan` file, which records the leadership changes of a command such as
+//! `klamm drain`.
+
+use std::path::Path;
+
+use klamm_client::leadership::{PlanFile, PlanFileError};
+use klamm_plan::{Cluster, Plan, PlanError, State};
+
+use crate::ui::errors::Problem;
+use crate::ui::output::Output;
+
+/// The file in which a leadership plan is saved. Wraps [`PlanFile`] to add the path and advice for
+/// the user to each error.
+pub(crate) struct Journal<'a> {
+    pub(super) path: &'a Path,
+    file: PlanFile,
+}
+
+impl<'a> Journal<'a> {
+    pub(crate) fn open(path: &'a Path) -> Result<Self, Problem> {
+        let file = PlanFile::open(path).map_err(|error| {
+            let what = format!("failed to open plan {}", path.display());
+            let problem = match error {
+                PlanFileError::Locked => {
+                    Problem::failure(what).next("wait for the other command to finish")
+                }
+                _ => Problem::misuse(what)
+                    .next("nothing was changed; check the path, or use an intact copy"),
+            };
+            problem.because(error.to_string())
+        })?;
+        Ok(Self { path, file })
+    }
+
+    pub(super) fn stored(&self) -> Option<&Plan> {
+        self.file.plan()
+    }
+
+    /// Prepares a new leadership plan to replace the plan in the file, if there is one. Fails if
+    /// `klamm restore` could then no longer undo the old plan's changes. Does not write the file.
+    pub(crate) fn admit(&self, plan: &mut Plan, cluster: &Cluster) -> Result<(), Problem> {
+        let refusal = |error: PlanError| {
+            Problem::failure(format!("refusing to overwrite {}", self.path.display()))
+                .because(error.to_string())
+        };
+        self.stored().map_or(Ok(()), |stored| {
+            plan.supersede(stored, cluster).map_err(refusal)
+        })
+    }
+
+    pub(crate) fn save(&mut self, plan: &Plan) -> Result<(), Problem> {
+        self.file.save(plan).map_err(|error| {
+            Problem::failure(format!("failed to save plan {}", self.path.display()))
+                .because(error.to_string())
+                .next("check that the directory exists, is writable and has free space")
+        })
+    }
+
+    /// Saves the leadership plan that a dry run computed. The file may hold a plan that has already
+    /// been started. If `plan` continues that plan, prints a warning and leaves the file unchanged.
+    pub(crate) fn save_draft(&mut self, plan: &Plan, out: &Output) -> Result<(), Problem> {
+        let path = self.path.display();
+        if plan.state() == State::Planned {
+            self.save(plan)?;
+            out.talk(&format!(
+                "saved the plan; execute it with 'klamm apply {path}'"
+            ));
+        } else {
+            out.warn(&format!(
+                "{path} holds a plan that has been started, so this dry run is not saved"
+            ));
+        }
+        Ok(())
+    }
+}

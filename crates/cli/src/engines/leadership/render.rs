@@ -1,0 +1,336 @@
+//! Renders the results of `drain`, `restore`, `transfer`, `balance` and `apply`.
+//! `docs/leadership.md` specifies the JSON and plain output formats.
+
+use std::collections::BTreeMap;
+
+use klamm_client::leadership::{Execution, Outcome};
+use klamm_plan::{Cluster, Move, Obstacle};
+use serde::Serialize;
+
+use crate::ui::chart::{BrokerRow, chart};
+use crate::ui::output::Format;
+use crate::ui::table::{
+    Align, Cell, Look, Style, Table, closing, plural, printable, word, wrapped,
+};
+
+/// The maximum number of partitions listed under each reason for a skip or failure.
+const MAX_NAMED: usize = 10;
+
+#[derive(Default, Serialize)]
+pub(super) struct Report<'a> {
+    operation: &'static str,
+    dry_run: bool,
+    pub(super) interrupted: bool,
+    counts: Counts,
+    partitions: Vec<Row<'a>>,
+    brokers: Vec<BrokerRow>,
+}
+
+#[derive(Default, Serialize)]
+struct Counts {
+    changed: usize,
+    not_needed: usize,
+    skipped: usize,
+    failed: usize,
+    unknown: usize,
+    pending: usize,
+}
+
+#[derive(Serialize)]
+struct Row<'a> {
+    topic: &'a str,
+    partition: i32,
+    result: &'static str,
+    reason: Option<&'static str>,
+    detail: Option<String>,
+    leader_before: Option<i32>,
+    leader_after: Option<i32>,
+    replicas_before: Vec<i32>,
+    replicas_after: Vec<i32>,
+    #[serde(skip)]
+    outcome: &'a Outcome,
+}
+
+impl<'a> Report<'a> {
+    pub(super) fn empty(operation: &'static str, dry_run: bool) -> Self {
+        Self {
+            operation,
+            dry_run,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn new(execution: &'a Execution, dry_run: bool) -> Self {
+        let plan = &execution.plan;
+        let mut report = Self::empty(
+            if plan.is_restore() {
+                "restore"
+            } else {
+                plan.operation().name()
+            },
+            dry_run,
+        );
+        report.brokers = BrokerRow::compare(
+            &execution.before.leader_counts(),
+            &execution.after.leader_counts(),
+        );
+        for (change, outcome) in plan.moves().iter().zip(&execution.outcomes) {
+            let (leader_before, replicas_before) = observe(&execution.before, change);
+            let (leader_after, replicas_after) = observe(&execution.after, change);
+            let (reason, detail) = match outcome {
+                Outcome::Skipped(obstacle) => (Some(obstacle.name()), Some(obstacle.to_string())),
+                Outcome::Failed(error) => (error.code.name(), Some(error.to_string())),
+                _ => (None, None),
+            };
+            report.partitions.push(Row {
+                topic: &change.topic,
+                partition: change.partition,
+                result: report.counts.add(outcome),
+                reason,
+                detail,
+                leader_before,
+                leader_after,
+                replicas_before,
+                replicas_after,
+                outcome,
+            });
+        }
+        report
+    }
+
+    /// Whether every partition that still exists is in the planned state.
+    pub(super) fn is_complete(&self) -> bool {
+        self.partitions.iter().all(|row| {
+            matches!(
+                row.outcome,
+                Outcome::Changed | Outcome::NotNeeded | Outcome::Skipped(Obstacle::TopicDeleted)
+            )
+        })
+    }
+
+    pub(super) fn render(&self, format: Format, look: Look) -> String {
+        match format {
+            Format::Json => crate::ui::escape::json_line(self),
+            Format::Plain => self.partitions.iter().map(Row::plain).collect(),
+            Format::Table => {
+                let mut sections = vec![
+                    self.table(look),
+                    chart(&self.brokers, look),
+                    self.summary(look),
+                ];
+                sections.retain(|section| !section.is_empty());
+                sections.join("\n")
+            }
+        }
+    }
+
+    /// Returns the text that precedes the confirmation prompt, unless there is nothing to confirm.
+    pub(super) fn preview(&self, look: Look) -> Option<String> {
+        (self.counts.not_needed < self.partitions.len()).then(|| {
+            format!(
+                "{}\n{}{}",
+                chart(&self.brokers, look),
+                self.reasons(look),
+                self.totals()
+            )
+        })
+    }
+
+    pub(super) fn summary(&self, look: Look) -> String {
+        let prefix = if self.dry_run { "dry run of " } else { "" };
+        let style = if self.is_complete() {
+            Style::Bold
+        } else {
+            Style::Bad
+        };
+        self.reasons(look) + &closing(&format!("{prefix}{}", self.totals()), style, look)
+    }
+
+    fn table(&self, look: Look) -> String {
+        if self.counts.not_needed == self.partitions.len() {
+            return String::new();
+        }
+        let mut table = Table::new(&[
+            ("PARTITION", Align::Text),
+            ("RESULT", Align::Left),
+            ("LEADER", Align::Left),
+            ("REPLICAS", Align::Left),
+        ]);
+        let transition = |old: String, new: String| {
+            if old == new {
+                old
+            } else {
+                format!("{old} -> {new}")
+            }
+        };
+        for row in &self.partitions {
+            let result = match row.outcome {
+                Outcome::NotNeeded => continue,
+                Outcome::Changed if self.dry_run => Cell::new("would change", Style::Good),
+                Outcome::Changed => Cell::new(row.result, Style::Good),
+                _ => Cell::new(row.result, Style::Bad),
+            };
+            table.row(vec![
+                row.name().into(),
+                result,
+                transition(leader(row.leader_before), leader(row.leader_after)).into(),
+                transition(list(&row.replicas_before), list(&row.replicas_after)).into(),
+            ]);
+        }
+        table.render(look)
+    }
+
+    /// Renders the skipped and failed partitions, grouped by reason. Each group includes advice for
+    /// the operator.
+    fn reasons(&self, look: Look) -> String {
+        let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for row in &self.partitions {
+            if let Some(detail) = &row.detail {
+                groups
+                    .entry((row.result, detail, advice(row.outcome)))
+                    .or_default()
+                    .push(row.name());
+            }
+        }
+        let mut text = String::new();
+        for ((result, detail, advice), mut names) in groups {
+            let heading = format!(
+                "{} {result}: {}",
+                plural(names.len(), "partition"),
+                printable(detail)
+            );
+            if names.len() > MAX_NAMED {
+                let more = names.drain(MAX_NAMED..).len();
+                names.push(format!("and {more} more"));
+            }
+            text += &closing(&heading, Style::Bad, look);
+            text += &wrapped(&printable(&names.join(", ")), "  ", look.width);
+            text += &wrapped(&format!("next step: {advice}"), "  ", look.width);
+        }
+        text
+    }
+
+    fn totals(&self) -> String {
+        let Counts {
+            changed,
+            not_needed,
+            skipped,
+            failed,
+            unknown,
+            pending,
+        } = self.counts;
+        let moved = self.partitions.iter().filter(|row| {
+            *row.outcome == Outcome::Changed && row.leader_before != row.leader_after
+        });
+        let mut text = format!(
+            "{}: {} {} ({})",
+            self.operation,
+            plural(changed, "partition"),
+            if self.dry_run {
+                "would change"
+            } else {
+                "changed"
+            },
+            plural(moved.count(), "new leader"),
+        );
+        let others = [
+            (not_needed, "not needed"),
+            (skipped, "skipped"),
+            (failed, "failed"),
+            (unknown, "unknown"),
+            (pending, "pending"),
+        ];
+        for (count, label) in others.into_iter().filter(|&(count, _)| count > 0) {
+            text += &format!(", {count} {label}");
+        }
+        text
+    }
+}
+
+impl Counts {
+    /// Increments the counter for `outcome`, and returns the outcome's name in reports, such as
+    /// "skipped".
+    fn add(&mut self, outcome: &Outcome) -> &'static str {
+        let (count, name) = match outcome {
+            Outcome::Changed => (&mut self.changed, "changed"),
+            Outcome::NotNeeded => (&mut self.not_needed, "not_needed"),
+            Outcome::Skipped(_) => (&mut self.skipped, "skipped"),
+            Outcome::Failed(_) => (&mut self.failed, "failed"),
+            Outcome::Unknown => (&mut self.unknown, "unknown"),
+            Outcome::Pending => (&mut self.pending, "pending"),
+        };
+        *count += 1;
+        name
+    }
+}
+
+impl Row<'_> {
+    fn name(&self) -> String {
+        format!("{}-{}", self.topic, self.partition)
+    }
+
+    fn plain(&self) -> String {
+        format!(
+            "topic={} partition={} result={} reason={} leader_before={} leader_after={} \
+             replicas_before={} replicas_after={}\n",
+            word(self.topic),
+            self.partition,
+            self.result,
+            self.reason.unwrap_or("-"),
+            leader(self.leader_before),
+            leader(self.leader_after),
+            list(&self.replicas_before),
+            list(&self.replicas_after),
+        )
+    }
+}
+
+fn advice(outcome: &Outcome) -> &'static str {
+    match outcome {
+        Outcome::Skipped(Obstacle::TopicDeleted) => {
+            "no action is needed, unless the topic was deleted by mistake"
+        }
+        Outcome::Skipped(Obstacle::UnknownPartition) => "check the partition numbers in the plan",
+        Outcome::Skipped(Obstacle::Reassigning) => {
+            "repeat this command when the reassignment has finished"
+        }
+        Outcome::Skipped(Obstacle::Reassigned) => {
+            "review the new assignment with 'klamm leaders --partitions'"
+        }
+        Outcome::Skipped(Obstacle::Reordered) => {
+            "restore overlapping plans in reverse order: restore the later plan first, then repeat \
+             this command. To keep the current order instead, delete this plan file"
+        }
+        Outcome::Skipped(Obstacle::NotInSync(_)) => {
+            "make sure that the broker is running, then repeat this command with --wait"
+        }
+        Outcome::Skipped(Obstacle::NoOtherReplica) => {
+            "add a replica on another broker, or expect an outage while these brokers are down"
+        }
+        _ => "run 'klamm check', then repeat this command",
+    }
+}
+
+/// Returns a partition's leader and replicas. The leader is -1 if the partition is offline, and
+/// `None` if the partition does not exist.
+fn observe(cluster: &Cluster, change: &Move) -> (Option<i32>, Vec<i32>) {
+    match cluster.partition(&change.topic, change.partition) {
+        Some(partition) => (
+            Some(partition.leader.map_or(-1, |id| id.0)),
+            partition.replicas.iter().map(|id| id.0).collect(),
+        ),
+        None => (None, Vec::new()),
+    }
+}
+
+fn leader(id: Option<i32>) -> String {
+    match id {
+        None => "-".to_owned(),
+        Some(-1) => "none".to_owned(),
+        Some(id) => id.to_string(),
+    }
+}
+
+fn list(ids: &[i32]) -> String {
+    ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",")
+}

@@ -1,0 +1,20 @@
+//! What the user types and sees: flag values, input files, signals, tables, charts, progress,
+//! prompts, HTML, logs and errors.
+
+pub(crate) mod area;
+pub(crate) mod chart;
+pub(crate) mod duration;
+pub(crate) mod errors;
+pub(crate) mod escape;
+pub(crate) mod exit;
+pub(crate) mod html;
+pub(crate) mod input;
+pub(crate) mod interrupt;
+pub(crate) mod logging;
+pub(crate) mod number;
+pub(crate) mod output;
+pub(crate) mod partitions;
+pub(crate) mod patterns;
+pub(crate) mod progress;
+pub(crate) mod properties;
+pub(crate) mod table;

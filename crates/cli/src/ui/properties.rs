@@ -1,0 +1,37 @@
+//! Properties files named on the command line.
+
+use std::path::Path;
+
+use klamm_client::properties::{LoadError, Properties, load_with_overrides};
+
+use crate::ui::errors::Problem;
+
+/// Loads the properties file given with `flag`, and resolves its config providers.
+pub(crate) fn read(path: &Path, flag: &str) -> Result<Properties, Problem> {
+    read_with_overrides(path, flag, &[])
+}
+
+/// Like [`read`], with entries that take precedence over the file's.
+pub(crate) fn read_with_overrides(
+    path: &Path,
+    flag: &str,
+    overrides: &[(String, String)],
+) -> Result<Properties, Problem> {
+    let name = path.display();
+    load_with_overrides(path, overrides).map_err(|error| match error {
+        LoadError::Read { cause, .. } => Problem::misuse(format!("{name} cannot be read"))
+            .because(cause.to_string())
+            .next(format!("check the path given with {flag}")),
+        error => Problem::misuse(format!("{name} is not a valid properties file"))
+            .because(error.to_string())
+            .next("correct that line; the format is that of java.util.Properties"),
+    })
+}
+
+/// Parses a `KEY=VALUE` argument.
+pub(crate) fn parse_entry(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((key, value)) if !key.trim().is_empty() => Ok((key.trim().into(), value.into())),
+        _ => Err("expected KEY=VALUE".into()),
+    }
+}

@@ -1,0 +1,95 @@
+//! Tables and text wrapping for terminal output.
+
+pub(crate) use klamm_explain::text::Look;
+pub(crate) use klamm_explain::text::table::{Align, Cell, Style, Table};
+use klamm_explain::text::table::{display_width, wrap};
+
+pub(crate) use crate::ui::escape::{printable, word};
+
+/// Formats a count with its singular or plural noun: `1 topic`, `2 topics`.
+pub(crate) fn plural(count: usize, noun: &str) -> String {
+    if count == 1 {
+        format!("1 {noun}")
+    } else {
+        format!("{count} {noun}s")
+    }
+}
+
+/// Wraps a paragraph to the terminal width, at most 100 columns, and indents every line.
+pub(crate) fn wrapped(text: &str, indent: &str, width: Option<usize>) -> String {
+    const MAX_WIDTH: usize = 100;
+    const MIN_WIDTH: usize = 20;
+    let width = width.unwrap_or(MAX_WIDTH).min(MAX_WIDTH);
+    let lines = wrap(text, width.saturating_sub(indent.len()).max(MIN_WIDTH));
+    lines.iter().flat_map(|line| [indent, line, "\n"]).collect()
+}
+
+/// Styles and wraps the summary line at the end of a report.
+pub(crate) fn closing(text: &str, style: Style, look: Look) -> String {
+    let text = look
+        .width
+        .map_or(text.to_owned(), |width| reflowed(text, width));
+    format!("{}\n", style.paint(&text, look))
+}
+
+/// Wraps each line that is wider than the terminal, with a hanging indent of two spaces.
+pub(crate) fn reflowed(text: &str, width: usize) -> String {
+    let mut out = String::new();
+    for line in text.lines() {
+        if display_width(line) <= width {
+            out.extend([line, "\n"]);
+            continue;
+        }
+        let indent = &line[..line.len() - line.trim_start().len()];
+        let lines = wrapped(line, indent, Some(width));
+        let (first, rest) = lines.split_once('\n').unwrap_or((&lines, ""));
+        out.extend([first, "\n"]);
+        if !rest.is_empty() {
+            out.push_str(&wrapped(rest, &format!("{indent}  "), Some(width)));
+        }
+    }
+    out.truncate(out.trim_end_matches('\n').len());
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use expect_test::expect;
+
+    #[test]
+    fn long_lines_are_broken_for_terminals() {
+        let text =
+            "error: it is as it is, whatever that may be\n  cause: a long story, not for now\nend";
+        expect![[r#"
+            error: it is as it is,
+              whatever that may be
+              cause: a long story,
+                not for now
+            end"#]]
+        .assert_eq(&reflowed(text, 22));
+        assert_eq!(reflowed(text, 80), text);
+        assert_eq!(
+            reflowed("één   twee drie vier vijf", 20),
+            "één twee drie vier\n  vijf"
+        );
+    }
+
+    #[test]
+    fn control_characters_are_escaped() {
+        assert_eq!(printable("\x1b[2J a\nb\u{9b}"), r"\u{1b}[2J a\nb\u{9b}");
+        let mut table = Table::new(&[("PARTITION", Align::Text)]);
+        table.row(vec!["\x1b]0;x\x07\r\n".into()]);
+        let text = table.render(Look::default());
+        assert_eq!(text, "PARTITION\n\\u{1b}]0;x\\u{7}\\r\\n\n");
+    }
+
+    #[test]
+    fn text_wraps_at_blanks() {
+        let text = "one two three four five six seven";
+        let lines = "  one two three four
+  five six seven
+";
+        assert_eq!(wrapped(text, "  ", Some(24)), lines);
+    }
+}
