@@ -2,8 +2,8 @@
 
 mod bans;
 mod layers;
+mod module_layers;
 mod modules;
-mod server_layers;
 mod source;
 mod width;
 
@@ -55,7 +55,7 @@ pub(crate) fn run(root: &Path) -> Result<bool, String> {
     let mut findings = Vec::new();
     for source in &sources {
         bans::check(source, &mut findings);
-        server_layers::check(source, &mut findings);
+        module_layers::check(source, &mut findings);
         width::check(source, &mut findings);
     }
     modules::check(&sources, &mut findings);
