@@ -5,7 +5,9 @@ use std::path::PathBuf;
 
 use klamm_config::{ConfigError, Properties, Reading, Warning};
 use klamm_protocol::BrokerId;
+use klamm_security::server::SecurityReader;
 
+use super::broker_keys::BROKER_KEYS;
 use super::listeners::listeners;
 use super::{Listener, QuorumSettings, flag, keys};
 
@@ -44,12 +46,23 @@ pub struct NodeSettings {
 }
 
 impl NodeSettings {
-    /// Parses the common settings of a node with any roles.
+    /// Parses the common settings of a node with any roles. The security and broker keys are left
+    /// to the node's startup, and cause no warning here.
     pub fn read(properties: &Properties) -> Result<(Self, Vec<Warning>), ConfigError> {
         let mut reading = keys::KEYS.begin(properties);
         let node = Self::parse(&mut reading);
         let values = reading.finish()?;
-        Ok((node, values.warnings().to_vec()))
+        let is_read_at_startup = |key: &str| {
+            SecurityReader::reads_key(key)
+                || node.roles.contains(&Role::Broker) && BROKER_KEYS.key(key).is_some()
+        };
+        let mut warnings = values.warnings().to_vec();
+        warnings.retain(|Warning { key, .. }| {
+            !is_read_at_startup(key)
+                || keys::KEYS.key(key).is_some()
+                || properties.resolution_error(key).is_some()
+        });
+        Ok((node, warnings))
     }
 
     /// The distinct storage directories, including the metadata log directory.
