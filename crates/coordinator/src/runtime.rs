@@ -26,8 +26,9 @@ pub enum Output<C: Coordinator> {
     Response(RequestId, C::Response),
     /// The marker passed to [`Runtime::write_marker`] is committed.
     MarkerCommitted(RequestId),
-    /// Fail a request with this error: either the error of a failed log append, or
-    /// REQUEST_TIMED_OUT. After a timeout, the request's records may still commit.
+    /// Fail a request with this error: the error of a failed log append, REQUEST_TIMED_OUT, or the
+    /// error passed to [`Runtime::fail_uncommitted`]. In the last two cases, the request's records
+    /// may still commit.
     Failed(RequestId, ErrorCode),
     /// Perform a side effect that the coordinator requested, such as sending transaction markers.
     Effect(C::Effect),
@@ -171,6 +172,16 @@ impl<C: Coordinator> Runtime<C> {
     /// epoch in which this coordinator was loaded.
     pub fn set_high_watermark(&mut self, offset: Offset) {
         self.high_watermark = offset;
+    }
+
+    /// Fails the requests that are waiting for the high watermark, as if they had timed out. This
+    /// is for a caller that knows that the high watermark cannot advance.
+    pub fn fail_uncommitted(&mut self, error: ErrorCode) {
+        let is_committed = |held: &HeldResponse<_>| held.log_end <= self.high_watermark;
+        let committed = self.responses.partition_point(is_committed);
+        for held in self.responses.drain(committed..) {
+            self.failures.push_back(Output::Failed(held.id, error));
+        }
     }
 
     /// Returns the next action that the caller must perform, if any.

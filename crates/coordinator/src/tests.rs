@@ -124,6 +124,17 @@ fn responses_time_out_but_effects_do_not() {
 }
 
 #[test]
+fn failing_uncommitted_responses_keeps_committed_ones_and_effects() {
+    let mut runtime = run(&mut Log::default());
+    runtime.set_high_watermark(Offset(11));
+    runtime.fail_uncommitted(ErrorCode::NOT_ENOUGH_REPLICAS);
+    assert_eq!(
+        outputs(&mut runtime, 12),
+        ["failed 2", "effect", "response 1"]
+    );
+}
+
+#[test]
 fn only_a_failed_ordinary_write_causes_a_reload() {
     let error = Some(ErrorCode::MESSAGE_TOO_LARGE);
     let mut runtime = run(&mut Log {

@@ -141,6 +141,15 @@ impl Replica {
         self.producers.aborted_by(prepared.marker?, prepared.base())
     }
 
+    /// Whether this replica is the leader and its ISR is below `min.insync.replicas`, so that the
+    /// high watermark cannot advance.
+    pub fn is_below_min_isr(&self) -> bool {
+        matches!(
+            self.check_writable(Acks::All),
+            Err(ProduceError::NotEnoughReplicas { .. })
+        )
+    }
+
     fn check_writable(&self, acks: Acks) -> Result<(), ProduceError> {
         self.check(None, true)?;
         let Role::Leader(leader) = &self.role else {

@@ -32,6 +32,6 @@ pub(crate) use channel::{ControllerChannel, Controllers};
 pub(crate) use groups::{Groups, start_groups};
 pub(crate) use lifecycle::Signals;
 pub use lifecycle::{LifecycleError, UnsupportedFeature};
-pub(crate) use peers::Peers;
+pub(crate) use peers::{PeerError, Peers};
 pub(crate) use published::{MetadataDelta, Published};
 pub(crate) use transactions::Transactions;

@@ -37,6 +37,10 @@ pub(crate) trait Driver<C: Hosted>: Send + Sync + 'static {
     /// Creates an empty coordinator, to be loaded from the partition's log.
     fn create(&self, partition: PartitionIndex, epoch: LeaderEpoch) -> C;
 
+    /// Whether a request is pointless unless it can commit a write. While the partition is below
+    /// `min.insync.replicas`, such a request fails without reaching the coordinator.
+    fn needs_commit(&self, request: &C::Request) -> bool;
+
     /// Starts a side effect that the coordinator has requested, without blocking. The result can be
     /// sent back to the coordinator through `shard`. Asynchronous work must be spawned in `tasks`,
     /// which finish before the coordinator is reloaded in the same leader epoch.

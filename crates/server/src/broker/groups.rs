@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use klamm_group::{GroupCoordinator, GroupSettings};
+use klamm_group::{GroupCall, GroupCoordinator, GroupSettings, Request};
 use klamm_protocol::{LeaderEpoch, PartitionIndex};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -38,6 +38,19 @@ impl Driver<GroupCoordinator> for GroupDriver {
     fn create(&self, _: PartitionIndex, _: LeaderEpoch) -> GroupCoordinator {
         let seed = u128::from_be_bytes(*random_id().as_bytes());
         GroupCoordinator::new(Arc::clone(&self.0), seed)
+    }
+
+    /// Heartbeats and LeaveGroup are exempt, so that stable groups keep their live members.
+    fn needs_commit(&self, call: &Arc<GroupCall>) -> bool {
+        matches!(
+            call.request,
+            Request::JoinGroup(_)
+                | Request::SyncGroup(_)
+                | Request::OffsetCommit(_)
+                | Request::TxnOffsetCommit(_)
+                | Request::OffsetDelete(_)
+                | Request::DeleteGroup(_)
+        )
     }
 
     fn perform(&self, effect: Infallible, _: &Shard<GroupCoordinator>, _: &mut JoinSet<()>) {

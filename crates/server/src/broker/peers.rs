@@ -3,6 +3,8 @@
 //! A broker handles a connection's requests one at a time, and transaction requests wait for
 //! replication. Each request therefore borrows a connection of its own from a small pool.
 
+mod permits;
+
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -10,17 +12,17 @@ use std::time::Duration;
 use klamm_metadata::Image;
 use klamm_net::{Connection, ConnectionOptions, Connector, ServerAddress, VersionsError};
 use klamm_protocol::{ApiKey, BrokerId, Request, VersionRange};
+use klamm_transaction::TopicPartition;
 use thiserror::Error;
-use tokio::sync::{Semaphore, watch};
-use tokio::time::{Instant, timeout_at};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
 
 use super::Published;
 use crate::metrics::LogLimiter;
 use crate::os::Clock;
 use crate::settings::BrokerSettings;
+use permits::Permits;
 
-/// The most connections per broker and API.
-const MAX_CONNECTIONS: usize = 8;
 /// The maximum number of (broker, API) pairs tracked for rate-limiting log lines about failed
 /// requests.
 const MAX_LOGGED: usize = 64;
@@ -37,18 +39,23 @@ pub(crate) struct Peers {
     clock: Clock,
 }
 
+#[derive(Default)]
 struct Pool {
-    permits: Semaphore,
+    permits: Permits,
     /// The idle connections, each with its negotiated API version. A pool serves only one API.
     idle: Mutex<Vec<(Connection, i16)>>,
 }
 
+/// Why a request has no response.
 #[derive(Debug, Error)]
-enum PeerError {
+pub(crate) enum PeerError {
     #[error("the broker is fenced or lacks the inter-broker listener")]
     Unavailable,
     #[error("timed out waiting for a free connection")]
     Busy,
+    /// The request was not sent. The caller should send one request for each partition instead.
+    #[error("the shared connections are held by slow requests")]
+    Stalled,
     #[error("the broker supports no usable version of the API")]
     Version,
     #[error(transparent)]
@@ -76,24 +83,29 @@ impl Peers {
         }
     }
 
-    /// Sends a request to `broker` once, using API version `min_version` or later. Returns `None`
-    /// if the request fails or the broker is fenced before it responds. The cause is logged.
+    /// Sends a request to `broker` once, using API version `min_version` or later. The response
+    /// waits for the replication of `partitions`. Fails if the broker is fenced before it responds.
+    /// Failures are logged.
     pub(crate) async fn call<R: Request>(
         &self,
         broker: BrokerId,
+        partitions: &[TopicPartition],
         min_version: i16,
         request: &R,
-    ) -> Option<R::Response> {
+    ) -> Result<R::Response, PeerError> {
         let mut published = self.published.clone();
         let result = tokio::select! {
-            result = self.send(broker, min_version, request) => result,
+            result = self.send(broker, partitions, min_version, request) => result,
             _ = published.wait_for(|now| self.address(&now.image, broker).is_none()) => {
                 Err(PeerError::Unavailable)
             }
         };
+        if let Err(error) = &result
+            && !matches!(error, PeerError::Stalled)
+        {
+            self.log_failure(broker, R::KEY, error);
+        }
         result
-            .inspect_err(|error| self.log_failure(broker, R::KEY, error))
-            .ok()
     }
 
     /// Logs a failed request, at a limited rate.
@@ -107,14 +119,17 @@ impl Peers {
     async fn send<R: Request>(
         &self,
         broker: BrokerId,
+        partitions: &[TopicPartition],
         min_version: i16,
         request: &R,
     ) -> Result<R::Response, PeerError> {
-        let deadline = Instant::now() + self.timeout;
         let pool = self.pool(broker, R::KEY);
-        let _permit = timeout_at(deadline, pool.permits.acquire())
-            .await
-            .map_err(|_| PeerError::Busy)?;
+        let permit = timeout(self.timeout, pool.permits.acquire(partitions)).await;
+        let _permit = permit
+            .map_err(|_| PeerError::Busy)?
+            .ok_or(PeerError::Stalled)?;
+        // A request that had to wait still gets the full time for its response.
+        let deadline = Instant::now() + self.timeout;
         let address = self.address(&self.published.borrow().image, broker);
         let address = address.ok_or(PeerError::Unavailable)?;
         let (connection, version) = match pool.take_idle(&address) {
@@ -138,13 +153,7 @@ impl Peers {
     }
 
     fn pool(&self, broker: BrokerId, api: ApiKey) -> Arc<Pool> {
-        let new = || {
-            Arc::new(Pool {
-                permits: Semaphore::new(MAX_CONNECTIONS),
-                idle: Mutex::default(),
-            })
-        };
-        Arc::clone(lock(&self.pools).entry((broker, api)).or_insert_with(new))
+        Arc::clone(lock(&self.pools).entry((broker, api)).or_default())
     }
 
     fn address(&self, image: &Image, broker: BrokerId) -> Option<ServerAddress> {

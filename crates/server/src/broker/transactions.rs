@@ -108,6 +108,18 @@ impl Driver<TransactionCoordinator> for TransactionDriver {
         TransactionCoordinator::new(self.config, epoch)
     }
 
+    fn needs_commit(&self, request: &Request) -> bool {
+        matches!(
+            request,
+            Request::Transaction {
+                operation: Operation::InitProducerId { .. }
+                    | Operation::AddPartitions { .. }
+                    | Operation::End { .. },
+                ..
+            }
+        )
+    }
+
     fn perform(
         &self,
         effect: Effect,

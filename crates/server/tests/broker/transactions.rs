@@ -19,6 +19,8 @@ use klamm_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use klamm_protocol::messages::find_coordinator::FindCoordinatorRequest;
 use klamm_protocol::messages::init_producer_id::InitProducerIdRequest;
 use klamm_protocol::messages::list_transactions::ListTransactionsRequest;
+use klamm_protocol::messages::offset_commit::{OffsetCommitRequest, OffsetCommitRequestTopic};
+use klamm_protocol::messages::offset_fetch::OffsetFetchRequest;
 use klamm_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use klamm_protocol::messages::write_txn_markers::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
@@ -39,13 +41,17 @@ const LEADER: i32 = 1;
 struct Fixture {
     cluster: Cluster,
     coordinator: i32,
+    id: String,
     producer_id: i64,
     producer_epoch: i16,
 }
 
 impl Fixture {
     async fn start(timeout_ms: i32) -> Self {
-        let mut cluster = Cluster::new();
+        Self::start_in(Cluster::new(), timeout_ms).await
+    }
+
+    async fn start_in(mut cluster: Cluster, timeout_ms: i32) -> Self {
         cluster.tolerate_slow_brokers();
         let class = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
         cluster.set("authorizer.class.name", class);
@@ -63,6 +69,7 @@ impl Fixture {
         let mut fixture = Self {
             cluster,
             coordinator: 2,
+            id: ID.to_owned(),
             producer_id: -1,
             producer_epoch: -1,
         };
@@ -104,7 +111,7 @@ impl Fixture {
 
     async fn init(&self, transaction_timeout_ms: i32) -> (i64, i16) {
         let request = InitProducerIdRequest {
-            transactional_id: Some(ID.into()),
+            transactional_id: Some(self.id.as_str().into()),
             transaction_timeout_ms,
             ..Default::default()
         };
@@ -116,7 +123,7 @@ impl Fixture {
 
     async fn add(&self, topic: &str) -> ErrorCode {
         let request = AddPartitionsToTxnRequest {
-            v3_and_below_transactional_id: ID.into(),
+            v3_and_below_transactional_id: self.id.as_str().into(),
             v3_and_below_producer_id: self.producer_id,
             v3_and_below_producer_epoch: self.producer_epoch,
             v3_and_below_topics: vec![AddPartitionsToTxnTopic {
@@ -143,7 +150,7 @@ impl Fixture {
         batch.append(&NewRecord::default()).unwrap();
         let records = Some(batch.finish().unwrap().into_bytes());
         let request = ProduceRequest {
-            transactional_id: Some(ID.into()),
+            transactional_id: Some(self.id.as_str().into()),
             acks: -1,
             topic_data: vec![TopicProduceData {
                 name: TOPIC.into(),
@@ -167,7 +174,7 @@ impl Fixture {
 
     async fn commit(&self, version: i16) -> ErrorCode {
         let request = EndTxnRequest {
-            transactional_id: ID.into(),
+            transactional_id: self.id.as_str().into(),
             producer_id: self.producer_id,
             producer_epoch: self.producer_epoch,
             committed: true,
@@ -204,7 +211,7 @@ impl Fixture {
 
     async fn describe(&self) -> TransactionState {
         let request = DescribeTransactionsRequest {
-            transactional_ids: vec![ID.into()],
+            transactional_ids: vec![self.id.as_str().into()],
             ..Default::default()
         };
         self.until(self.coordinator, 0, request, |_| true)
@@ -223,6 +230,30 @@ impl Fixture {
             ErrorCode(response.error_code),
             response.transaction_states.len(),
         )
+    }
+
+    /// Sets a topic config, and waits until the coordinator's broker has applied it.
+    async fn configure(&self, topic: &str, key: &str, value: &str) {
+        let request = AlterConfigsRequest {
+            resources: vec![AlterConfigsResource {
+                resource_type: klamm_metadata::ConfigResourceKind::TOPIC.0,
+                resource_name: topic.into(),
+                configs: vec![AlterableConfig {
+                    name: key.into(),
+                    value: Some(value.into()),
+                    ..Default::default()
+                }],
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let altered = self.call(2, request, |it| it.responses[0].error_code);
+        assert_eq!(altered.await, ErrorCode::NONE);
+        // Metadata is applied in order, and the broker waits for a topic that it creates.
+        let later = format!("after-{topic}");
+        self.cluster
+            .create(self.coordinator, &later, &[LEADER])
+            .await;
     }
 
     /// Gives a resource an ACL for another user, which closes it to this test's client.
@@ -311,26 +342,94 @@ async fn abandoned_transaction_gets_an_abort_marker() {
 async fn transaction_above_max_message_bytes_commits_but_cannot_grow() {
     let fixture = Fixture::start(600_000).await;
     assert_eq!(fixture.produce(12, 0).await, ErrorCode::NONE);
-    let limit = AlterConfigsRequest {
-        resources: vec![AlterConfigsResource {
-            resource_type: klamm_metadata::ConfigResourceKind::TOPIC.0,
-            resource_name: "__transaction_state".into(),
-            configs: vec![AlterableConfig {
-                name: "max.message.bytes".into(),
-                value: Some("1".into()),
-                ..Default::default()
-            }],
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
-    let altered = fixture.call(2, limit, |it| it.responses[0].error_code);
-    assert_eq!(altered.await, ErrorCode::NONE);
-    // A broker that knows this topic has also applied the limit.
+    fixture
+        .configure("__transaction_state", "max.message.bytes", "1")
+        .await;
     fixture.cluster.create(2, "later", &[LEADER]).await;
     assert_eq!(fixture.add("later").await, ErrorCode::UNKNOWN_SERVER_ERROR);
     assert_eq!(fixture.commit(5).await, ErrorCode::NONE);
     assert_eq!(fixture.aborted_before(2).await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn coordinators_below_min_isr_reject_writes_and_serve_reads() {
+    let mut fixture = Fixture::start(600_000).await;
+    fixture
+        .cluster
+        .create(2, "__consumer_offsets", &[LEADER, 2])
+        .await;
+    assert_eq!(fixture.add(TOPIC).await, ErrorCode::NONE);
+    fixture.cluster.stop(2).await;
+    fixture.coordinator = LEADER;
+    // The new coordinator responds once its log is committed.
+    assert_eq!(fixture.add(TOPIC).await, ErrorCode::NONE);
+    let read = OffsetFetchRequest {
+        group_id: "g".into(),
+        topics: None,
+        ..Default::default()
+    };
+    fixture
+        .until(LEADER, 7, read.clone(), |it| it.error_code == 0)
+        .await;
+    for topic in ["__transaction_state", "__consumer_offsets"] {
+        fixture.configure(topic, "min.insync.replicas", "2").await;
+    }
+
+    let (connection, unavailable) = (
+        connect(&fixture.cluster, LEADER).await,
+        ErrorCode::COORDINATOR_NOT_AVAILABLE.0,
+    );
+    let end = EndTxnRequest {
+        transactional_id: ID.into(),
+        producer_id: fixture.producer_id,
+        producer_epoch: fixture.producer_epoch,
+        ..Default::default()
+    };
+    assert_eq!(ask(&connection, 4, &end).await.error_code, unavailable);
+    assert_eq!(&*fixture.describe().await.transaction_state, "Ongoing");
+    let commit = OffsetCommitRequest {
+        group_id: "g".into(),
+        topics: vec![OffsetCommitRequestTopic {
+            name: TOPIC.into(),
+            partitions: vec![Default::default()],
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let response = ask(&connection, 8, &commit).await;
+    assert_eq!(response.topics[0].partitions[0].error_code, unavailable);
+    let response = ask(&connection, 7, &read).await;
+    assert_eq!((response.error_code, response.topics.len()), (0, 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn markers_for_a_stalled_partition_do_not_block_other_transactions() {
+    let mut cluster = Cluster::new();
+    // A killed follower stays in the ISR, and markers wait for it until the test ends.
+    cluster.set("klamm.broker.connection.loss.grace.ms", "0");
+    cluster.set("broker.session.timeout.ms", "3600000");
+    cluster.set("request.timeout.ms", "3600000");
+    let mut fixture = Fixture::start_in(cluster, 600_000).await;
+    fixture.cluster.add(3).await;
+    fixture.cluster.create(2, "stalled", &[LEADER, 3]).await;
+    fixture.cluster.create(2, "shared", &[LEADER]).await;
+    fixture.cluster.create(LEADER, "barrier", &[LEADER]).await;
+    fixture.cluster.kill(3).await;
+    for (id, topic) in ["stalled"; 12].into_iter().chain([TOPIC]).enumerate() {
+        fixture.id = id.to_string();
+        (fixture.producer_id, fixture.producer_epoch) = fixture.init(600_000).await;
+        for topic in [topic, "shared"] {
+            assert_eq!(fixture.add(topic).await, ErrorCode::NONE);
+        }
+        assert_eq!(fixture.commit(4).await, ErrorCode::NONE);
+    }
+    // The last transaction completes, which lets its producer start another.
+    assert_eq!(fixture.add(TOPIC).await, ErrorCode::NONE);
+    fixture.id = "0".to_owned();
+    assert_eq!(
+        &*fixture.describe().await.transaction_state,
+        "PrepareCommit"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -232,6 +232,10 @@ impl<C: Hosted> Task<C> {
         let mut commit = None;
         loop {
             runtime.set_high_watermark(writer.log.offsets()?.high_watermark);
+            // Nothing can commit, and each waiting response would block a connection.
+            if runtime.uncommitted_end().is_some() && writer.log.is_below_min_isr()? {
+                runtime.fail_uncommitted(ErrorCode::NOT_ENOUGH_REPLICAS);
+            }
             self.drain(&mut runtime, &mut waiting)?;
             // Replacing a pending wait with a later offset would starve it under constant writes.
             if let (None, Some(end)) = (&commit, runtime.uncommitted_end()) {
@@ -258,6 +262,12 @@ impl<C: Hosted> Task<C> {
             }
             let id = waiting.next_id();
             match event.map(|event| *event) {
+                Some(Event::Request(request, _, responder))
+                    if self.host.0.driver.needs_commit(&request)
+                        && writer.log.is_below_min_isr()? =>
+                {
+                    respond(Some(responder), Err(ErrorCode::NOT_ENOUGH_REPLICAS));
+                }
                 Some(Event::Request(request, guard, responder)) => {
                     waiting.requests.insert(id, responder);
                     writer.guard = guard;

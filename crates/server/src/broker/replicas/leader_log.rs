@@ -63,6 +63,19 @@ impl Replicas {
         log.inspect(|_| ())?;
         Ok(log)
     }
+
+    /// Like [`Self::partition`], with the errors of WriteTxnMarkers, which reports every partition
+    /// without an online replica as unknown.
+    pub(crate) fn partition_for_marker(
+        &self,
+        topic: &str,
+        index: i32,
+    ) -> Result<LeaderLog, ErrorCode> {
+        match self.0.find_by_name(&self.0.image(), topic, index) {
+            Ok(hosted) if !hosted.dir.is_failed() => self.partition(topic, index, None),
+            _ => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+        }
+    }
 }
 
 impl LeaderLog {
@@ -170,6 +183,11 @@ impl LeaderLog {
     /// The topic's `max.message.bytes`.
     pub(crate) fn max_batch_bytes(&self) -> Result<usize, ErrorCode> {
         self.inspect(|state| state.topic.max_batch_bytes)
+    }
+
+    /// Whether the ISR is below `min.insync.replicas`, so that no write can commit.
+    pub(crate) fn is_below_min_isr(&self) -> Result<bool, ErrorCode> {
+        self.inspect(|state| state.replica.is_below_min_isr())
     }
 
     /// Reads from the locked replica.

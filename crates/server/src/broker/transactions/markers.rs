@@ -13,12 +13,16 @@ use klamm_protocol::messages::write_txn_markers::{
 };
 use klamm_protocol::{ApiKey, BrokerId, ErrorCode, PartitionIndex};
 use klamm_transaction::{MarkerRequest, TopicPartition, by_topic};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use crate::broker::replicas::Replicas;
-use crate::broker::{Groups, Peers};
+use crate::broker::{Groups, PeerError, Peers};
 use crate::rpc::ErrorResponse;
 use crate::settings::OFFSETS_TOPIC;
+
+/// The oldest WriteTxnMarkers version that Kafka 4 supports.
+const MIN_VERSION: i16 = 1;
 
 type Commit = Pin<Box<dyn Future<Output = Result<(), ErrorCode>> + Send>>;
 
@@ -35,20 +39,22 @@ pub(crate) struct MarkerWriter {
 impl MarkerWriter {
     /// Sends markers to their leader once, and returns each partition's error code.
     pub(super) async fn send(&self, markers: &MarkerRequest) -> Vec<ErrorCode> {
-        let request = to_request(markers);
-        let response = match markers.leader == self.broker {
-            true => self.write(&request).await,
-            false => self
-                .peers
-                .call(markers.leader, 1, &request)
-                .await
-                .unwrap_or_default(),
+        let request = to_request(markers.marker, &markers.partitions);
+        let responses = match markers.leader == self.broker {
+            true => vec![self.write(&request).await],
+            false => self.send_to_peer(markers, &request).await,
         };
         let mut errors = HashMap::new();
-        for topic in response.markers.iter().flat_map(|marker| &marker.topics) {
+        let results = responses.iter().flat_map(|response| &response.markers);
+        for topic in results.flat_map(|marker| &marker.topics) {
             for result in &topic.partitions {
                 let (index, error) = (result.partition_index, ErrorCode(result.error_code));
-                if !matches!(error, ErrorCode::NONE | ErrorCode::NOT_LEADER_OR_FOLLOWER) {
+                if !matches!(
+                    error,
+                    ErrorCode::NONE
+                        | ErrorCode::NOT_LEADER_OR_FOLLOWER
+                        | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+                ) {
                     let (name, id) = (&topic.name, &markers.transactional_id);
                     let error = format!("{error} from {name}-{index} for transactional id {id:?}");
                     self.peers
@@ -62,6 +68,36 @@ impl MarkerWriter {
             error.unwrap_or(ErrorCode::NETWORK_EXCEPTION)
         };
         markers.partitions.iter().map(error).collect()
+    }
+
+    /// Sends `request`, or one request for each partition if slow partitions hold the shared
+    /// connections. Returns the responses that arrived.
+    async fn send_to_peer(
+        &self,
+        markers: &MarkerRequest,
+        request: &WriteTxnMarkersRequest,
+    ) -> Vec<WriteTxnMarkersResponse> {
+        let (leader, partitions) = (markers.leader, &markers.partitions);
+        match self
+            .peers
+            .call(leader, partitions, MIN_VERSION, request)
+            .await
+        {
+            Err(PeerError::Stalled) => {}
+            response => return response.into_iter().collect(),
+        }
+        let mut calls = JoinSet::new();
+        for partition in partitions {
+            let (peers, partitions) = (Arc::clone(&self.peers), [partition.clone()]);
+            let request = to_request(markers.marker, &partitions);
+            calls
+                .spawn(async move { peers.call(leader, &partitions, MIN_VERSION, &request).await });
+        }
+        let mut responses = Vec::new();
+        while let Some(response) = calls.join_next().await {
+            responses.extend(response.ok().and_then(Result::ok));
+        }
+        responses
     }
 
     /// Appends markers to partitions that this broker leads, and waits until they are committed.
@@ -102,12 +138,12 @@ impl MarkerWriter {
     }
 
     async fn append(&self, topic: &str, index: i32, marker: Marker) -> Result<Commit, ErrorCode> {
+        let log = self.replicas.partition_for_marker(topic, index)?;
         if topic == OFFSETS_TOPIC {
             // The group coordinator must apply the marker in log order.
             let shard = self.groups.shard(PartitionIndex(index))?;
             return Ok(Box::pin(shard.submit_marker(marker).await));
         }
-        let log = self.replicas.partition(topic, index, None)?;
         Ok(Box::pin(log.append_marker(marker.into())?))
     }
 }
@@ -118,18 +154,18 @@ impl ErrorResponse for WriteTxnMarkersRequest {
     }
 }
 
-fn to_request(request: &MarkerRequest) -> WriteTxnMarkersRequest {
-    let topics = by_topic(&request.partitions).map(|(name, indexes)| WritableTxnMarkerTopic {
+fn to_request(marker: Marker, partitions: &[TopicPartition]) -> WriteTxnMarkersRequest {
+    let topics = by_topic(partitions).map(|(name, indexes)| WritableTxnMarkerTopic {
         name: name.into(),
         partition_indexes: indexes.into(),
         ..Default::default()
     });
     let marker = WritableTxnMarker {
-        producer_id: request.marker.producer.id,
-        producer_epoch: request.marker.producer.epoch,
-        transaction_result: request.marker.is_commit,
-        coordinator_epoch: request.marker.coordinator_epoch,
-        transaction_version: request.marker.transaction_version,
+        producer_id: marker.producer.id,
+        producer_epoch: marker.producer.epoch,
+        transaction_result: marker.is_commit,
+        coordinator_epoch: marker.coordinator_epoch,
+        transaction_version: marker.transaction_version,
         topics: topics.collect(),
         ..Default::default()
     };

@@ -19,7 +19,7 @@ use klamm_transaction::{Operation, Reply, TopicPartition, by_topic};
 use tokio::time::{Instant, sleep};
 
 use super::Transactions;
-use crate::broker::coordinator::{coordinator_of, partition_of};
+use crate::broker::coordinator::partition_of;
 use crate::broker::replicas::Verifications;
 use crate::settings::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 
@@ -189,7 +189,10 @@ impl Transactions {
         transaction: &AddPartitionsToTxnTransaction,
     ) -> Result<Results, ErrorCode> {
         let id = &transaction.transactional_id;
-        let coordinator = coordinator_of(&self.published.borrow().image, TRANSACTIONS_TOPIC, id);
+        let image = self.published.borrow().image.clone();
+        let partition = partition_of(&image, TRANSACTIONS_TOPIC, id);
+        let coordinator = partition.as_ref().and_then(|it| it.leader(&image)?.known());
+        drop(image);
         let coordinator = coordinator.ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
         if coordinator == self.settings.transaction_host.broker {
             return Ok(self.add_partitions(transaction, true, &|_| true).await);
@@ -200,9 +203,14 @@ impl Transactions {
         };
         let response = self
             .peers
-            .call(coordinator, ADD_PARTITIONS_FROM_BROKER, &request)
+            .call(
+                coordinator,
+                partition.as_slice(),
+                ADD_PARTITIONS_FROM_BROKER,
+                &request,
+            )
             .await;
-        let mut response = response.ok_or(ErrorCode::NETWORK_EXCEPTION)?;
+        let mut response = response.map_err(|_| ErrorCode::NETWORK_EXCEPTION)?;
         match ErrorCode(response.error_code) {
             ErrorCode::NONE => Ok(response
                 .results_by_transaction

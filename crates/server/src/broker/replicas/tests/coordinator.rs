@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_coordinator::{Context, Coordinator, Outbox, Record, ReplayError, RequestId};
+use klamm_protocol::data::metadata::PartitionChangeRecord;
 use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionIndex};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
-use tokio::time::{pause, sleep};
+use tokio::time::{pause, sleep, timeout};
 
-use super::cluster::{Cluster, TOPIC};
+use super::cluster::{Cluster, TIMEOUT, TOPIC, TOPIC_ID, eventually};
 use crate::broker::coordinator::{Driver, Host, Shard};
 use crate::settings::HostConfig;
 
@@ -50,6 +51,10 @@ impl Driver<KeyWriter> for GatedDriver {
         KeyWriter
     }
 
+    fn needs_commit(&self, key: &Vec<u8>) -> bool {
+        !key.is_empty()
+    }
+
     fn perform(&self, (): (), shard: &Shard<KeyWriter>, tasks: &mut JoinSet<()>) {
         let (gate, shard) = (Arc::clone(&self.0), shard.clone());
         tasks.spawn(async move {
@@ -83,4 +88,49 @@ async fn reload_in_the_same_epoch_waits_for_side_effects() {
     gate.notify_one();
     sleep(Duration::from_secs(1)).await;
     assert_eq!(write(1).await, Ok(()));
+}
+
+#[tokio::test]
+async fn requests_do_not_wait_below_min_isr() {
+    let cluster = Cluster::start(1, "min.insync.replicas=2").await;
+    cluster.create(&[&[1, 2]]);
+    cluster.hosts(1, 0).await;
+    let config = HostConfig {
+        broker: BrokerId(1),
+        topic: TOPIC,
+        commit_timeout: 10 * TIMEOUT,
+        load_buffer_size: 1,
+    };
+    let (publisher, published) = watch::channel(cluster.controller.inner().published());
+    let driver = GatedDriver(Arc::default());
+    let host = Host::start(config, cluster.replicas(1).clone(), published, driver);
+    let log = cluster.replicas(1).partition(TOPIC, 0, None).unwrap();
+    let end = || log.offsets().unwrap().end.0;
+    let write = async |len| loop {
+        match timeout(TIMEOUT, host.call("id", vec![0; len]))
+            .await
+            .unwrap()
+        {
+            Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS) => sleep(Duration::from_millis(5)).await,
+            result => return result,
+        }
+    };
+    let unavailable = Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
+
+    let shrink = async {
+        eventually("the append", || (end() == 1).then_some(())).await;
+        cluster.controller.write(&[PartitionChangeRecord {
+            topic_id: TOPIC_ID,
+            partition_id: 0,
+            isr: Some([1][..].into()),
+            ..Default::default()
+        }
+        .into()]);
+        cluster.hosts(1, 0).await;
+        publisher.send_replace(cluster.controller.inner().published());
+    };
+    assert_eq!(tokio::join!(write(1), shrink).0, unavailable);
+    assert_eq!((write(1).await, end()), (unavailable, 1));
+    // An exempt request reaches the coordinator.
+    assert_eq!((write(0).await, end()), (unavailable, 2));
 }
