@@ -118,7 +118,7 @@ impl Replica {
         }
         let to = match reader {
             Reader::Replica { .. } => self.log.end(),
-            Reader::Consumer { isolation, .. } => self.end_for(isolation),
+            Reader::Consumer { isolation, .. } => self.readable_end(isolation),
         };
         let from = position.offset;
         let (start, end) = (self.log.start(), self.log.end());
@@ -199,7 +199,37 @@ impl Replica {
         }
     }
 
-    fn end_for(&self, isolation: Isolation) -> Offset {
+    /// Chooses the follower to which the leader redirects a consumer (KIP-392): the most caught-up
+    /// in-sync follower that contains `offset` and satisfies `is_near`. Returns `None` if there is
+    /// no such follower, or if the leader itself satisfies `is_near`.
+    pub fn preferred_read_replica(
+        &self,
+        offset: Offset,
+        is_near: impl Fn(BrokerId) -> bool,
+    ) -> Option<BrokerId> {
+        let Role::Leader(leader) = &self.role else {
+            return None;
+        };
+        if self.leader.is_some_and(&is_near) {
+            return None;
+        }
+        let candidates = leader.followers.iter().filter_map(|(id, progress)| {
+            let log = progress.log?;
+            let is_eligible = leader.isr.committed().contains(id)
+                && (log.start..=log.end).contains(&offset)
+                && is_near(*id);
+            is_eligible.then_some((log.end, progress.caught_up_at, *id))
+        });
+        candidates.max().map(|(.., id)| id)
+    }
+
+    /// Validates the current leader epoch of a request that a follower may serve too.
+    pub fn check_leader_epoch(&self, epoch: Option<LeaderEpoch>) -> Result<(), ReplicaError> {
+        self.check(epoch, false)
+    }
+
+    /// The offset after the last record that a consumer may read.
+    pub fn readable_end(&self, isolation: Isolation) -> Offset {
         match isolation {
             Isolation::ReadUncommitted => self.log.high_watermark(),
             Isolation::ReadCommitted => self.last_stable(),
@@ -230,7 +260,7 @@ impl Replica {
             (Role::Leader(leader), Some(_)) if leader.epoch_start > self.log.high_watermark() => {
                 Err(ReplicaError::OffsetNotAvailable(self.leader_epoch))
             }
-            (_, Some(isolation)) => Ok(self.end_for(isolation)),
+            (_, Some(isolation)) => Ok(self.readable_end(isolation)),
             (_, None) => Ok(self.log.end()),
         }
     }

@@ -13,7 +13,7 @@ pub(crate) struct Progress {
     /// The leader's log end offset at the last fetch, and the time of that fetch.
     last_fetch: Option<(Offset, Duration)>,
     /// The last time the follower was caught up with the leader.
-    caught_up_at: Option<Duration>,
+    pub(crate) caught_up_at: Option<Duration>,
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -27,7 +27,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use klamm_controller::DelegationTokenConfig;
-use klamm_metadata::Operation::{Describe, DescribeConfigs};
+use klamm_metadata::Operation::{Alter, Describe, DescribeConfigs};
 use klamm_protocol::{BrokerId, messages as api};
 use tokio::sync::watch;
 
@@ -75,6 +75,7 @@ const ROUTES: &[Route<Call>] = &[
     forwarded::<api::delete_acls::DeleteAclsRequest>(),
     local::<api::describe_configs::DescribeConfigsRequest>(InHandler),
     validated::<api::alter_configs::AlterConfigsRequest>(),
+    on_cluster::<api::alter_replica_log_dirs::AlterReplicaLogDirsRequest>(Alter),
     on_cluster::<api::describe_log_dirs::DescribeLogDirsRequest>(Describe),
     reject_sasl::<api::sasl_authenticate::SaslAuthenticateRequest, _>(),
     forwarded_and_awaited::<api::create_partitions::CreatePartitionsRequest>(),

@@ -10,6 +10,7 @@
 //! - After a crash, logs are scanned from their recovery points, and producer state is rebuilt from
 //!   the snapshot written at the last segment roll or clean shutdown.
 
+mod alter_log_dirs;
 mod backlog;
 mod cleaner;
 mod closing;
@@ -217,15 +218,14 @@ impl Shared {
         }
         let partition = image.topics().partition(place);
         let partition = partition.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-        let is_here = partition.replicas().contains(&self.broker);
-        let has_failed = |dir: &Arc<LogDir>| dir.is_failed();
-        Err(match is_here {
+        let is_offline = partition.replicas().contains(&self.broker)
+            && (!self.unusable.is_empty() || self.dirs.iter().any(|dir| dir.is_failed()))
+            && !self.backlog().contains(place);
+        Err(match is_offline {
+            true => ErrorCode::KAFKA_STORAGE_ERROR,
+            // This includes a replica that is still being created. librdkafka would reset a
+            // consumer's position after UNKNOWN_TOPIC_OR_PARTITION.
             false => ErrorCode::NOT_LEADER_OR_FOLLOWER,
-            true if !self.unusable.is_empty() || self.dirs.iter().any(has_failed) => {
-                ErrorCode::KAFKA_STORAGE_ERROR
-            }
-            // The replica is still being created.
-            true => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
         })
     }
 

@@ -413,6 +413,11 @@ const OF_BROKERS: &[Key] = &[
         "2",
         "Threads that open logs.",
     ),
+    without_default(
+        "replica.selector.class",
+        Kind::String,
+        "Selects the replica from which a consumer fetches; the leader if unset.",
+    ),
     key(
         "transaction.partition.verification.enable",
         Kind::Bool,

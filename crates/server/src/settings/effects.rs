@@ -9,7 +9,7 @@ use klamm_security::server::SecurityReader;
 
 use super::broker_keys::BROKER_KEYS;
 use super::keys::KEYS;
-use super::logs::{CLEANER_RATE, check_cleaner_rate};
+use super::logs::{CLEANER_RATE, REPLICA_SELECTOR, check_cleaner_rate, check_replica_selector};
 use super::other_keys::SILENT;
 use super::{NodeSettings, Role};
 
@@ -98,6 +98,8 @@ pub(super) fn check_file(node: &NodeSettings, table: &KeyTable, reading: &mut Re
             check_topic_default(entry, reading);
         } else if key == CLEANER_RATE {
             check_cleaner_rate(reading);
+        } else if key == REPLICA_SELECTOR {
+            check_replica_selector(entry, reading);
         }
         if PARSED_ONLY.contains(&key) {
             reading.warn(entry, "has no effect here: ignored");

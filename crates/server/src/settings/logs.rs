@@ -1,18 +1,22 @@
-//! Broker settings for transaction verification and for the log cleaner.
+//! Broker settings for transaction verification, the replica selector and the log cleaner.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use klamm_config::Reading;
+use klamm_config::{Property, Reading};
 use klamm_metadata::config_keys::{ConfigValue, broker_key};
 
 pub(super) const CLEANER_RATE: &str = "log.cleaner.io.max.bytes.per.second";
+pub(super) const REPLICA_SELECTOR: &str = "replica.selector.class";
+const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 
 /// The settings that apply to all of a broker's logs and have no topic-level equivalent.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct LogSettings {
     /// `transaction.partition.verification.enable`.
     pub(crate) verifies_transactions: bool,
+    /// Whether `replica.selector.class` directs consumers to a replica in their rack (KIP-392).
+    pub(crate) is_rack_aware: bool,
     /// `log.cleaner.enable`.
     pub(crate) is_cleaner_enabled: bool,
     /// `log.cleaner.backoff.ms`: the pause when no log needs compaction.
@@ -38,6 +42,9 @@ impl LogSettings {
         };
         Self {
             verifies_transactions: is_enabled("transaction.partition.verification.enable"),
+            is_rack_aware: properties
+                .get(REPLICA_SELECTOR)
+                .is_some_and(|class| class.trim() == RACK_AWARE_SELECTOR),
             is_cleaner_enabled: is_enabled("log.cleaner.enable"),
             cleaner_backoff: Duration::from_millis(number("log.cleaner.backoff.ms")),
             dedupe_buffer_bytes: usize::try_from(number("log.cleaner.dedupe.buffer.size"))
@@ -59,6 +66,18 @@ pub(super) fn check_cleaner_rate(reading: &mut Reading<'_>) {
         .is_some_and(|text| parse_rate(text).is_none())
     {
         reading.wrong(CLEANER_RATE, "must be a number greater than 0");
+    }
+}
+
+/// Warns about a replica selector that klamm does not implement. This is not an error, because
+/// consumers get the same records from the leader.
+pub(super) fn check_replica_selector(entry: &Property, reading: &mut Reading<'_>) {
+    if !["", RACK_AWARE_SELECTOR].contains(&entry.value.trim()) {
+        let what = format!(
+            "has no effect, so consumers fetch from leaders: klamm cannot load a Java class, and \
+             implements only {RACK_AWARE_SELECTOR}"
+        );
+        reading.warn(entry, &what);
     }
 }
 

@@ -7,6 +7,9 @@ use klamm_client::{NewTopic, PartitionDescription, Placement, TopicSelection};
 use klamm_config::Properties;
 use klamm_log::{MetaProperties, OsDir};
 use klamm_net::{Connection, ConnectionOptions, TcpConnector};
+use klamm_protocol::messages::alter_replica_log_dirs::{
+    AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
+};
 use klamm_protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
 use klamm_protocol::{BrokerId, ErrorCode, Uuid};
 use klamm_server::format;
@@ -14,6 +17,7 @@ use klamm_server::settings::BrokerSettings;
 use tokio::time::Instant;
 
 use crate::cluster::{COMBINED, Cluster, PATIENCE, WITHOUT};
+use crate::versions::{ask, connect};
 
 const PARTITIONS: usize = 6;
 
@@ -94,6 +98,25 @@ async fn described(cluster: &Cluster) -> Vec<(String, ErrorCode)> {
     rows.collect()
 }
 
+/// Requests that all replicas be in `dir`, and counts those that get `error`.
+async fn alter_all(cluster: &Cluster, dir: &Path, error: ErrorCode) -> usize {
+    let request = AlterReplicaLogDirsRequest {
+        dirs: vec![AlterReplicaLogDir {
+            path: dir.to_str().unwrap().into(),
+            topics: vec![AlterReplicaLogDirTopic {
+                name: "spread".into(),
+                partitions: (0..).take(PARTITIONS).collect(),
+                ..Default::default()
+            }],
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    let response = ask(&connect(cluster, 1).await, 2, &request).await;
+    let results = response.results[0].partitions.iter();
+    results.filter(|it| it.error_code == error.0).count()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_directory_that_cannot_be_opened_is_offline() {
     let mut cluster = Cluster::with_features(&WITHOUT).await;
@@ -121,6 +144,9 @@ async fn a_directory_that_cannot_be_opened_is_offline() {
         (1..PARTITIONS).contains(&in_first),
         "{in_first} in the first"
     );
+    assert_eq!(alter_all(&cluster, &first, ErrorCode::NONE).await, in_first);
+    let refused = ErrorCode::INVALID_REPLICA_ASSIGNMENT;
+    assert_eq!(alter_all(&cluster, &second, refused).await, in_first);
     cluster.stop(1).await;
 
     // Simulate a missing disk.
@@ -135,6 +161,8 @@ async fn a_directory_that_cannot_be_opened_is_offline() {
         (name(&second), ErrorCode::KAFKA_STORAGE_ERROR),
     ];
     assert_eq!(described(&cluster).await, expected);
+    let offline = ErrorCode::KAFKA_STORAGE_ERROR;
+    assert_eq!(alter_all(&cluster, &second, offline).await, PARTITIONS);
     cluster.create(1, "more", &[1]).await;
     led(&cluster, "more", 1).await;
     cluster.stop(1).await;

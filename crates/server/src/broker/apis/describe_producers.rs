@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use klamm_controller::is_topic_name;
 use klamm_metadata::{Operation, ResourceType};
 use klamm_protocol::ErrorCode;
 use klamm_protocol::messages::describe_producers::{
@@ -16,17 +17,20 @@ impl Handler for DescribeProducersRequest {
         // Repeating a partition must not multiply the size of the response.
         let mut described = BTreeSet::new();
         let topics = self.topics.iter().map(|topic| {
-            let is_allowed = access.allows(Operation::Read, ResourceType::Topic, &topic.name);
+            let admitted = if !is_topic_name(&topic.name) {
+                Err(ErrorCode::INVALID_TOPIC_EXCEPTION)
+            } else if !access.allows(Operation::Read, ResourceType::Topic, &topic.name) {
+                Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+            } else {
+                Ok(())
+            };
             let describe = |&partition_index: &i32| {
                 let mut response = PartitionResponse {
                     partition_index,
                     ..PartitionResponse::default()
                 };
-                let producers = if is_allowed {
-                    replicas.active_producers(&topic.name, partition_index)
-                } else {
-                    Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED)
-                };
+                let producers =
+                    admitted.and_then(|()| replicas.active_producers(&topic.name, partition_index));
                 match producers {
                     Ok(producers) => response.active_producers = producers,
                     Err(error) => response.error_code = error.0,

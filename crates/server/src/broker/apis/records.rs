@@ -1,5 +1,6 @@
 //! The data APIs, which delegate to the replicas.
 
+use klamm_protocol::messages::alter_replica_log_dirs::AlterReplicaLogDirsRequest;
 use klamm_protocol::messages::delete_records::DeleteRecordsRequest;
 use klamm_protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
 use klamm_protocol::messages::fetch::FetchRequest;
@@ -86,5 +87,11 @@ impl Handler for DeleteRecordsRequest {
 impl Handler for DescribeLogDirsRequest {
     async fn handle(self, call: Call) -> Outcome<Self> {
         Ok(call.broker.replicas.describe_log_dirs(self).await)
+    }
+}
+
+impl Handler for AlterReplicaLogDirsRequest {
+    async fn handle(self, call: Call) -> Outcome<Self> {
+        Ok(call.broker.replicas.alter_replica_log_dirs(self).await)
     }
 }

@@ -24,6 +24,10 @@ impl Backlog {
         self.places.is_empty()
     }
 
+    pub(super) fn contains(&self, place: Place) -> bool {
+        self.places.contains(&place)
+    }
+
     pub(super) fn extend(&mut self, places: Vec<Place>) {
         self.places.extend(places);
         if !self.is_empty() && self.since.is_none() {

@@ -1,10 +1,11 @@
 //! DescribeLogDirs and DeleteRecords.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use klamm_metadata::is_internal_topic;
 use klamm_protocol::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsPartitionResult, DeleteRecordsRequest,
     DeleteRecordsResponse, DeleteRecordsTopicResult,
@@ -14,6 +15,7 @@ use klamm_protocol::messages::describe_log_dirs::{
     DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 use klamm_protocol::{ErrorCode, Offset, SmallString};
+use klamm_replica::RoleKind;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
@@ -109,14 +111,18 @@ impl Shared {
         asked: &DeleteRecordsPartition,
         context: &ReplicaContext,
     ) -> Result<Deletion, ErrorCode> {
-        let hosted = self.find_by_name(&context.image, topic, asked.partition_index)?;
+        let hosted = match self.find_by_name(&context.image, topic, asked.partition_index) {
+            Err(error @ ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => return Err(error),
+            _ if is_internal_topic(topic) => return Err(ErrorCode::INVALID_TOPIC_EXCEPTION),
+            hosted => hosted?,
+        };
         let before = match asked.offset {
             ALL_COMMITTED => None,
             offset => Some(Offset(offset)),
         };
         self.with(&hosted, context, |state| {
-            if !state.topic.deletes {
-                // DeleteRecords requires `cleanup.policy` to include `delete`.
+            let is_only_compacted = state.topic.compacts && !state.topic.deletes;
+            if is_only_compacted && state.replica.role() == RoleKind::Leader {
                 return Ok(Err(ErrorCode::POLICY_VIOLATION));
             }
             let before = match state.replica.delete_records(before) {
@@ -215,9 +221,14 @@ impl Shared {
 /// Builds a DescribeLogDirs result that contains only the log directory's path.
 fn empty_result(path: &Path) -> DescribeLogDirsResult {
     DescribeLogDirsResult {
-        log_dir: path.display().to_string().into(),
+        log_dir: absolute(path).display().to_string().into(),
         total_bytes: -1,
         usable_bytes: -1,
         ..DescribeLogDirsResult::default()
     }
+}
+
+/// The path by which requests and responses identify a log directory.
+pub(super) fn absolute(path: &Path) -> PathBuf {
+    std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }

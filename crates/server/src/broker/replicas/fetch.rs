@@ -6,6 +6,7 @@
 //! follower does not appear to lag.
 
 mod access;
+mod read_replica;
 mod recalls;
 mod region;
 mod response;
@@ -16,7 +17,7 @@ mod sessions;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use klamm_metadata::BrokerEpoch;
+use klamm_metadata::{BrokerEpoch, Operation};
 use klamm_protocol::messages::fetch::FetchRequest;
 use klamm_protocol::{BrokerId, ErrorCode};
 use klamm_replica::{Isolation, Reader};
@@ -24,13 +25,14 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Replicas;
 use crate::rpc::Access;
+use read_replica::ClientRack;
 pub(super) use recalls::{Recalls, newly_led};
 pub(super) use region::RegionBudget;
 #[cfg(all(test, target_os = "linux"))]
 pub(super) use region::{MIN_REGION_BYTES, SegmentRegion};
 pub(crate) use response::Fetched;
-use scan::Limits;
 pub(super) use scan::unreadable;
+use scan::{Limits, Parameters};
 pub(super) use sessions::Sessions;
 
 /// The first Fetch version that identifies topics by id instead of by name.
@@ -64,13 +66,18 @@ impl Replicas {
         let reader = reader(&request, version);
         let now = self.0.clock.elapsed();
         let partitions = self.0.image().topics().partition_count();
+        // Any client can claim a replica id, so the claim alone earns no priority.
+        let follower = match reader {
+            Reader::Replica { id, .. }
+                if access.allows_on_cluster_quietly(Operation::ClusterAction) =>
+            {
+                Some(id)
+            }
+            _ => None,
+        };
         let begun = {
             let mut sessions = lock(&self.0.sessions);
             let uses_ids = version >= WITH_TOPIC_IDS;
-            let follower = match reader {
-                Reader::Replica { id, .. } => Some(id),
-                Reader::Consumer { .. } => None,
-            };
             sessions.begin(&request, uses_ids, follower, partitions, now, || {
                 fastrand::i32(..)
             })
@@ -90,6 +97,16 @@ impl Replicas {
             // A minimum above the maximum could never be met.
             min_bytes: min_bytes.min(max_bytes),
         };
+        let is_rack_aware = self.0.log_settings.is_rack_aware;
+        let is_consumer = matches!(reader, Reader::Consumer { .. });
+        let parameters = Parameters {
+            reader,
+            limits,
+            rack: ClientRack::new(&request.rack_id, listener)
+                .filter(|_| is_rack_aware && is_consumer),
+            // Only a session records which high watermark the follower has.
+            pushes_high_watermark: is_rack_aware && follower.is_some() && begun.id != 0,
+        };
         let watch = Arc::clone(lock(&begun.session).watch());
         watch.asked(now);
         let most = self.0.recalls.begin(&watch, asked);
@@ -101,7 +118,7 @@ impl Replicas {
             let answered = {
                 let shared = &self.0;
                 let mut session = lock(&begun.session);
-                let mut scanned = shared.scan(&mut session, reader, &access, limits, is_first);
+                let mut scanned = shared.scan(&mut session, parameters, &access, is_first);
                 let is_enough = is_last || session.is_empty() || scanned.is_enough(limits);
                 is_enough.then(|| {
                     shared.read_records(&mut scanned);

@@ -196,6 +196,8 @@ impl HostedReplica {
     ) -> T {
         let mut state = self.state();
         let closed = close(&mut state);
+        // The waiting writes must get NOT_LEADER_OR_FOLLOWER, not an offline replica's error.
+        state.acks.clear();
         state.fail(context, self);
         state.is_gone = true;
         self.dir.changed();

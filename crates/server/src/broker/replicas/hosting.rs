@@ -134,7 +134,7 @@ impl Shared {
         moved
     }
 
-    fn backlog(&self) -> MutexGuard<'_, Backlog> {
+    pub(super) fn backlog(&self) -> MutexGuard<'_, Backlog> {
         self.backlog.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -1,6 +1,6 @@
 //! Offset lookups: ListOffsets and OffsetForLeaderEpoch.
 
-use std::sync::Arc;
+use std::collections::HashMap;
 
 use klamm_log::{LogError, Timestamped};
 use klamm_protocol::messages::list_offsets::{
@@ -11,11 +11,11 @@ use klamm_protocol::messages::offset_for_leader_epoch::{
     EpochEndOffset, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
     OffsetForLeaderTopicResult,
 };
-use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset};
+use klamm_protocol::{ErrorCode, LeaderEpoch, Offset};
 use klamm_replica::{Isolation, ReplicaError};
 
 use super::fetch::isolation;
-use super::hosted::{HostedReplica, ReplicaContext, State};
+use super::hosted::{State, split_disk_error};
 use super::{Replicas, Shared};
 
 /// The special ListOffsets timestamp that requests the latest offset.
@@ -25,6 +25,11 @@ const MAX_TIMESTAMP: i64 = -3;
 const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
+
+/// The replica id of a consumer, which sees only the offsets that its isolation level allows.
+const CONSUMER: i32 = -1;
+/// The replica id with which a tool reads the offsets of any replica, even a leaderless one.
+const DEBUGGING: i32 = -2;
 
 /// The first ListOffsets version that can return OFFSET_NOT_AVAILABLE.
 const WITH_NOT_AVAILABLE: i16 = 5;
@@ -71,16 +76,33 @@ impl OffsetResult {
 impl Shared {
     fn list_offsets(&self, request: &ListOffsetsRequest, version: i16) -> ListOffsetsResponse {
         let context = self.context();
-        let is_broker = BrokerId(request.replica_id).known().is_some();
-        let isolation = (!is_broker).then(|| isolation(request.isolation_level));
+        let isolation =
+            (request.replica_id == CONSUMER).then(|| isolation(request.isolation_level));
+        let mut entries: HashMap<(&str, i32), usize> = HashMap::new();
+        for topic in &request.topics {
+            for asked in &topic.partitions {
+                *entries
+                    .entry((&topic.name, asked.partition_index))
+                    .or_default() += 1;
+            }
+        }
+        let look_up = |topic: &str, asked: &ListOffsetsPartition| {
+            if entries.get(&(topic, asked.partition_index)) != Some(&1) {
+                return Err(ErrorCode::INVALID_REQUEST);
+            }
+            if !is_supported(asked.timestamp, version) {
+                return Err(ErrorCode::UNSUPPORTED_VERSION);
+            }
+            let hosted = self.find_by_name(&context.image, topic, asked.partition_index)?;
+            self.with(&hosted, &context, |state| {
+                find(state, asked, isolation, request.replica_id == DEBUGGING)
+            })?
+        };
         let topics = request.topics.iter().map(|topic| {
-            let partitions = topic.partitions.iter().map(|asked| {
-                let index = asked.partition_index;
-                let found = self
-                    .find_by_name(&context.image, &topic.name, index)
-                    .and_then(|hosted| self.list_offset(&hosted, asked, isolation, &context));
-                answer(index, found, version)
-            });
+            let partitions = topic
+                .partitions
+                .iter()
+                .map(|asked| answer(asked.partition_index, look_up(&topic.name, asked), version));
             ListOffsetsTopicResponse {
                 name: topic.name.clone(),
                 partitions: partitions.collect(),
@@ -91,19 +113,6 @@ impl Shared {
             topics: topics.collect(),
             ..ListOffsetsResponse::default()
         }
-    }
-
-    fn list_offset(
-        &self,
-        hosted: &Arc<HostedReplica>,
-        asked: &ListOffsetsPartition,
-        isolation: Option<Isolation>,
-        context: &ReplicaContext,
-    ) -> Result<OffsetResult, ErrorCode> {
-        let epoch = known_epoch(asked.current_leader_epoch);
-        self.with(hosted, context, |state| {
-            find(state, asked.timestamp, isolation, epoch)
-        })?
     }
 
     fn ends_of_epochs(
@@ -179,59 +188,62 @@ fn answer(
     }
 }
 
-/// Finds the offset for a ListOffsets timestamp. A client sees only the offsets that its isolation
-/// level allows. For a broker, `isolation` is `None` and the whole log is visible.
+/// Whether a ListOffsets version defines this timestamp.
+fn is_supported(timestamp: i64, version: i16) -> bool {
+    match timestamp {
+        0.. | LATEST | EARLIEST => true,
+        MAX_TIMESTAMP => version >= 7,
+        EARLIEST_LOCAL => version >= 8,
+        LATEST_TIERED => version >= 9,
+        EARLIEST_PENDING_UPLOAD => version >= 11,
+        _ => false,
+    }
+}
+
+/// Finds the offset for a ListOffsets timestamp. A consumer sees only the offsets that its
+/// isolation level allows. For other callers, `isolation` is `None` and the whole log is visible.
 fn find(
     state: &mut State,
-    timestamp: i64,
+    asked: &ListOffsetsPartition,
     isolation: Option<Isolation>,
-    epoch: Option<LeaderEpoch>,
+    any_replica: bool,
 ) -> Result<Result<OffsetResult, ErrorCode>, LogError> {
-    let code = |error: ReplicaError| ErrorCode::from(error);
-    let latest = state.replica.latest_offset(isolation, epoch);
+    let (replica, epoch) = (&state.replica, known_epoch(asked.current_leader_epoch));
+    let checked = match any_replica {
+        true => replica.check_leader_epoch(epoch),
+        false => replica.latest_offset(isolation, epoch).map(drop),
+    };
+    let at_end = match checked {
+        // Until a new leader has caught up, it can answer only with offsets below its end.
+        Ok(()) | Err(ReplicaError::OffsetNotAvailable(_)) => checked.map_err(ErrorCode::from),
+        Err(error) => return Ok(Err(error.into())),
+    };
+    let end = isolation.map_or(replica.log().end(), |level| replica.readable_end(level));
     let at = |offset: Offset, epoch| OffsetResult {
         timestamp: -1,
         offset,
         epoch,
     };
-    match timestamp {
+    let found = match asked.timestamp {
         EARLIEST | EARLIEST_LOCAL => {
-            // The log start offset is available even before a new leader has caught up.
-            if let Err(error) = state.replica.latest_offset(None, epoch) {
-                return Ok(Err(code(error)));
-            }
-            let start = state.replica.log().start();
-            Ok(Ok(at(start, state.log.epochs().of(start))))
+            let start = replica.log().start();
+            return Ok(Ok(at(start, state.log.epochs().of(start))));
         }
-        LATEST => Ok(latest
-            .map(|offset| at(offset, state.replica.log().last_epoch()))
-            .map_err(code)),
-        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => {
-            // There is no tiered storage.
-            let asked = state.replica.latest_offset(None, epoch);
-            Ok(asked.map(|_| OffsetResult::NONE).map_err(code))
+        // As in Kafka, this is the partition's epoch, even if the log has no record in it.
+        LATEST => return Ok(at_end.map(|()| at(end, Some(replica.leader_epoch())))),
+        // There is no tiered storage.
+        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => return Ok(Ok(OffsetResult::NONE)),
+        MAX_TIMESTAMP => state.log.find_latest_timestamp(),
+        timestamp => state.log.find_timestamp(timestamp),
+    };
+    Ok(match split_disk_error(found)? {
+        Ok(Some(found)) if found.offset < end => Ok(place(found)),
+        Ok(_) => at_end.map(|()| OffsetResult::NONE),
+        Err(error) => {
+            tracing::error!(%error, "failed to read log");
+            Err(ErrorCode::CORRUPT_MESSAGE)
         }
-        timestamp if timestamp >= 0 || timestamp == MAX_TIMESTAMP => {
-            let latest = match latest {
-                Ok(latest) => latest,
-                Err(error) => return Ok(Err(code(error))),
-            };
-            let found = match timestamp {
-                MAX_TIMESTAMP => state.log.find_latest_timestamp(),
-                timestamp => state.log.find_timestamp(timestamp),
-            };
-            let found = match found {
-                Err(error @ (LogError::Io { .. } | LogError::Failed { .. })) => return Err(error),
-                Err(error) => {
-                    tracing::error!(%error, "failed to read log");
-                    return Ok(Err(ErrorCode::CORRUPT_MESSAGE));
-                }
-                Ok(found) => found.filter(|found| found.offset < latest),
-            };
-            Ok(Ok(found.map_or(OffsetResult::NONE, place)))
-        }
-        _ => Ok(Err(ErrorCode::UNSUPPORTED_VERSION)),
-    }
+    })
 }
 
 fn place(found: Timestamped) -> OffsetResult {

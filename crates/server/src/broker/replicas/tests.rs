@@ -14,6 +14,8 @@ mod leading;
 mod log_start;
 mod minimum;
 mod offsets;
+mod partition_errors;
+mod read_replicas;
 mod removal;
 mod restarts;
 #[cfg(target_os = "linux")]

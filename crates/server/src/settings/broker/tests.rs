@@ -35,6 +35,39 @@ fn defaults_are_kafkas() {
 }
 
 #[test]
+fn only_an_unknown_replica_selector_is_reported() {
+    for (class, count) in [
+        (
+            "org.apache.kafka.common.replica.RackAwareReplicaSelector",
+            0,
+        ),
+        ("", 0),
+        ("com.example.Selector", 1),
+    ] {
+        let (_, warnings) = read(&format!("{BROKER}replica.selector.class={class}\n")).unwrap();
+        assert_eq!(warnings.len(), count, "{warnings:?}");
+        assert!(
+            warnings
+                .iter()
+                .all(|it| it.what.contains("consumers fetch from leaders"))
+        );
+    }
+}
+
+#[test]
+fn formatting_does_not_report_keys_that_the_node_reads() {
+    let text = format!(
+        "{BROKER}sasl.enabled.mechanisms=PLAIN\nssl.keystore.type=PEM\n\
+         listener.name.internal.ssl.client.auth=required\nconnections.max.reauth.ms=1\n\
+         klamm.controlled.shutdown.timeout.ms=1\nmetric.reporters=com.example.Reporter\n"
+    );
+    let properties = Properties::parse("server.properties", &text).unwrap();
+    let (_, warnings) = NodeSettings::read(&properties).unwrap();
+    let keys: Vec<_> = warnings.iter().map(|it| &it.key).collect();
+    assert_eq!(keys, ["metric.reporters"]);
+}
+
+#[test]
 fn unsupported_settings_are_rejected() {
     says(
         &format!("{BROKER}authorizer.class.name=com.example.Authorizer\n"),

@@ -19,6 +19,8 @@ use super::scan::{PartitionScan, Scanned};
 use super::session::{Session, TopicKey};
 use crate::rpc::{FileRegion, RequestError, Response, encode, encode_around};
 
+/// The first Fetch version whose clients know KAFKA_STORAGE_ERROR.
+const WITH_STORAGE_ERROR: i16 = 6;
 /// The first Fetch version whose response has the diverging epoch and current leader fields.
 const WITH_DIVERGING: i16 = 12;
 /// The first Fetch version whose response includes leader endpoints (KIP-951).
@@ -115,6 +117,7 @@ impl Scanned {
             let has_changed = has_records
                 || is_bad
                 || data.diverging_epoch.epoch >= 0
+                || data.preferred_read_replica >= 0
                 || wanted.reported != reported;
             // After an error, always include the partition in the next response.
             wanted.reported = reported.filter(|_| !is_bad);
@@ -143,11 +146,14 @@ fn data(
         high_watermark: -1,
         last_stable_offset: -1,
         log_start_offset: -1,
-        preferred_read_replica: -1,
+        preferred_read_replica: found.preferred_read_replica.map_or(-1, |id| id.0),
         records: Some(found.records),
         ..PartitionData::default()
     };
     match found.reply {
+        Err(ErrorCode::KAFKA_STORAGE_ERROR) if version < WITH_STORAGE_ERROR => {
+            data.error_code = ErrorCode::NOT_LEADER_OR_FOLLOWER.0;
+        }
         Err(error) => data.error_code = error.0,
         Ok(reply) => {
             data.high_watermark = reply.high_watermark.0;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use klamm_log::{LogError, Slice};
 use klamm_protocol::data::clients::AbortedTxn;
-use klamm_protocol::{ErrorCode, LeaderEpoch, Offset};
+use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset};
 use klamm_replica::{FetchPosition, FetchReply, Isolation, Readable, Reader};
 
 use super::super::Shared;
@@ -13,9 +13,22 @@ use super::super::hosted::{HostedReplica, ReplicaContext};
 use super::super::watchers::Watch;
 use super::access::denied_topics;
 use super::is_error;
+use super::read_replica::ClientRack;
 use super::region::{SegmentRegion, is_truncated};
 use super::session::{ReportedOffsets, Session, SessionPartition, Slot, TopicKey};
 use crate::rpc::Access;
+
+/// The parameters that all partitions of a Fetch share.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Parameters<'a> {
+    pub(super) reader: Reader,
+    pub(super) limits: Limits,
+    /// The rack in which to look for a preferred read replica, if any.
+    pub(super) rack: Option<ClientRack<'a>>,
+    /// Whether a new high watermark completes the Fetch. A follower's consumers would otherwise
+    /// wait for up to `replica.fetch.wait.max.ms` to read the last committed records.
+    pub(super) pushes_high_watermark: bool,
+}
 
 /// The size limits of a response.
 #[derive(Clone, Copy, Debug)]
@@ -30,6 +43,8 @@ pub(super) struct Limits {
 pub(super) struct Scanned {
     pub(super) partitions: Vec<PartitionScan>,
     bytes: usize,
+    /// Whether a follower must be sent a new high watermark without delay.
+    has_new_high_watermark: bool,
 }
 
 /// The records, offsets or error that a Fetch found for one partition.
@@ -48,6 +63,8 @@ pub(super) struct PartitionScan {
     /// Whether the fetch offset is before the active segment. The Fetch then need not wait for new
     /// records, because a response reads from only one segment per partition.
     is_behind: bool,
+    /// The follower from which the consumer should fetch instead. There are no records then.
+    pub(super) preferred_read_replica: Option<BrokerId>,
     slice: Option<(Arc<HostedReplica>, Slice)>,
     /// The aborted transactions among the records; `None` unless the reader is `read_committed`.
     pub(super) aborted: Option<Vec<AbortedTxn>>,
@@ -65,10 +82,21 @@ impl PartitionScan {
             is_up_to_date: false,
             is_early: matches!(reader, Reader::Replica { .. }) && is_metadata_lag(error),
             is_behind: false,
+            preferred_read_replica: None,
             slice: None,
             aborted: None,
             records: Bytes::new(),
             region: None,
+        }
+    }
+
+    /// The result for a partition that has no replica on this broker.
+    fn missing(slot: Slot, error: ErrorCode, reader: Reader) -> Self {
+        Self {
+            // This broker may not have learned of its replica yet, or may still be creating it.
+            is_early: matches!(reader, Reader::Replica { .. })
+                && error != ErrorCode::KAFKA_STORAGE_ERROR,
+            ..Self::error(slot, error, reader)
         }
     }
 
@@ -88,9 +116,15 @@ impl Scanned {
     pub(super) fn is_enough(&self, limits: Limits) -> bool {
         let has_changed = |found: &PartitionScan| match found.reply {
             Err(error) => is_error(error) && !found.is_early,
-            Ok(reply) => found.is_behind || matches!(reply.found, Readable::Diverging(_)),
+            Ok(reply) => {
+                found.is_behind
+                    || found.preferred_read_replica.is_some()
+                    || matches!(reply.found, Readable::Diverging(_))
+            }
         };
-        self.bytes >= limits.min_bytes || self.partitions.iter().any(has_changed)
+        self.bytes >= limits.min_bytes
+            || self.has_new_high_watermark
+            || self.partitions.iter().any(has_changed)
     }
 
     /// Drops the partition errors that arise when this broker's metadata is older than the
@@ -108,11 +142,16 @@ impl Shared {
     pub(super) fn scan(
         &self,
         session: &mut Session,
-        reader: Reader,
+        parameters: Parameters<'_>,
         access: &Access<'_>,
-        limits: Limits,
         is_first: bool,
     ) -> Scanned {
+        let Parameters {
+            reader,
+            limits,
+            rack,
+            pushes_high_watermark,
+        } = parameters;
         let context = self.context();
         let mut scanned = Scanned::default();
         let denied = denied_topics(session, reader, access);
@@ -136,6 +175,7 @@ impl Shared {
                     let act = Scan {
                         slot,
                         reader,
+                        rack,
                         left: limits.max_bytes.saturating_sub(scanned.bytes),
                         is_only: scanned.bytes == 0,
                         is_first,
@@ -143,8 +183,12 @@ impl Shared {
                     };
                     self.scan_partition(&hosted, wanted, &act, &context)
                 }
-                Err(error) => PartitionScan::error(slot, error, reader),
+                Err(error) => PartitionScan::missing(slot, error, reader),
             };
+            if pushes_high_watermark && let Ok(reply) = &found.reply {
+                let reported = wanted.reported.map(|offsets| offsets.high_watermark);
+                scanned.has_new_high_watermark |= reported != Some(reply.high_watermark.0);
+            }
             if found.is_up_to_date && wanted.reported == found.reported() {
                 session.mark_up_to_date(slot);
             }
@@ -184,9 +228,16 @@ impl Shared {
                 Reader::Replica { id, .. } => state.replica.isr().contains(&id),
                 Reader::Consumer { .. } => true,
             };
+            let preferred_read_replica = match (scan.rack, reply.found) {
+                (Some(rack), Readable::Records { from, .. }) => state
+                    .replica
+                    .preferred_read_replica(from, |id| rack.contains(&context.image, id)),
+                _ => None,
+            };
+            let is_redirected = preferred_read_replica.is_some();
             let mut is_behind = false;
             let slice = match reply.found {
-                Readable::Records { from, to } if from < to => {
+                Readable::Records { from, to } if from < to && !is_redirected => {
                     let last = state.log.segments().rfind(|base| *base <= to);
                     is_behind = last.is_some_and(|base| from < base);
                     let most = usize::try_from(wanted.asked.partition_max_bytes);
@@ -216,14 +267,12 @@ impl Shared {
                 }
                 _ => None,
             };
-            Ok(Ok((reply, slice, aborted, has_joined, is_behind)))
-        });
-        match found {
-            Ok(Ok((reply, slice, aborted, has_joined, is_behind))) => PartitionScan {
+            Ok(Ok(PartitionScan {
                 slot: scan.slot,
-                is_up_to_date: has_joined && is_at_the_end(&reply),
+                is_up_to_date: has_joined && !is_redirected && is_at_the_end(&reply),
                 is_early: false,
                 is_behind,
+                preferred_read_replica,
                 reply: Ok(reply),
                 aborted,
                 slice: slice
@@ -231,9 +280,11 @@ impl Shared {
                     .map(|slice| (Arc::clone(hosted), slice)),
                 records: Bytes::new(),
                 region: None,
-            },
-            Ok(Err(error)) | Err(error) => PartitionScan::error(scan.slot, error, scan.reader),
-        }
+            }))
+        });
+        found
+            .flatten()
+            .unwrap_or_else(|error| PartitionScan::error(scan.slot, error, scan.reader))
     }
 
     /// Reads the records of a Fetch response without holding replica locks. Large ranges stay in
@@ -293,6 +344,7 @@ fn is_at_the_end(reply: &FetchReply) -> bool {
 struct Scan<'a> {
     slot: Slot,
     reader: Reader,
+    rack: Option<ClientRack<'a>>,
     /// How many more bytes of records fit within the response's size limit.
     left: usize,
     /// Whether no earlier partition returned records. If so, this partition's first batch is

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use klamm_controller::is_topic_name;
 use klamm_protocol::messages::fetch::FetchRequest;
 use klamm_protocol::{BrokerId, ErrorCode};
 
@@ -53,6 +54,9 @@ impl Sessions {
 
     /// Creates, resumes or closes the request's session. `new_id` generates random session ids.
     ///
+    /// `follower` must be set only for an authorized replica. Other clients can neither use nor
+    /// close a follower's session, and can evict it only when it is idle.
+    ///
     /// Any client can add nonexistent partitions to a session, so `cluster_partitions` bounds its
     /// size. Beyond that bound the client falls back to sessionless fetches.
     pub(super) fn begin(
@@ -68,16 +72,18 @@ impl Sessions {
         const INITIAL: i32 = 0;
         let id = request.session_id;
         let max_partitions = cluster_partitions + PARTITION_MARGIN;
+        let is_accessible = |entry: &Entry| follower.is_some() || !entry.is_follower;
+        let is_known = self.by_id.get(&id).is_some_and(is_accessible);
         match request.session_epoch {
             FINAL | INITIAL => {
-                if id != 0 {
+                if is_known {
                     self.by_id.remove(&id);
                 }
                 let mut session = Session::new(follower);
                 session.take(request, uses_ids);
                 let is_cacheable = request.session_epoch == INITIAL
                     && !session.is_empty()
-                    && !is_oversized(&session, request, max_partitions);
+                    && !is_oversized(&session, request, uses_ids, max_partitions);
                 let session = Arc::new(Mutex::new(session));
                 let mut id = 0;
                 if is_cacheable && self.make_room(follower.is_some(), now) {
@@ -96,6 +102,7 @@ impl Sessions {
                     is_incremental: false,
                 })
             }
+            _ if !is_known => Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND),
             epoch => self.resume(request, epoch, uses_ids, max_partitions, now),
         }
     }
@@ -123,7 +130,7 @@ impl Sessions {
         // The epoch wraps to 1, because 0 creates a session.
         held.epoch = epoch.checked_add(1).unwrap_or(1);
         held.take(request, uses_ids);
-        if is_oversized(&held, request, max_partitions) {
+        if is_oversized(&held, request, uses_ids, max_partitions) {
             self.by_id.remove(&id);
             return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
         }
@@ -163,11 +170,16 @@ impl Sessions {
     }
 }
 
-/// Whether `request` has made `session` too large to cache.
-fn is_oversized(session: &Session, request: &FetchRequest, max_partitions: usize) -> bool {
-    const MAX_TOPIC_NAME_LEN: usize = 249;
+/// Whether `request` has made `session` too large to cache. Only valid topic names have a length
+/// limit.
+fn is_oversized(
+    session: &Session,
+    request: &FetchRequest,
+    uses_ids: bool,
+    max_partitions: usize,
+) -> bool {
     let mut topics = request.topics.iter();
-    session.len() > max_partitions || topics.any(|topic| topic.topic.len() > MAX_TOPIC_NAME_LEN)
+    session.len() > max_partitions || !uses_ids && topics.any(|topic| !is_topic_name(&topic.topic))
 }
 
 #[cfg(test)]

@@ -327,6 +327,7 @@ fn register(id: i32, epoch: i64, address: SocketAddr) -> Record {
             port: address.port(),
             ..BrokerEndpoint::default()
         }],
+        rack: Some(format!("rack-{id}").into()),
         fenced: false,
         ..RegisterBrokerRecord::default()
     })

@@ -40,9 +40,8 @@ pub(super) async fn delete(replicas: &Replicas, index: i32, offset: i64) -> Resu
     }
 }
 
-/// The timestamp, the offset and the epoch that ListOffsets finds.
-async fn list(replicas: &Replicas, timestamp: i64) -> (ErrorCode, i64, i64, i32) {
-    let request = ListOffsetsRequest {
+pub(super) fn list_request(replica_id: i32, timestamp: i64) -> ListOffsetsRequest {
+    ListOffsetsRequest {
         topics: vec![ListOffsetsTopic {
             name: TOPIC.into(),
             partitions: vec![ListOffsetsPartition {
@@ -51,10 +50,22 @@ async fn list(replicas: &Replicas, timestamp: i64) -> (ErrorCode, i64, i64, i32)
             }],
             ..ListOffsetsTopic::default()
         }],
-        replica_id: -1,
+        replica_id,
         ..ListOffsetsRequest::default()
-    };
-    let response = replicas.list_offsets(request, 11).await;
+    }
+}
+
+/// The timestamp, the offset and the epoch that a consumer's ListOffsets finds.
+async fn list(replicas: &Replicas, timestamp: i64) -> (ErrorCode, i64, i64, i32) {
+    send(replicas, list_request(-1, timestamp), 11).await
+}
+
+async fn send(
+    replicas: &Replicas,
+    request: ListOffsetsRequest,
+    version: i16,
+) -> (ErrorCode, i64, i64, i32) {
+    let response = replicas.list_offsets(request, version).await;
     let found = &response.topics[0].partitions[0];
     (
         ErrorCode(found.error_code),
@@ -133,6 +144,96 @@ async fn offsets_are_found() {
         );
         assert_eq!(found, (error, end_epoch, end), "{epoch} {current}");
     }
+}
+
+#[tokio::test]
+async fn uncommitted_records_are_listed_only_for_the_debugging_replica_id() {
+    const OK: ErrorCode = ErrorCode::NONE;
+    let cluster = Cluster::start(1, "").await;
+    cluster.create(&[&[1, 2]]);
+    cluster.controller.elect(0, 1, &[1]);
+    cluster.hosts(1, 0).await;
+    let broker = cluster.replicas(1);
+    produce(broker, 0, 1, at(100)).await;
+    cluster.controller.elect(0, 1, &[1, 2]);
+    cluster.hosts(1, 0).await;
+    produce(broker, 0, 1, at(200)).await;
+    assert_eq!(list(broker, -1).await, (OK, -1, 1, 2));
+    assert_eq!(send(broker, list_request(-2, -1), 11).await, (OK, -1, 2, 2));
+
+    // A leaderless replica reports the partition's epoch, except for a record.
+    cluster.controller.elect(0, -1, &[]);
+    cluster.hosts(1, 0).await;
+    assert_eq!(send(broker, list_request(-2, -1), 11).await, (OK, -1, 2, 3));
+    assert_eq!(
+        send(broker, list_request(-2, -3), 11).await,
+        (OK, 200, 1, 2)
+    );
+
+    // A new leader whose high watermark lags finds only committed records.
+    cluster.controller.elect(0, 1, &[1, 2]);
+    cluster.hosts(1, 0).await;
+    assert_eq!(list(broker, 100).await, (OK, 100, 0, 1));
+    for timestamp in [-1, 200, 300] {
+        assert_eq!(
+            list(broker, timestamp).await.0,
+            ErrorCode::OFFSET_NOT_AVAILABLE
+        );
+    }
+}
+
+#[tokio::test]
+async fn invalid_lookups_fail_before_the_partition_is_looked_up() {
+    let cluster = Cluster::start(1, "").await;
+    let broker = cluster.replicas(1);
+    for (timestamp, since) in [(-3, 7), (-4, 8), (-5, 9), (-6, 11)] {
+        let error = async |version| send(broker, list_request(-1, timestamp), version).await.0;
+        assert_eq!(error(since - 1).await, ErrorCode::UNSUPPORTED_VERSION);
+        assert_eq!(error(since).await, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+    }
+    let mut repeated = list_request(-1, -1);
+    repeated.topics.extend(list_request(-1, -2).topics);
+    assert_eq!(
+        send(broker, repeated, 11).await.0,
+        ErrorCode::INVALID_REQUEST
+    );
+}
+
+#[tokio::test]
+async fn cleanup_policy_restricts_delete_records_only_on_a_compacting_leader() {
+    for (policy, leader, expected) in [
+        ("", 1, Ok(0)),
+        ("compact,delete", 1, Ok(0)),
+        ("compact", 2, Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)),
+    ] {
+        let cluster = Cluster::start(1, "").await;
+        cluster.configure("cleanup.policy", policy);
+        cluster.create(&[&[leader, 3 - leader]]);
+        cluster.hosts(1, 0).await;
+        assert_eq!(
+            delete(cluster.replicas(1), 0, 0).await,
+            expected,
+            "{policy}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn records_of_internal_topics_cannot_be_deleted() {
+    let cluster = Cluster::start(1, "").await;
+    cluster.create_named("__consumer_offsets", &[&[1]]);
+    cluster.hosts(1, 0).await;
+    let request = DeleteRecordsRequest {
+        topics: vec![DeleteRecordsTopic {
+            name: "__consumer_offsets".into(),
+            partitions: vec![DeleteRecordsPartition::default()],
+            ..DeleteRecordsTopic::default()
+        }],
+        ..DeleteRecordsRequest::default()
+    };
+    let response = cluster.replicas(1).delete_records(request).await;
+    let error = ErrorCode(response.topics[0].partitions[0].error_code);
+    assert_eq!(error, ErrorCode::INVALID_TOPIC_EXCEPTION);
 }
 
 #[tokio::test]

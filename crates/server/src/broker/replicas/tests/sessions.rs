@@ -1,7 +1,11 @@
 //! Incremental fetch sessions of followers.
 
+use klamm_metadata::AuthorizerConfig;
+use klamm_protocol::ErrorCode;
+
 use super::clients::{FETCH, batch, fetch_request, produce};
 use super::cluster::{Cluster, LISTENER, place};
+use crate::rpc::{Access, Authorizer, Client};
 
 #[tokio::test]
 async fn follower_learns_the_high_watermark_that_its_own_fetch_advanced() {
@@ -39,4 +43,43 @@ async fn follower_learns_the_high_watermark_that_its_own_fetch_advanced() {
         }
     }
     assert_eq!(high_watermarks, [0, 1]);
+}
+
+#[tokio::test]
+async fn unauthorized_replica_id_cannot_displace_a_follower() {
+    let cluster = Cluster::start(1, "max.incremental.fetch.session.cache.slots=1").await;
+    cluster.create(&[&[1, 2]]);
+    cluster.hosts(1, 0).await;
+    let leader = cluster.replicas(1);
+    let authorizer = Authorizer::new(AuthorizerConfig {
+        super_users: ["User:broker".to_owned()].into(),
+        ..AuthorizerConfig::default()
+    });
+    let fetch = async |user: &str, session_id, session_epoch| {
+        let client = Client {
+            principal: format!("User:{user}"),
+            host: [127, 0, 0, 1].into(),
+            by_token: false,
+        };
+        let access = Access::new(Some(&authorizer), &client, || leader.0.image());
+        let mut request = fetch_request(0, 0);
+        request.replica_state.replica_id = 2;
+        (request.session_id, request.session_epoch) = (session_id, session_epoch);
+        let response = leader
+            .fetch_as(access, request, FETCH, LISTENER)
+            .await
+            .read();
+        (ErrorCode(response.error_code), response.session_id)
+    };
+
+    fetch("other", 0, 0).await;
+    let (_, id) = fetch("broker", 0, 0).await;
+    assert_ne!(id, 0);
+    assert_eq!(fetch("other", 0, 0).await.1, 0);
+    assert_eq!(
+        fetch("other", id, 1).await.0,
+        ErrorCode::FETCH_SESSION_ID_NOT_FOUND
+    );
+    fetch("other", id, -1).await;
+    assert_eq!(fetch("broker", id, 1).await, (ErrorCode::NONE, id));
 }
