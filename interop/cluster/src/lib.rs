@@ -31,6 +31,7 @@ mod nodes;
 mod ports;
 mod proxy;
 mod spec;
+mod stall;
 mod topics;
 mod wait;
 

@@ -1,3 +1,4 @@
+use std::ffi::OsString;
 use std::fs::{File, OpenOptions};
 use std::io::Write;
 use std::os::unix::process::CommandExt;
@@ -10,7 +11,7 @@ use klamm_java_peer::{Java, Release};
 use crate::kinds::{Program, Role};
 use crate::links::Links;
 use crate::spec::{Address, Spec};
-use crate::wait_until;
+use crate::{stall, wait_until};
 
 /// Shutdown hooks of a broker wait for its controlled shutdown, which Kafka gives up on after a while.
 const STOP_DEADLINE: Duration = Duration::from_secs(120);
@@ -24,6 +25,7 @@ pub(crate) struct Node {
     heap_mib: u32,
     as_scripts_do: bool,
     metrics: bool,
+    environment: Vec<(&'static str, OsString)>,
     config: PathBuf,
     log: PathBuf,
     child: Option<Child>,
@@ -37,6 +39,9 @@ impl Node {
         links: &Links,
         dir: &Path,
     ) -> Self {
+        let environment = spec
+            .stallable_disks
+            .then(|| stall::environment(dir, address.id));
         let dir = dir.join(format!("node-{}", address.id));
         std::fs::create_dir_all(&dir).expect("the temporary directory is writable");
         let config = dir.join("server.properties");
@@ -50,6 +55,7 @@ impl Node {
             heap_mib: spec.heap_mib,
             as_scripts_do: spec.as_scripts_do,
             metrics: spec.metrics && address.role == Role::Controller,
+            environment: environment.unwrap_or_default(),
             config,
             log,
             child: None,
@@ -70,6 +76,7 @@ impl Node {
         let log = self.open_log();
         let also = log.try_clone().expect("a log file can be opened twice");
         let child = command
+            .envs(self.environment.iter().cloned())
             .process_group(0)
             .stdin(Stdio::piped())
             .stdout(log)

@@ -11,7 +11,7 @@ use crate::node::Node;
 use crate::ports::free_ports;
 use crate::proxy::Proxy;
 use crate::spec::{Address, Spec};
-use crate::wait_until;
+use crate::{stall, wait_until};
 
 /// A start takes 15 s on two idle cores; a busy machine has taken two minutes.
 const DEADLINE: Duration = Duration::from_secs(300);
@@ -53,6 +53,9 @@ impl Nodes {
             .prefix("klamm-interop-")
             .tempdir()
             .expect("the temporary directory is writable");
+        if spec.stallable_disks {
+            stall::compile(dir.path());
+        }
         let ports = free_ports(PORTS * spec.nodes.len());
         let mut addresses: Vec<Address> = spec
             .nodes

@@ -33,6 +33,7 @@ pub struct Spec {
     pub(crate) metrics: bool,
     /// Brokers with a second log directory.
     pub(crate) second_dirs: Vec<u32>,
+    pub(crate) stallable_disks: bool,
     pub(crate) heap_mib: u32,
     /// Whether the JVMs have the options of Kafka's own start script.
     pub(crate) as_scripts_do: bool,
@@ -116,6 +117,7 @@ impl Spec {
             sasl: false,
             metrics: false,
             second_dirs: Vec::new(),
+            stallable_disks: false,
             heap_mib: 256,
             as_scripts_do: false,
         }

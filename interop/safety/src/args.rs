@@ -3,33 +3,40 @@
 /// What to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Args {
+    pub(crate) scenario: Scenario,
     /// The seed of each run.
     pub(crate) seeds: Vec<u64>,
-    /// How many runs there are at a time.
+    /// The number of concurrent runs.
     pub(crate) jobs: usize,
-    /// Whether every step is told.
-    pub(crate) is_told: bool,
+    /// Whether to print the plan and every step.
+    pub(crate) is_verbose: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scenario {
+    Faults,
+    Lifecycle,
 }
 
 impl Args {
-    /// Reads `--seeds N`, `--first-seed N`, `--seed N`, `--times N` and `--jobs N`.
+    /// Parses the options that docs/safety.md lists.
     pub(crate) fn parse(mut args: impl Iterator<Item = String>) -> Result<Self, String> {
         let (mut seeds, mut first, mut one, mut times, mut jobs) = (10, 1, None, 1, 2);
+        let mut scenario = Scenario::Faults;
         while let Some(flag) = args.next() {
-            let value = args.next().ok_or(format!("{flag} needs a number"))?;
-            let number = value.parse();
-            let number: u64 = number.map_err(|_| format!("{flag} {value}: not a number"))?;
-            match flag.as_str() {
-                "--seeds" => seeds = number,
-                "--first-seed" => first = number,
-                "--seed" => one = Some(number),
-                "--times" => times = number,
-                "--jobs" => jobs = number,
-                _ => {
-                    return Err(format!(
-                        "{flag} is none of --seeds, --first-seed, --seed, --times, --jobs"
-                    ));
-                }
+            let value = args.next().ok_or(format!("{flag} needs a value"))?;
+            let number = value.parse::<u64>();
+            let number = number.map_err(|_| format!("{flag} must be a number, not {value}"));
+            match (flag.as_str(), value.as_str()) {
+                ("--scenario", "faults") => scenario = Scenario::Faults,
+                ("--scenario", "lifecycle") => scenario = Scenario::Lifecycle,
+                ("--scenario", _) => return Err(format!("{flag} must be faults or lifecycle")),
+                ("--seeds", _) => seeds = number?,
+                ("--first-seed", _) => first = number?,
+                ("--seed", _) => one = Some(number?),
+                ("--times", _) => times = number?,
+                ("--jobs", _) => jobs = number?,
+                _ => return Err(format!("unknown option {flag}; see docs/safety.md")),
             }
         }
         let seeds: Vec<u64> = match one {
@@ -37,10 +44,11 @@ impl Args {
             None => (first..first.saturating_add(seeds)).collect(),
         };
         if seeds.is_empty() || jobs == 0 {
-            return Err("there is nothing to run: numbers begin with 1".to_owned());
+            return Err("--seeds, --times and --jobs must be at least 1".to_owned());
         }
         Ok(Self {
-            is_told: seeds.len() == 1,
+            scenario,
+            is_verbose: seeds.len() == 1,
             jobs: usize::try_from(jobs).unwrap_or(usize::MAX).min(seeds.len()),
             seeds,
         })
@@ -57,11 +65,12 @@ mod tests {
 
     #[test]
     fn seeds_are_counted() {
-        let args = |seeds: &[u64], jobs, is_told| {
+        let args = |seeds: &[u64], jobs, is_verbose| {
             Ok(Args {
+                scenario: Scenario::Faults,
                 seeds: seeds.to_vec(),
                 jobs,
-                is_told,
+                is_verbose,
             })
         };
         assert_eq!(parsed("--seeds 3"), args(&[1, 2, 3], 2, false));
@@ -71,7 +80,16 @@ mod tests {
         );
         assert_eq!(parsed("--seed 7"), args(&[7], 1, true));
         assert_eq!(parsed("--seed 7 --times 2"), args(&[7, 7], 2, false));
-        for wrong in ["--seeds", "--seeds x", "--sedes 3", "--seeds 0", "--jobs 0"] {
+        let lifecycle = parsed("--scenario lifecycle").map(|args| args.scenario);
+        assert_eq!(lifecycle, Ok(Scenario::Lifecycle));
+        for wrong in [
+            "--scenario x",
+            "--seeds",
+            "--seeds x",
+            "--sedes 3",
+            "--seeds 0",
+            "--jobs 0",
+        ] {
             assert!(parsed(wrong).is_err(), "{wrong}");
         }
     }

@@ -61,7 +61,7 @@ impl Running {
             let work = Work {
                 number,
                 sender: sender.clone(),
-                producer: eventually("a producer connected", connect).await,
+                producer: eventually("connecting a producer", connect).await,
                 rng: Rng::with_seed(seed ^ number as u64),
                 acked: Arc::clone(&acked),
             };

@@ -1,4 +1,4 @@
-//! Runs klamm clusters under load while nodes are killed, paused and network-partitioned at random.
+//! Runs klamm clusters under load and random faults, and checks that nothing is lost.
 //!
 //! Three controllers and three brokers run as separate processes. docs/safety.md describes the
 //! options, faults and invariants.
@@ -9,29 +9,30 @@ mod args;
 mod changes;
 mod check;
 mod disk;
+mod lifecycle;
 mod load;
 mod patience;
 mod plan;
 mod reader;
 mod record;
+mod report;
 mod run;
 mod stage;
 mod transactions;
 mod witness;
 
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::panic::resume_unwind;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::Instant;
 
-use args::Args;
-use plan::Plan;
-use run::Report;
+use args::{Args, Scenario};
+use report::{Report, catch, totals};
 use tokio::task::JoinError;
 
-/// Of a run's faults so many are printed; all of them are in its directory.
-const SHOWN_FAULTS: usize = 10;
+/// The number of a run's violations that are printed. Its directory has all of them.
+const SHOWN_VIOLATIONS: usize = 10;
 
 fn main() -> ExitCode {
     let args = match Args::parse(std::env::args().skip(1)) {
@@ -47,35 +48,20 @@ fn main() -> ExitCode {
     let reports = all(&args);
     let failed: Vec<u64> = reports
         .iter()
-        .filter(|report| !report.faults.is_empty())
+        .filter(|report| !report.violations.is_empty())
         .map(|report| report.seed)
         .collect();
-    let sum = |count: fn(&Report) -> usize| reports.iter().map(count).sum::<usize>();
-    let longest = reports.iter().map(|report| report.longest).max();
     println!(
-        "safety: {} passed, {} failed, {} steps, {} of {} records acknowledged, {} read all \
-         along, {} metadata changes acknowledged, longest wait {:.1?}, {:.1?}",
+        "safety: {} passed, {} failed, {}, {:.1?}",
         reports.len() - failed.len(),
         failed.len(),
-        sum(|report| report.steps),
-        sum(|report| report.acked),
-        sum(|report| report.sent),
-        sum(|report| report.read_along),
-        sum(|report| report.changes),
-        longest.unwrap_or_default(),
+        totals(&reports),
         start.elapsed()
-    );
-    println!(
-        "safety: {} transactions committed, {} of their records removed by compaction and {} by \
-         retention",
-        sum(|report| report.transactions),
-        sum(|report| report.compacted),
-        sum(|report| report.expired),
     );
     if failed.is_empty() {
         return ExitCode::SUCCESS;
     }
-    println!("safety: again with --seed, one of {failed:?}");
+    println!("safety: failed seeds: {failed:?}; repeat one with --seed");
     ExitCode::FAILURE
 }
 
@@ -85,8 +71,8 @@ fn all(args: &Args) -> Vec<Report> {
     let work = || {
         let mut reports = Vec::new();
         while let Some(seed) = args.seeds.get(next.fetch_add(1, Ordering::Relaxed)) {
-            let report = one(*seed, args.is_told);
-            tell(&report);
+            let report = run_seed(args, *seed);
+            print(&report);
             reports.push(report);
         }
         reports
@@ -101,23 +87,25 @@ fn all(args: &Args) -> Vec<Report> {
     })
 }
 
-/// Runs a seed. One that panics fails, and the others go on.
-fn one(seed: u64, is_told: bool) -> Report {
-    let plan = Plan::new(seed);
-    if is_told {
-        println!("{plan}");
-    }
-    let ran = catch_unwind(AssertUnwindSafe(|| run::run(&plan, is_told)));
-    ran.unwrap_or_else(|_| Report::panicked(seed))
+/// Runs one seed. A panic fails only that seed.
+fn run_seed(args: &Args, seed: u64) -> Report {
+    let run = match args.scenario {
+        Scenario::Faults => run::run,
+        Scenario::Lifecycle => lifecycle::run,
+    };
+    catch(|| run(seed, args.is_verbose)).unwrap_or_else(|panic| Report {
+        violations: vec![panic],
+        ..Report::new(seed)
+    })
 }
 
-fn tell(report: &Report) {
+fn print(report: &Report) {
     println!("{report}");
-    for fault in report.faults.iter().take(SHOWN_FAULTS) {
-        println!("  {fault}");
+    for violation in report.violations.iter().take(SHOWN_VIOLATIONS) {
+        println!("  {violation}");
     }
-    if report.faults.len() > SHOWN_FAULTS {
-        println!("  and {} more", report.faults.len() - SHOWN_FAULTS);
+    if report.violations.len() > SHOWN_VIOLATIONS {
+        println!("  and {} more", report.violations.len() - SHOWN_VIOLATIONS);
     }
     if let Some(dir) = &report.dir {
         println!("  its files are kept in {}", dir.display());

@@ -24,7 +24,7 @@ pub(crate) async fn eventually<T, E: Display>(
         match attempt().await {
             Ok(done) => return done,
             Err(error) if Instant::now() > deadline => {
-                panic!("{what} in vain for {LIMIT:?}: {error}")
+                panic!("timed out after {LIMIT:?} while {what}: {error}")
             }
             Err(_) => sleep(LOOK).await,
         }

@@ -1,8 +1,5 @@
-//! One seed from its beginning to its end.
+//! The faults scenario: nodes are killed, paused and network-partitioned under load.
 
-use std::fmt;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::PathBuf;
 use std::time::Duration;
 
 use klamm_client::ServerAddress;
@@ -18,146 +15,65 @@ use crate::load::{Outcome, Running};
 use crate::patience::{LIMIT, LOOK, eventually};
 use crate::plan::{BROKERS, Plan};
 use crate::reader::{Read, Reader};
-use crate::stage::Stage;
+use crate::report::{Report, catch};
+use crate::stage::{Stage, crash};
 use crate::transactions::Workload;
 use crate::witness::{Testimony, Witness};
 
 /// Longer than a whole run takes, whatever is waited for in it.
 const RUN_LIMIT: Duration = Duration::from_secs(1_800);
 
-/// What came of a seed.
-#[derive(Clone, Debug)]
-pub(crate) struct Report {
-    pub(crate) seed: u64,
-    pub(crate) steps: usize,
-    pub(crate) sent: usize,
-    pub(crate) acked: usize,
-    pub(crate) read_along: usize,
-    /// The number of committed transactions.
-    pub(crate) transactions: usize,
-    /// The number of committed records that compaction removed from one replica.
-    pub(crate) compacted: usize,
-    /// The number of committed records that retention removed from one replica.
-    pub(crate) expired: usize,
-    /// The number of acknowledged metadata changes.
-    pub(crate) changes: usize,
-    /// The longest that a record waited that was acknowledged in the end.
-    pub(crate) longest: Duration,
-    /// From the last step until all was in sync.
-    pub(crate) in_sync: Duration,
-    pub(crate) took: Duration,
-    pub(crate) faults: Vec<String>,
-    /// The files of one that failed.
-    pub(crate) dir: Option<PathBuf>,
-}
-
-impl Report {
-    fn new(seed: u64) -> Self {
-        Self {
-            seed,
-            steps: 0,
-            sent: 0,
-            acked: 0,
-            read_along: 0,
-            transactions: 0,
-            compacted: 0,
-            expired: 0,
-            changes: 0,
-            longest: Duration::ZERO,
-            in_sync: Duration::ZERO,
-            took: Duration::ZERO,
-            faults: Vec::new(),
-            dir: None,
-        }
+/// Runs the plan of a seed, and checks the history.
+pub(crate) fn run(seed: u64, is_verbose: bool) -> Report {
+    let plan = Plan::new(seed);
+    if is_verbose {
+        println!("{plan}");
     }
-
-    /// Of a run that has said itself what was wrong.
-    pub(crate) fn panicked(seed: u64) -> Self {
-        Self {
-            faults: vec!["it panicked, as said above".to_owned()],
-            ..Self::new(seed)
-        }
-    }
-
-    fn count(&mut self, history: &History) {
-        let sent = history.sent.iter().flatten().flatten();
-        for sent in sent {
-            self.sent += 1;
-            if matches!(sent.outcome, Outcome::Acked(_)) {
-                self.acked += 1;
-                self.longest = self.longest.max(sent.took);
-            }
-        }
-        self.changes = history.changes.acked.iter().map(Vec::len).sum();
-        if let Some([ledger, table, window]) = history.transactions.replicas.first() {
-            self.transactions = ledger.len();
-            self.compacted = ledger.len().saturating_sub(table.len());
-            self.expired = ledger.len().saturating_sub(window.len());
-        }
-        self.read_along = history.along.records.iter().map(Vec::len).sum();
-    }
-}
-
-impl fmt::Display for Report {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let outcome = if self.faults.is_empty() {
-            "ok"
-        } else {
-            "FAILED"
-        };
-        write!(
-            f,
-            "seed {}: {outcome}, {} steps, {} of {} records and {} metadata changes acknowledged, \
-             longest wait {:.2} s, in sync after {:.2} s, took {:.1} s",
-            self.seed,
-            self.steps,
-            self.acked,
-            self.sent,
-            self.changes,
-            self.longest.as_secs_f64(),
-            self.in_sync.as_secs_f64(),
-            self.took.as_secs_f64()
-        )
-    }
-}
-
-/// Carries a plan out and judges what was seen.
-pub(crate) fn run(plan: &Plan, is_told: bool) -> Report {
     let began = Instant::now();
     let runtime = Runtime::new().expect("threads can be started");
-    let mut stage = Stage::set(plan, &runtime);
-    let mut report = Report::new(plan.seed);
-    report.steps = plan.steps.len();
-    // The steps are taken on this thread, which nodes that are started end with.
-    let played =
-        AssertUnwindSafe(|| runtime.block_on(play(plan, &mut stage, is_told, &mut report)));
-    // Catching a panic here keeps the nodes' files.
-    let found = catch_unwind(played).unwrap_or_else(|_| {
-        vec![Fault::Other(
-            "the run panicked; see the message above".into(),
-        )]
-    });
-    stage.nodes.end();
-    report.faults = found.iter().map(Fault::to_string).collect();
+    // Nodes exit with the thread that starts them, so the steps run on this one.
+    let mut stage = Stage::set(&plan, &runtime);
+    let mut report = Report::new(seed);
+    report.counts.push(("steps", plan.steps.len()));
+    let played = catch(|| runtime.block_on(play(&plan, &mut stage, is_verbose, &mut report)));
+    report.violations = match played {
+        Ok(faults) => faults.iter().map(Fault::to_string).collect(),
+        Err(panic) => vec![panic],
+    };
     report.took = began.elapsed();
-    if !found.is_empty() {
-        let told = format!("{plan}\n{report}\n{}\n", report.faults.join("\n"));
-        // The files are worth keeping without it, too.
-        let _ = std::fs::write(stage.nodes.dir().join("report.txt"), told);
-        stage.nodes.keep();
-        report.dir = Some(stage.nodes.dir().to_owned());
-    }
+    report.conclude(&mut stage.nodes, &plan);
     report
 }
 
-async fn play(plan: &Plan, stage: &mut Stage, is_told: bool, report: &mut Report) -> Vec<Fault> {
+fn count(history: &History, report: &mut Report) {
+    let sent = || history.sent.iter().flatten().flatten();
+    let acknowledged = || sent().filter(|sent| matches!(sent.outcome, Outcome::Acked(_)));
+    let longest_send = acknowledged().map(|sent| sent.took).max();
+    report.longest_send = longest_send.unwrap_or_default();
+    let read = history.along.records.iter().map(Vec::len).sum();
+    let changes = history.changes.acked.iter().map(Vec::len).sum();
+    report.counts.extend([
+        ("records sent", sent().count()),
+        ("acknowledged", acknowledged().count()),
+        ("read during faults", read),
+        ("metadata changes", changes),
+    ]);
+    if let Some([ledger, table, window]) = history.transactions.replicas.first() {
+        report.counts.extend([
+            ("transactions", ledger.len()),
+            ("compacted", ledger.len().saturating_sub(table.len())),
+            ("expired", ledger.len().saturating_sub(window.len())),
+        ]);
+    }
+}
+
+async fn play(plan: &Plan, stage: &mut Stage, is_verbose: bool, report: &mut Report) -> Vec<Fault> {
     let partitions = plan.load.partitions;
     let workload = Workload::start(&stage.servers, plan.seed).await;
     let load = Running::begin(&stage.servers, plan.seed, &plan.load).await;
     let watching = Watching::begin(&stage.servers, partitions).await;
     let writers = Writers::start(&stage.nodes);
-    let mut found = disturb(plan, stage, is_told).await;
-    let healed = Instant::now();
+    let mut found = disturb(plan, stage, is_verbose).await;
     let changes = match writers.finish(&stage.nodes).await {
         Ok(changes) => changes,
         Err(fault) => {
@@ -170,7 +86,6 @@ async fn play(plan: &Plan, stage: &mut Stage, is_told: bool, report: &mut Report
         found.push(fault);
         return found;
     }
-    report.in_sync = healed.elapsed();
     found.extend(until_all_take_records(&load).await);
     let Ok(sent) = timeout(LIMIT, load.end()).await else {
         let what = format!("producers have not ended {LIMIT:?} after the last record");
@@ -195,7 +110,7 @@ async fn play(plan: &Plan, stage: &mut Stage, is_told: bool, report: &mut Report
         let what = "the reader of all along does not come to the end";
         found.push(Fault::Other(what.to_owned()));
     }
-    found.extend(stage.broke_down());
+    found.extend(crash(&stage.nodes).map(Fault::Other));
     let history = History {
         sent,
         along,
@@ -205,21 +120,21 @@ async fn play(plan: &Plan, stage: &mut Stage, is_told: bool, report: &mut Report
         transactions,
         changes,
     };
-    report.count(&history);
+    count(&history, report);
     found.extend(faults(&history));
     found
 }
 
 /// Takes the steps, each at its time.
-async fn disturb(plan: &Plan, stage: &mut Stage, is_told: bool) -> Vec<Fault> {
+async fn disturb(plan: &Plan, stage: &mut Stage, is_verbose: bool) -> Vec<Fault> {
     let began = Instant::now();
     let mut found = Vec::new();
     for step in &plan.steps {
         sleep_until(began + step.at).await;
         // Before it is killed or started.
-        found.extend(stage.broke_down());
+        found.extend(crash(&stage.nodes).map(Fault::Other));
         stage.act(step.action);
-        if is_told {
+        if is_verbose {
             println!("{:6.3} s: {step}", began.elapsed().as_secs_f64());
         }
     }
@@ -246,7 +161,7 @@ async fn until_all_take_records(load: &Running) -> Option<Fault> {
 
 async fn reader(servers: &[ServerAddress], partitions: usize) -> Reader {
     let connect = async || Reader::connect(servers, partitions).await;
-    eventually("a consumer connected", connect).await
+    eventually("connecting a consumer", connect).await
 }
 
 /// Whoever looks at the cluster while things break.

@@ -39,28 +39,20 @@ pub(crate) struct Stage {
 impl Stage {
     /// Starts the nodes and makes the topic. They end with the thread that calls this.
     pub(crate) fn set(plan: &Plan, runtime: &Runtime) -> Self {
-        let klamm = || Program::Klamm(klamm_suite::binary().to_owned());
-        let mut spec = Spec::separate(3, 3)
+        let mut spec = klamm_spec(&plan.properties)
             .linked()
-            .controllers(klamm())
-            .format_args(KLAMM_LEVELS)
             .property("min.insync.replicas", "2");
         if plan.dynamic_quorum {
             spec = spec.dynamic_quorum();
-        }
-        for broker in BROKERS {
-            spec = spec.broker(broker, klamm());
-        }
-        for (key, value) in &plan.properties {
-            spec = spec.property(key, &value.to_string());
         }
         for (key, value) in transactions::PROPERTIES {
             spec = spec.property(key, value);
         }
         spec = spec.property("log.roll.ms", &plan.load.segment_ms.to_string());
-        let nodes = spec.start_nodes(|nodes| runtime.block_on(are_in_service(nodes, plan)));
+        let nodes =
+            spec.start_nodes(|nodes| runtime.block_on(are_in_service(nodes, plan.dynamic_quorum)));
         let servers = servers(&nodes);
-        let admin = runtime.block_on(eventually("brokers were asked", async || {
+        let admin = runtime.block_on(eventually("connecting to the brokers", async || {
             Admin::connect(config(&servers)).await
         }));
         let stage = Self {
@@ -89,7 +81,7 @@ impl Stage {
         });
         topic.placement = Placement::Assigned(replicas.collect());
         let topics = Vec::from_iter(transactions::topics().into_iter().chain([topic]));
-        eventually("a topic was created", async || {
+        eventually("creating a topic", async || {
             let created = self.admin.create_topics(&topics, Default::default()).await;
             let mut created = created.map_err(|error| error.to_string())?.into_values();
             let refused = created.find_map(Result::err);
@@ -226,34 +218,51 @@ impl Stage {
             lens: logs.iter().map(Vec::len).collect(),
         })
     }
-
-    /// Whether a node has ended by itself, or a part of it has.
-    pub(crate) fn broke_down(&self) -> Option<Fault> {
-        if let Some(ended) = self.nodes.ended() {
-            return Some(Fault::Other(ended));
-        }
-        let node = self.nodes.log_contains("panicked at")?;
-        Some(Fault::Other(format!("node {node} has panicked")))
-    }
 }
 
-fn servers(nodes: &Nodes) -> Vec<ServerAddress> {
+/// Returns a cluster of three klamm controllers and three klamm brokers.
+pub(crate) fn klamm_spec(properties: &[(&str, u64)]) -> Spec {
+    let klamm = || Program::Klamm(klamm_suite::binary().to_owned());
+    let mut spec = Spec::separate(3, 3)
+        .controllers(klamm())
+        .format_args(KLAMM_LEVELS);
+    for broker in BROKERS {
+        spec = spec.broker(broker, klamm());
+    }
+    for (key, value) in properties {
+        spec = spec.property(key, &value.to_string());
+    }
+    spec
+}
+
+/// Describes a node that has exited unexpectedly or panicked.
+pub(crate) fn crash(nodes: &Nodes) -> Option<String> {
+    let panicked = || {
+        Some(format!(
+            "node {} panicked",
+            nodes.log_contains("panicked at")?
+        ))
+    };
+    nodes.ended().or_else(panicked)
+}
+
+pub(crate) fn servers(nodes: &Nodes) -> Vec<ServerAddress> {
     ServerAddress::parse_list(&nodes.bootstrap()).expect("brokers have addresses")
 }
 
-fn config(servers: &[ServerAddress]) -> ClientConfig {
+pub(crate) fn config(servers: &[ServerAddress]) -> ClientConfig {
     let mut config = ClientConfig::new(Bootstrap::Brokers(servers.to_vec()));
     config.request_timeout = Duration::from_secs(5);
     config
 }
 
-async fn are_in_service(nodes: &Nodes, plan: &Plan) -> bool {
+pub(crate) async fn are_in_service(nodes: &Nodes, dynamic_quorum: bool) -> bool {
     let Ok(admin) = Admin::connect(config(&servers(nodes))).await else {
         return false;
     };
     let cluster = admin.describe_cluster(Default::default()).await;
     cluster.is_ok_and(|cluster| cluster.brokers.len() == BROKERS.len())
-        && (!plan.dynamic_quorum || have_all_endpoints(&admin).await)
+        && (!dynamic_quorum || have_all_endpoints(&admin).await)
 }
 
 /// Whether every voter has published its listener for each link. The initial voter set has only the

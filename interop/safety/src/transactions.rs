@@ -119,7 +119,7 @@ impl Workload {
     pub(crate) async fn start(servers: &[ServerAddress], seed: u64) -> Self {
         let mut router = Router::new(servers, "setup");
         for target in [Target::GroupCoordinator, Target::TransactionCoordinator] {
-            eventually("an internal topic was created", async || {
+            eventually("creating an internal topic", async || {
                 router.locate(target).await
             })
             .await;
@@ -166,13 +166,13 @@ impl Workload {
             observations.transactions.push(joined(application.await));
         }
         for (index, topic) in TOPICS.into_iter().enumerate() {
-            let end = eventually("a leader returned its high watermark", async || {
+            let end = eventually("reading a high watermark", async || {
                 consumer::high_watermark(&mut self.router, topic).await
             })
             .await;
             for (broker, replicas) in observations.replicas.iter_mut().enumerate() {
                 let mut consumer = Consumer::new(topic, Target::Broker(broker));
-                eventually("a replica was read to its end", async || {
+                eventually("reading a replica", async || {
                     consumer.read_to(&mut self.router, end).await
                 })
                 .await;
