@@ -5,6 +5,7 @@ use klamm_config::{ConfigError, Problem, Properties, Property, Warning, is_secre
 use crate::environment::Environment;
 use crate::error::Invalid;
 use crate::options::Options;
+use crate::tls::cipher_suite_warning;
 use crate::{SaslClient, TlsClient, jaas};
 
 const PROTOCOL: &str = "security.protocol";
@@ -77,6 +78,10 @@ impl ClientSecurity {
             .filter(|entry| !options.is_used(&entry.key))
             .map(|entry| warning(entry, security.ignored(&entry.key)))
             .collect();
+        let used = entries().filter(|entry| options.is_used(&entry.key));
+        warnings.extend(used.filter_map(|entry| {
+            cipher_suite_warning(&entry.key, &entry.value).map(|what| warning(entry, what))
+        }));
         if !unused_jaas_options.is_empty()
             && let Some(entry) = properties.get(jaas::KEY).or(properties.get(PROTOCOL))
         {

@@ -14,6 +14,7 @@
 //! configuration needs it.
 
 mod aws;
+mod classes;
 mod client;
 mod environment;
 mod error;

@@ -88,7 +88,7 @@ impl SaslClient {
         // A mechanism reads the class settings for which it knows a class.
         for key in [LOGIN_HANDLER, CLIENT_HANDLER, "sasl.login.class"] {
             if !options.is_used(key) {
-                options.reject(&[key], UNKNOWN_CLASS)?;
+                crate::classes::reject_custom(options, &[key], UNKNOWN_CLASS)?;
             }
         }
         Ok(Self { name, mechanism })

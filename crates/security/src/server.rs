@@ -13,7 +13,7 @@ use std::time::Duration;
 use hmac::digest::CtOutput;
 use sha2::{Digest, Sha256};
 
-pub use crate::tls::{LoopbackCertificates, TlsServer};
+pub use crate::tls::{LoopbackCertificates, ReloadableStores, TlsServer};
 pub use config::SecurityReader;
 pub use plain::PlainUsers;
 pub use principal::PrincipalRules;

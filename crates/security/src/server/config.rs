@@ -12,12 +12,14 @@ use super::{
     ListenerSecurity, Mechanism, PlainUsers, PrincipalRules, SaslServer, ScramHash, TlsServer,
     Verifier,
 };
-use crate::client::{check_resolved, check_trust_store, config_error};
+use crate::classes::reject_custom;
+use crate::client::{check_resolved, config_error};
 use crate::environment::Environment;
 use crate::error::Invalid;
 use crate::jaas::{self, LoginModule};
 use crate::options::Options;
 use crate::sasl::{CLIENT_HANDLER, LOGIN_HANDLER, PASSWORD_MECHANISMS, PLAIN_MODULE, SCRAM_MODULE};
+use crate::tls::cipher_suite_warning;
 use crate::{ClientSecurity, SaslClient, TlsClient};
 
 const CLIENT_AUTH: &str = "ssl.client.auth";
@@ -79,7 +81,9 @@ impl<'a> SecurityReader<'a> {
     ) -> Result<ListenerSecurity, ConfigError> {
         let has_sasl = protocol.starts_with("SASL");
         if protocol != "PLAINTEXT" {
-            self.read(&[listener], check_principal_builder)?;
+            self.read(&[listener], |options| {
+                reject_custom(options, &[PRINCIPAL_BUILDER], NO_CLASSES)
+            })?;
         }
         Ok(ListenerSecurity {
             tls: protocol
@@ -98,10 +102,7 @@ impl<'a> SecurityReader<'a> {
         protocol: &str,
         mechanism_key: &'static str,
     ) -> Result<ClientSecurity, ConfigError> {
-        let tls = |options: &Options| {
-            check_trust_store(options)?;
-            TlsClient::reloading(options, &self.env)
-        };
+        let tls = |options: &Options| TlsClient::reloading(options, &self.env);
         Ok(ClientSecurity {
             tls: protocol
                 .ends_with("SSL")
@@ -134,7 +135,12 @@ impl<'a> SecurityReader<'a> {
         let jaas = jaas.map(|(key, option)| {
             warning(key, format!("has a JAAS option that is ignored: {option}"))
         });
-        unused.chain(jaas).collect()
+        let used = self.properties.effective();
+        let used = used.filter(|entry| self.options.is_used(&entry.key));
+        let suites = used.filter_map(|entry| {
+            cipher_suite_warning(&entry.key, &entry.value).map(|what| warning(&entry.key, what))
+        });
+        unused.chain(jaas).chain(suites).collect()
     }
 
     fn tls(&self, listener: &str, has_sasl: bool) -> Result<TlsServer, ConfigError> {
@@ -181,7 +187,7 @@ impl<'a> SecurityReader<'a> {
     fn mechanism(&mut self, listener: &str, name: &'static str) -> Result<Mechanism, ConfigError> {
         let scope = [listener, name];
         let max_session = self.read(&scope, |options| {
-            options.reject(&["sasl.server.callback.handler.class"], NO_CLASSES)?;
+            reject_custom(options, &["sasl.server.callback.handler.class"], NO_CLASSES)?;
             Ok(options.millis(MAX_REAUTH)?.filter(|limit| !limit.is_zero()))
         })?;
         let modules = self.login_modules(scope)?;
@@ -224,7 +230,8 @@ impl<'a> SecurityReader<'a> {
             )
         })?;
         self.read(&scope, |options| {
-            options.reject(
+            reject_custom(
+                options,
                 &[LOGIN_HANDLER, CLIENT_HANDLER, "sasl.login.class"],
                 NO_CLASSES,
             )?;
@@ -319,14 +326,4 @@ fn supported_mechanism(key: &'static str, name: &str) -> Result<&'static str, In
     known.copied().ok_or_else(|| {
         Invalid::new(key, "must be set to PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512; klamm's nodes support no other mechanism")
     })
-}
-
-fn check_principal_builder(options: &Options) -> Result<(), Invalid> {
-    match options.get(PRINCIPAL_BUILDER) {
-        None
-        | Some("org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder") => {
-            Ok(())
-        }
-        Some(_) => Err(Invalid::new(PRINCIPAL_BUILDER, NO_CLASSES)),
-    }
 }

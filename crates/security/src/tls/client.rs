@@ -3,15 +3,15 @@
 use std::io::{self, Read, Write};
 use std::net::IpAddr;
 
-use openssl::asn1::Asn1Time;
 use openssl::error::ErrorStack;
-use openssl::ssl::{self, Ssl, SslContext, SslMethod, SslRef, SslStream, SslVerifyMode};
+use openssl::ssl::{self, Ssl, SslContext, SslRef, SslStream, SslVerifyMode};
 use openssl::x509::verify::X509CheckFlags;
 use openssl::x509::{X509Ref, X509VerifyResult};
 
-use super::reload::ContextSource;
-use super::{context, reason};
+use super::context::{self, Side};
+use super::{ReloadableStores, diagnosis, reason};
 use crate::SecurityError;
+use crate::client::check_trust_store;
 use crate::environment::Environment;
 use crate::error::Invalid;
 use crate::options::Options;
@@ -32,7 +32,21 @@ impl TlsClient {
 
     /// Like [`TlsClient::new`], but reloads the stores when their files change.
     pub(crate) fn reloading(options: &Options, env: &Environment) -> Result<Self, Invalid> {
-        Self::with_context(options, ContextSource::reloading(options, env, build)?)
+        let env = env.clone();
+        let stores = ReloadableStores::new(options, move |options| {
+            check_trust_store(options)?;
+            build(options, &env)
+        })?;
+        Self::with_context(options, ContextSource::Reloading(stores))
+    }
+
+    /// The stores, if they are reloadable. This method is only for `klamm-server`.
+    #[doc(hidden)]
+    pub fn stores(&self) -> Option<&ReloadableStores> {
+        match &self.context {
+            ContextSource::Fixed(_) => None,
+            ContextSource::Reloading(stores) => Some(stores),
+        }
     }
 
     fn with_context(options: &Options, context: ContextSource) -> Result<Self, Invalid> {
@@ -112,7 +126,7 @@ impl TlsClient {
     #[doc(hidden)]
     pub fn handshake_error(&self, host: &str, ssl: &SslRef, error: &ssl::Error) -> SecurityError {
         if ssl.verify_result() != X509VerifyResult::OK {
-            return SecurityError::Tls(verification_failure(host, ssl.verify_result()));
+            return SecurityError::Tls(verification_failure(host, ssl));
         }
         // TLS 1.2 has no alert for a missing client certificate, so OpenSSL sends a generic one.
         const GENERIC_ALERT: &str = "handshake failure";
@@ -165,41 +179,55 @@ impl TlsClient {
     }
 
     fn client_certificate_failure(&self, alert: &str) -> String {
-        match self.context.current().certificate().map(X509Ref::not_after) {
-            None => "the server requires a client certificate; set ssl.keystore.location to a store with a private key".to_owned(),
-            Some(expiry) if Asn1Time::days_from_now(0).is_ok_and(|now| expiry < now) => {
-                format!("the client certificate expired on {expiry}; renew the one in ssl.keystore.location")
-            }
-            Some(_) => format!(
-                "the server rejected the client certificate ({alert}); check ssl.keystore.location and the server's trust store"
-            ),
+        diagnosis::client_certificate_rejection(&self.context.current(), alert)
+    }
+}
+
+/// The source of the OpenSSL context for new connections.
+#[derive(Clone, Debug)]
+enum ContextSource {
+    Fixed(SslContext),
+    Reloading(ReloadableStores),
+}
+
+impl ContextSource {
+    fn current(&self) -> SslContext {
+        match self {
+            Self::Fixed(context) => context.clone(),
+            Self::Reloading(stores) => stores.current(),
         }
     }
 }
 
 fn build(options: &Options, env: &Environment) -> Result<SslContext, Invalid> {
     let trusted = context::trust_store(options, env)?;
-    let mut context = context::builder(SslMethod::tls_client(), options, trusted)?;
+    let mut context = context::builder(Side::Client, options, trusted)?;
     context.set_verify(SslVerifyMode::PEER);
     Ok(context.build())
 }
 
-fn verification_failure(host: &str, result: X509VerifyResult) -> String {
+fn verification_failure(host: &str, ssl: &SslRef) -> String {
     // OpenSSL's X509_V_ERR codes.
-    const NOT_YET_VALID: i32 = 9;
-    const EXPIRED: i32 = 10;
     const REJECTED_BY_CALLBACK: i32 = 50;
     const HOSTNAME_MISMATCH: i32 = 62;
     const IP_ADDRESS_MISMATCH: i32 = 64;
+    let result = ssl.verify_result();
     match result.as_raw() {
-        NOT_YET_VALID => "the server's certificate is not valid yet; check this machine's clock".to_owned(),
-        EXPIRED => "the server's certificate or its issuer has expired; renew it in the server's ssl.keystore.location, \
-                    or check this machine's clock".to_owned(),
-        REJECTED_BY_CALLBACK | HOSTNAME_MISMATCH | IP_ADDRESS_MISMATCH => format!(
-            "the server's certificate is not valid for {host}; connect with a name that it lists, \
-             or leave {IDENTIFICATION} empty to skip this check"
-        ),
-        _ => format!("the server's certificate is not trusted ({result}); check that ssl.truststore.location contains its CA"),
+        REJECTED_BY_CALLBACK | HOSTNAME_MISMATCH | IP_ADDRESS_MISMATCH => {
+            let advice = diagnosis::unsupported_wildcard(ssl, host).unwrap_or_else(|| {
+                format!(
+                    "connect with a name that it lists, or leave {IDENTIFICATION} empty to skip \
+                     this check"
+                )
+            });
+            format!("the server's certificate is not valid for {host}; {advice}")
+        }
+        _ => diagnosis::verification_failure(ssl, Side::Server).unwrap_or_else(|| {
+            format!(
+                "the server's certificate is not trusted ({result}); check that \
+                 ssl.truststore.location contains its CA"
+            )
+        }),
     }
 }
 

@@ -1,5 +1,7 @@
 //! Replaces the TLS module in builds without the `tls` feature.
 
+use std::collections::BTreeMap;
+
 use crate::SecurityError;
 use crate::environment::Environment;
 use crate::error::Invalid;
@@ -20,6 +22,11 @@ impl TlsClient {
 
     pub(crate) fn reloading(_: &Options, _: &Environment) -> Result<Self, Invalid> {
         Err(Invalid::new("listener.security.protocol.map", NO_TLS))
+    }
+
+    #[doc(hidden)]
+    pub fn stores(&self) -> Option<&ReloadableStores> {
+        match self.0 {}
     }
 
     #[doc(hidden)]
@@ -45,6 +52,36 @@ impl TlsServer {
     ) -> Result<Self, Invalid> {
         Err(Invalid::new("listener.security.protocol.map", NO_TLS))
     }
+
+    /// The listener's key store and trust store.
+    pub fn stores(&self) -> &ReloadableStores {
+        match *self {}
+    }
+}
+
+/// A key store and trust store. Without the `tls` feature, no value of this type exists.
+#[derive(Clone, Debug)]
+pub struct ReloadableStores(std::convert::Infallible);
+
+impl ReloadableStores {
+    /// Sets the `ssl.*` values that take precedence over the node's file.
+    pub fn set_overrides(&self, _: BTreeMap<String, String>) -> bool {
+        match self.0 {}
+    }
+
+    /// Loads the stores now.
+    pub fn load(&self) -> Result<(), String> {
+        match self.0 {}
+    }
+
+    /// Reloads the stores if they have changed.
+    pub fn refresh(&self) {
+        match self.0 {}
+    }
+}
+
+pub(crate) fn cipher_suite_warning(_: &str, _: &str) -> Option<String> {
+    None
 }
 
 /// Certificates for a development cluster.

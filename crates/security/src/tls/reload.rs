@@ -1,17 +1,17 @@
-//! Reloads a TLS context when its key store or trust store file changes.
+//! Reloads a TLS context when its key store or trust store changes.
 //!
 //! The files are checked before each handshake, which costs far less than the handshake and needs
 //! no thread. Established connections keep the context that they were created with.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::os::unix::fs::MetadataExt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use openssl::asn1::Asn1Time;
 use openssl::ssl::SslContext;
 
-use crate::environment::Environment;
 use crate::error::Invalid;
 use crate::options::Options;
 
@@ -23,103 +23,147 @@ const TRUST_STORE: &str = "ssl.truststore.location";
 /// yet.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The source of the OpenSSL context for new connections. Clones share it.
+/// The key store and trust store of a listener, or of a node's connections to a listener. Clones
+/// share them.
 #[derive(Clone)]
-pub(super) enum ContextSource {
-    Fixed(SslContext),
-    Reloading(Arc<Mutex<Reloader>>),
+pub struct ReloadableStores {
+    /// Has its own lock, so that a change never waits for the files to be read.
+    overrides: Arc<Mutex<Overrides>>,
+    reloader: Arc<Mutex<Reloader>>,
 }
 
-impl ContextSource {
-    /// Creates a source that builds its TLS context by calling `build`, and rebuilds it whenever
-    /// the configured key store or trust store file changes.
-    pub(super) fn reloading(
+type Overrides = Arc<BTreeMap<String, String>>;
+
+impl ReloadableStores {
+    /// Builds a TLS context by calling `build`, and rebuilds it whenever a store changes.
+    pub(super) fn new(
         options: &Options,
-        env: &Environment,
-        build: impl Fn(&Options, &Environment) -> Result<SslContext, Invalid> + Send + 'static,
+        build: impl Fn(&Options) -> Result<SslContext, Invalid> + Send + 'static,
     ) -> Result<Self, Invalid> {
-        let paths: Vec<_> = [KEY_STORE, TRUST_STORE]
-            .into_iter()
-            .filter_map(|key| options.owned(key))
-            .collect();
         // Taken first, so that a change during the load causes another load.
-        let versions = file_versions(&paths);
-        let context = build(options, env)?;
-        let (options, env) = (options.clone(), env.clone());
-        Ok(Self::Reloading(Arc::new(Mutex::new(Reloader {
-            context,
-            build: Box::new(move || build(&options, &env)),
-            paths,
-            versions,
+        let attempted = Inputs::new(options, Overrides::default());
+        let reloader = Reloader {
+            context: build(options)?,
+            build: Box::new(build),
+            options: options.clone(),
+            attempted,
             retry_at: None,
-        }))))
+        };
+        Ok(Self {
+            overrides: Arc::default(),
+            reloader: Arc::new(Mutex::new(reloader)),
+        })
+    }
+
+    /// Sets the `ssl.*` values that take precedence over the node's file, and returns whether they
+    /// have changed. This does no I/O: the next handshake loads the stores first.
+    pub fn set_overrides(&self, overrides: BTreeMap<String, String>) -> bool {
+        let overrides = Arc::new(overrides);
+        std::mem::replace(&mut *lock(&self.overrides), Arc::clone(&overrides)) != overrides
+    }
+
+    /// Loads the stores now. The error names the setting, and contains no secret.
+    pub fn load(&self) -> Result<(), String> {
+        let mut reloader = lock(&self.reloader);
+        let inputs = self.inputs(&reloader);
+        let loaded = reloader.load(inputs);
+        loaded.map_err(|Invalid { key, message }| format!("{key}: {message}"))
+    }
+
+    /// Reloads the stores if they have changed. A failure is logged, and keeps the previous stores.
+    pub fn refresh(&self) {
+        self.current();
     }
 
     pub(super) fn current(&self) -> SslContext {
-        match self {
-            Self::Fixed(context) => context.clone(),
-            Self::Reloading(reloader) => {
-                let mut reloader = reloader.lock().unwrap_or_else(PoisonError::into_inner);
-                reloader.refresh();
-                reloader.context.clone()
-            }
-        }
+        let mut reloader = lock(&self.reloader);
+        let inputs = self.inputs(&reloader);
+        reloader.refresh(inputs);
+        reloader.context.clone()
+    }
+
+    fn inputs(&self, reloader: &Reloader) -> Inputs {
+        let overrides = Arc::clone(&lock(&self.overrides));
+        Inputs::new(&reloader.options, overrides)
     }
 }
 
-impl fmt::Debug for ContextSource {
+impl fmt::Debug for ReloadableStores {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("ContextSource")
+        f.write_str("ReloadableStores")
     }
 }
 
-pub(super) struct Reloader {
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+type Build = dyn Fn(&Options) -> Result<SslContext, Invalid> + Send;
+
+struct Reloader {
     context: SslContext,
-    build: Box<dyn Fn() -> Result<SslContext, Invalid> + Send>,
-    paths: Vec<String>,
-    /// The inode, size and ctime of each file in `paths` at the last load attempt, used to detect
-    /// changes.
-    versions: Vec<Option<FileVersion>>,
+    build: Box<Build>,
+    /// The settings from the node's file.
+    options: Options,
+    /// The inputs of the last load, whether or not it succeeded.
+    attempted: Inputs,
     retry_at: Option<Instant>,
 }
 
 impl Reloader {
-    fn refresh(&mut self) {
-        let versions = file_versions(&self.paths);
-        if versions == self.versions && self.retry_at.is_none_or(|at| Instant::now() < at) {
+    fn refresh(&mut self, inputs: Inputs) {
+        if inputs == self.attempted && self.retry_at.is_none_or(|at| Instant::now() < at) {
             return;
         }
-        self.versions = versions;
-        let files = self.paths.join(", ");
-        match self.load() {
-            Ok(context) => {
-                (self.context, self.retry_at) = (context, None);
-                tracing::info!(files, "reloaded TLS certificates");
-            }
-            Err(Invalid {
+        let files = inputs.paths.join(", ");
+        match self.load(inputs) {
+            Ok(()) => tracing::info!(files, "reloaded TLS certificates"),
+            Err(Invalid { key, message }) => tracing::warn!(
+                files,
                 key,
-                message: reason,
-            }) => {
-                self.retry_at = Some(Instant::now() + RETRY_INTERVAL);
-                tracing::warn!(
-                    files,
-                    key,
-                    reason,
-                    "failed to reload TLS certificates; keeping the previous ones"
-                );
-            }
+                reason = message,
+                "failed to reload TLS certificates; keeping the previous ones"
+            ),
         }
     }
 
-    fn load(&self) -> Result<SslContext, Invalid> {
-        let context = (self.build)()?;
+    fn load(&mut self, inputs: Inputs) -> Result<(), Invalid> {
+        let overrides = inputs.overrides.iter();
+        let overrides = overrides.map(|(key, value)| (key.as_str(), value.as_str()));
+        let options = self.options.with_prefix("").chain(overrides).collect();
+        self.attempted = inputs;
+        self.retry_at = Some(Instant::now() + RETRY_INTERVAL);
+        let context = (self.build)(&options)?;
         if has_valid_certificate(&self.context) && !has_valid_certificate(&context) {
             return Err(Invalid::new(
                 KEY_STORE,
                 "the certificate is missing, expired or not valid yet",
             ));
         }
-        Ok(context)
+        (self.context, self.retry_at) = (context, None);
+        Ok(())
+    }
+}
+
+/// The inputs of a TLS context that can change while a node runs.
+#[derive(PartialEq)]
+struct Inputs {
+    overrides: Overrides,
+    paths: Vec<String>,
+    versions: Vec<Option<FileVersion>>,
+}
+
+impl Inputs {
+    fn new(options: &Options, overrides: Overrides) -> Self {
+        let paths: Vec<_> = [KEY_STORE, TRUST_STORE]
+            .into_iter()
+            .filter_map(|key| overrides.get(key).cloned().or_else(|| options.owned(key)))
+            .collect();
+        Self {
+            versions: file_versions(&paths),
+            overrides,
+            paths,
+        }
     }
 }
 

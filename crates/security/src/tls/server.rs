@@ -1,13 +1,16 @@
 //! The server side of TLS: client certificates, and the user names that they map to.
 
+use openssl::bn::BigNum;
+use openssl::dh::Dh;
+use openssl::error::ErrorStack;
 use openssl::ssl::{
-    self, Ssl, SslContext, SslMethod, SslOptions, SslRef, SslSessionCacheMode, SslVerifyMode,
+    self, Ssl, SslContext, SslContextBuilder, SslOptions, SslRef, SslSessionCacheMode,
+    SslVerifyMode,
 };
 use openssl::x509::X509VerifyResult;
 
-use super::context::{self, rejected};
-use super::reason;
-use super::reload::ContextSource;
+use super::context::{self, Side, rejected};
+use super::{ReloadableStores, diagnosis, reason};
 use crate::SecurityError;
 use crate::environment::Environment;
 use crate::error::Invalid;
@@ -17,7 +20,7 @@ use crate::server::{PrincipalRules, distinguished_name};
 /// A listener's TLS settings, with its stores loaded.
 #[derive(Debug)]
 pub struct TlsServer {
-    context: ContextSource,
+    stores: ReloadableStores,
     /// The rules that map a client certificate's subject to a user name. `None` if this listener
     /// does not take the principal from the certificate.
     rules: Option<PrincipalRules>,
@@ -37,15 +40,19 @@ impl TlsServer {
             "requested" => SslVerifyMode::PEER,
             _ => SslVerifyMode::PEER | SslVerifyMode::FAIL_IF_NO_PEER_CERT,
         };
-        let context = ContextSource::reloading(options, env, move |options, env| {
-            build(options, env, verify)
-        })?;
-        Ok(Self { context, rules })
+        let env = env.clone();
+        let stores = ReloadableStores::new(options, move |options| build(options, &env, verify))?;
+        Ok(Self { stores, rules })
+    }
+
+    /// The listener's key store and trust store.
+    pub fn stores(&self) -> &ReloadableStores {
+        &self.stores
     }
 
     /// Creates the OpenSSL state for one connection.
     pub fn session(&self) -> Result<Ssl, SecurityError> {
-        Ssl::new(&self.context.current())
+        Ssl::new(&self.stores.current())
             .map_err(|error| SecurityError::Tls(reason(&error).to_owned()))
     }
 
@@ -76,7 +83,9 @@ impl TlsServer {
                 SecurityError::Unavailable("the client closed the connection".into())
             }
             (result, _) => SecurityError::Tls(format!(
-                "the client certificate was rejected ({result}); check it and ssl.truststore.location"
+                "the client certificate was rejected ({result}); {}",
+                diagnosis::verification_failure(ssl, Side::Client)
+                    .unwrap_or_else(|| "check it and ssl.truststore.location".to_owned())
             )),
         }
     }
@@ -96,8 +105,9 @@ fn build(
             "ssl.client.auth requires a trust store with the clients' CA",
         ));
     }
-    let mut context = context::builder(SslMethod::tls_server(), options, Some(trusted.clone()))?;
+    let mut context = context::builder(Side::Server, options, Some(trusted.clone()))?;
     context.set_verify(verify);
+    set_dh_group(&mut context).map_err(rejected("ssl.cipher.suites"))?;
     // A client with several certificates selects one by these names.
     for authority in &trusted {
         context
@@ -120,4 +130,10 @@ fn build(
             "a TLS listener requires a key store with a private key",
         )),
     }
+}
+
+/// Sets the 2,048-bit group of RFC 3526. OpenSSL negotiates DHE cipher suites only with a group.
+fn set_dh_group(context: &mut SslContextBuilder) -> Result<(), ErrorStack> {
+    let (prime, generator) = (BigNum::get_rfc3526_prime_2048()?, BigNum::from_u32(2)?);
+    context.set_tmp_dh(&*Dh::from_pqg(prime, None, generator)?)
 }

@@ -13,7 +13,7 @@ use openssl::provider::Provider;
 use openssl::sha::sha1;
 use openssl::x509::X509;
 
-use super::reason;
+use super::{is_issuer, reason};
 use crate::error::Invalid;
 use crate::files;
 use crate::jks::{Jks, KeyEntry};
@@ -100,7 +100,7 @@ pub(super) fn identity(options: &Options) -> Result<Option<Identity>, Invalid> {
                     "the password is incorrect: this key is encrypted with ssl.keystore.password";
                 return Err(Invalid::new(KEY_PASSWORD, message));
             }
-            (key, certificates)
+            (key, own_chain(certificates))
         }
         Contents::Pem(text) if store.origin == KEYSTORE.inline => (
             store.pem_key(&text)?,
@@ -127,6 +127,21 @@ pub(super) fn identity(options: &Options) -> Result<Option<Identity>, Invalid> {
     }))
 }
 
+/// Selects the chain of the first certificate. PKCS#12 keeps the certificates of all entries in one
+/// list, and links them only by their issuers.
+fn own_chain(mut others: Vec<X509>) -> Vec<X509> {
+    let mut chain = Vec::from_iter(others.drain(..others.len().min(1)));
+    while let Some(last) = chain.last().filter(|last| !is_issuer(last, last))
+        && let Some(index) = others.iter().position(|other| is_issuer(other, last))
+    {
+        let issuer = others.remove(index);
+        // A CA that is also a trusted entry occurs twice.
+        others.retain(|other| *other != issuer);
+        chain.push(issuer);
+    }
+    chain
+}
+
 struct Store<'a> {
     bytes: Vec<u8>,
     origin: &'static str,
@@ -145,7 +160,9 @@ enum Contents<'a> {
 
 impl<'a> Store<'a> {
     fn open(options: &'a Options, keys: &'static Keys) -> Result<Option<Self>, Invalid> {
-        options.one_of(keys.format, &["JKS", "PKCS12", "PEM"])?;
+        if options.get(keys.format).is_some() {
+            options.one_of(keys.format, &["JKS", "PKCS12", "PEM"])?;
+        }
         let (origin, bytes) = match (options.get(keys.location), options.get(keys.inline)) {
             (None, None) => return Ok(None),
             (None, Some(text)) => (keys.inline, text.into()),

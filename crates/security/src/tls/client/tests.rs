@@ -1,8 +1,9 @@
 use std::os::unix::net::UnixStream;
 
+use openssl::asn1::Asn1Time;
 use openssl::hash::MessageDigest;
 use openssl::pkey::{PKey, Private};
-use openssl::ssl::NameType;
+use openssl::ssl::{NameType, SslMethod};
 use openssl::x509::extension::SubjectAlternativeName;
 use openssl::x509::{X509, X509Name};
 

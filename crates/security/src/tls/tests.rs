@@ -1,0 +1,369 @@
+//! Handshakes between a listener and a client.
+
+use std::collections::BTreeMap;
+use std::io::{Read, Write};
+use std::os::unix::net::UnixStream;
+
+use openssl::asn1::Asn1Time;
+use openssl::hash::MessageDigest;
+use openssl::pkcs12::Pkcs12;
+use openssl::pkey::{PKey, Private};
+use openssl::rsa::Rsa;
+use openssl::ssl::SslStream;
+use openssl::stack::Stack;
+use openssl::x509::extension::{BasicConstraints, ExtendedKeyUsage, SubjectAlternativeName};
+use openssl::x509::{X509, X509Name};
+use tempfile::NamedTempFile;
+
+use super::*;
+use crate::client::tests::load;
+use crate::environment::Environment;
+use crate::options::Options;
+
+const HOST: &str = "b0.kafka.test";
+
+/// A certificate to issue.
+#[derive(Default)]
+struct Template {
+    is_ca: bool,
+    is_expired: bool,
+    is_rsa: bool,
+    dns_name: Option<&'static str>,
+    usage: Option<&'static str>,
+}
+
+fn ca() -> Template {
+    Template {
+        is_ca: true,
+        ..Template::default()
+    }
+}
+
+fn leaf() -> Template {
+    Template::default()
+}
+
+impl Template {
+    fn expired(mut self) -> Self {
+        self.is_expired = true;
+        self
+    }
+
+    fn usage(mut self, usage: &'static str) -> Self {
+        self.usage = Some(usage);
+        self
+    }
+
+    fn issue(self, common_name: &str, issuer: Option<&Issued>) -> Issued {
+        let key = match self.is_rsa {
+            true => PKey::from_rsa(Rsa::generate(2048).unwrap()).unwrap(),
+            false => PKey::ec_gen("P-256").unwrap(),
+        };
+        let mut name = X509Name::builder().unwrap();
+        name.append_entry_by_text("CN", common_name).unwrap();
+        let name = name.build();
+        let end = match self.is_expired {
+            true => Asn1Time::from_unix(1),
+            false => Asn1Time::days_from_now(1),
+        };
+        let mut builder = X509::builder().unwrap();
+        builder.set_version(2).unwrap();
+        builder.set_subject_name(&name).unwrap();
+        let issuer_name = issuer.map_or(&*name, |issuer| issuer.chain[0].subject_name());
+        builder.set_issuer_name(issuer_name).unwrap();
+        builder.set_pubkey(&key).unwrap();
+        builder
+            .set_not_before(&Asn1Time::from_unix(0).unwrap())
+            .unwrap();
+        builder.set_not_after(&end.unwrap()).unwrap();
+        let kind = match self.is_ca {
+            true => BasicConstraints::new().ca().build(),
+            false => SubjectAlternativeName::new()
+                .dns(self.dns_name.unwrap_or(HOST))
+                .build(&builder.x509v3_context(None, None)),
+        };
+        let usage = self
+            .usage
+            .map(|usage| ExtendedKeyUsage::new().other(usage).build());
+        for extension in [kind].into_iter().chain(usage) {
+            builder.append_extension(extension.unwrap()).unwrap();
+        }
+        let signer = issuer.map_or(&key, |issuer| &issuer.key);
+        builder.sign(signer, MessageDigest::sha256()).unwrap();
+        let issuers = issuer.into_iter().flat_map(|issuer| issuer.chain.clone());
+        let chain = [builder.build()].into_iter().chain(issuers).collect();
+        Issued { key, chain }
+    }
+}
+
+struct Issued {
+    key: PKey<Private>,
+    chain: Vec<X509>,
+}
+
+type Settings = BTreeMap<String, String>;
+
+fn settings<const N: usize>(pairs: [(&str, &str); N]) -> Settings {
+    pairs.map(|(key, value)| (key.into(), value.into())).into()
+}
+
+fn pem<'a>(certificates: impl IntoIterator<Item = &'a X509>) -> String {
+    let blocks = certificates.into_iter().flat_map(|it| it.to_pem().unwrap());
+    String::from_utf8(blocks.collect()).unwrap()
+}
+
+fn trusting(anchors: &[&Issued]) -> Settings {
+    let anchors = pem(anchors.iter().map(|anchor| &anchor.chain[0]));
+    settings([("ssl.truststore.certificates", &anchors)])
+}
+
+fn presenting(issued: &Issued) -> Settings {
+    let key = String::from_utf8(issued.key.private_key_to_pem_pkcs8().unwrap()).unwrap();
+    settings([
+        ("ssl.keystore.key", &key),
+        ("ssl.keystore.certificate.chain", &pem(&issued.chain)),
+    ])
+}
+
+/// Writes a PKCS#12 file as `openssl pkcs12 -export` does, without trusted certificate entries.
+fn openssl_pkcs12(issued: Option<&Issued>, others: &[&Issued]) -> NamedTempFile {
+    let mut builder = Pkcs12::builder();
+    let mut stack = Stack::new().unwrap();
+    for other in others {
+        stack.push(other.chain[0].clone()).unwrap();
+    }
+    builder.ca(stack);
+    if let Some(issued) = issued {
+        builder.pkey(&issued.key).cert(&issued.chain[0]);
+    }
+    file(&builder.build2("hunter2").unwrap().to_der().unwrap())
+}
+
+fn file(content: &[u8]) -> NamedTempFile {
+    let mut file = NamedTempFile::new().unwrap();
+    file.write_all(content).unwrap();
+    file
+}
+
+fn store(kind: &str, file: &NamedTempFile) -> Settings {
+    settings([
+        (
+            &format!("ssl.{kind}.location"),
+            file.path().to_str().unwrap(),
+        ),
+        (&format!("ssl.{kind}.password"), "hunter2"),
+    ])
+}
+
+fn options<const N: usize>(parts: [Settings; N]) -> Options {
+    parts.into_iter().flatten().collect()
+}
+
+/// A listener that requires a client certificate.
+fn listener<const N: usize>(parts: [Settings; N]) -> TlsServer {
+    TlsServer::new(
+        &options(parts),
+        &Environment::for_test(&[]),
+        "required",
+        None,
+    )
+    .unwrap()
+}
+
+fn client<const N: usize>(parts: [Settings; N]) -> TlsClient {
+    TlsClient::new(&options(parts), &Environment::for_test(&[])).unwrap()
+}
+
+#[derive(Debug)]
+struct Errors {
+    client: String,
+    server: String,
+}
+
+fn connect(
+    client: &TlsClient,
+    host: &str,
+    server: &TlsServer,
+) -> Result<SslStream<UnixStream>, Errors> {
+    let (near, far) = UnixStream::pair().unwrap();
+    let mut accepted = SslStream::new(server.session().unwrap(), far).unwrap();
+    std::thread::scope(|scope| {
+        // The stream stays open, so that the client always reads the alert.
+        let server = scope.spawn(|| match accepted.accept() {
+            Ok(()) => accepted.write_all(b"x").map(|()| String::new()).unwrap(),
+            Err(error) => TlsServer::handshake_error(accepted.ssl(), &error).to_string(),
+        });
+        let result = client.connect_blocking(host, near).and_then(|mut stream| {
+            let read = stream.read_exact(&mut [0]);
+            read.map_err(|error| client.first_read_error(&error).unwrap())?;
+            Ok(stream)
+        });
+        let server = server.join().unwrap();
+        result.map_err(|error| Errors {
+            client: error.to_string(),
+            server,
+        })
+    })
+}
+
+#[test]
+fn pkcs12_key_store_sends_only_the_chain_of_its_key() {
+    let root = ca().issue("root", None);
+    let issuer = ca().issue("issuer", Some(&root));
+    let namesake = ca().issue("issuer", Some(&root));
+    let unrelated = ca().issue("unrelated", None);
+    let node = leaf().issue("node", Some(&issuer));
+    let others = [&unrelated, &root, &namesake, &issuer, &root];
+    let file = openssl_pkcs12(Some(&node), &others);
+    let server = listener([store("keystore", &file), trusting(&[&root])]);
+    let client = client([store("keystore", &file), trusting(&[&root])]);
+    let stream = connect(&client, HOST, &server).unwrap();
+    let sent = stream.ssl().peer_cert_chain().unwrap().iter();
+    assert_eq!(Vec::from_iter(sent.map(ToOwned::to_owned)), node.chain);
+}
+
+#[test]
+fn error_names_the_certificate_that_only_java_accepts() {
+    let root = ca().issue("root", None);
+    let good = leaf().issue("good", Some(&root));
+    let old = ca().expired().issue("old", None);
+    let pinned = leaf().expired().issue("pinned", None);
+    let twin = ca().issue("twin", None);
+    let narrow = ca().usage("emailProtection").issue("narrow", Some(&root));
+    let trust = || trusting(&[&root, &old, &pinned, &twin]);
+    for (bad, cause, reported_to_client) in [
+        (
+            &leaf().issue("a", Some(&old)),
+            r#"trusted certificate "CN=old" has expired"#,
+            r#"its CA "CN=old" has expired"#,
+        ),
+        (
+            &pinned,
+            r#"trusted certificate "CN=pinned" has expired"#,
+            "client certificate expired",
+        ),
+        (
+            &leaf().expired().issue("a", Some(&root)),
+            "'s chain has expired",
+            "client certificate expired",
+        ),
+        (
+            &leaf().issue("twin", Some(&twin)),
+            r#""CN=twin" has the same subject as its CA"#,
+            "same subject as its CA",
+        ),
+        (
+            &leaf().issue("a", Some(&narrow)),
+            r#"usage of the certificate "CN=narrow""#,
+            r#""CN=narrow" must include clientAuth"#,
+        ),
+        (
+            &leaf().usage("anyExtendedKeyUsage").issue("a", Some(&root)),
+            "does not accept anyExtendedKeyUsage",
+            "does not accept anyExtendedKeyUsage",
+        ),
+        (
+            &leaf().issue("a", Some(&ca().issue("foreign", None))),
+            "ssl.truststore.location",
+            r#"its issuer is "CN=foreign""#,
+        ),
+        (
+            &leaf().issue("alone", None),
+            "ssl.truststore.location",
+            r#"its issuer is "CN=alone""#,
+        ),
+    ] {
+        let reject = |own, server| {
+            let server = listener([presenting(server), trust()]);
+            connect(&client([presenting(own), trust()]), HOST, &server).unwrap_err()
+        };
+        let errors = reject(&good, bad);
+        assert!(errors.client.contains(cause), "{errors:?}");
+        let errors = reject(bad, &good);
+        assert!(errors.server.contains(cause), "{errors:?}");
+        assert!(errors.client.contains(reported_to_client), "{errors:?}");
+    }
+}
+
+#[test]
+fn unsupported_wildcard_is_named_instead_of_suggesting_to_skip_the_check() {
+    for (pattern, host) in [("*.headless", "b0.headless"), ("*.*.ns.svc", "a.b.ns.svc")] {
+        let mut template = leaf();
+        template.dns_name = Some(pattern);
+        let node = template.issue("node", None);
+        let stores = || [presenting(&node), trusting(&[&node])];
+        let errors = connect(&client(stores()), host, &listener(stores())).unwrap_err();
+        let error = errors.client;
+        assert!(
+            error.contains(pattern) && !error.contains("skip"),
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn protocol_and_cipher_suites_are_negotiated_as_in_java() {
+    const DHE: &str = "TLS_DHE_RSA_WITH_AES_128_GCM_SHA256";
+    const WITH_UNSUPPORTED: &str = "TLS_ECDH_RSA_WITH_AES_256_GCM_SHA384,\
+        TLS_EMPTY_RENEGOTIATION_INFO_SCSV,TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256";
+    let mut template = leaf();
+    template.is_rsa = true;
+    let node = template.issue("node", None);
+    let with = |setting| [presenting(&node), trusting(&[&node]), settings([setting])];
+    let default = ("ssl.keystore.type", "");
+    for (on_listener, on_client, expected) in [
+        (("ssl.protocol", "TLSv1.2"), default, "TLSv1.3"),
+        (default, ("ssl.protocol", "TLSv1.2"), "TLSv1.2"),
+        (("ssl.cipher.suites", DHE), default, DHE),
+        (
+            default,
+            ("ssl.cipher.suites", WITH_UNSUPPORTED),
+            "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256",
+        ),
+    ] {
+        // Some systems build OpenSSL without DHE. The vendored one has it.
+        if cipher_suite_warning(on_listener.0, on_listener.1).is_some() {
+            continue;
+        }
+        let stream = connect(&client(with(on_client)), HOST, &listener(with(on_listener))).unwrap();
+        let suite = stream.ssl().current_cipher().unwrap().standard_name();
+        let negotiated = [stream.ssl().version_str(), suite.unwrap()];
+        assert!(negotiated.contains(&expected), "{negotiated:?}");
+    }
+}
+
+#[test]
+fn skipped_cipher_suites_are_reported_and_default_classes_accepted() {
+    let (_, warnings) = load(
+        "security.protocol=SASL_SSL
+        ssl.cipher.suites=TLS_AES_128_GCM_SHA256,TLS_TYPO,TLS_EMPTY_RENEGOTIATION_INFO_SCSV
+        ssl.truststore.type=
+        ssl.engine.factory.class=org.apache.kafka.common.security.ssl.DefaultSslEngineFactory
+        sasl.login.class=org.apache.kafka.common.security.authenticator.DefaultLogin
+        sasl.mechanism=PLAIN
+        sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required \
+            username=a password=b;",
+    )
+    .unwrap();
+    assert_eq!(
+        Vec::from_iter(warnings.iter().map(ToString::to_string)),
+        ["f:2: ssl.cipher.suites lists unsupported suites, which are ignored: TLS_TYPO"]
+    );
+}
+
+#[test]
+fn outgoing_connections_use_overrides_and_never_fall_back_to_the_system_roots() {
+    let (old, new) = (leaf().issue("old", None), leaf().issue("new", None));
+    let options = options([presenting(&old), trusting(&[&old])]);
+    let client = TlsClient::reloading(&options, &Environment::for_test(&[])).unwrap();
+    let stores = client.stores().unwrap();
+    let accepts = |server| {
+        let server = listener([presenting(server), trusting(&[&old])]);
+        connect(&client, HOST, &server).is_ok()
+    };
+    assert!(stores.set_overrides(trusting(&[&new])));
+    assert_eq!([accepts(&old), accepts(&new)], [false, true]);
+    stores.set_overrides(settings([("ssl.truststore.certificates", "")]));
+    assert!(stores.load().unwrap_err().contains("must not be empty"));
+    assert_eq!([accepts(&old), accepts(&new)], [false, true]);
+}
