@@ -7,6 +7,7 @@ use klamm_config::{ClientSettings, ConfigError, Properties, Warning};
 use klamm_net::{Connector, SecureConnector, ServerAddress, TcpConnector};
 use klamm_security::ClientSecurity;
 
+use crate::canonical_names;
 use crate::properties::{self, LoadError};
 use crate::{
     Admin, Bootstrap, ClientConfig, ClientError, ConsumeError, Consumer, ConsumerOptions,
@@ -59,12 +60,15 @@ impl ClientBuilder {
     }
 
     /// Like [`ClientBuilder::from_file`], but takes properties that are already parsed. If
-    /// `bootstrap` is set, it overrides the bootstrap servers in `properties`.
+    /// `bootstrap` is set, it overrides the bootstrap servers in `properties`. Blocks on the
+    /// system's resolver if `client.dns.lookup` asks for canonical names.
     pub fn from_properties(
         properties: &Properties,
         bootstrap: Option<Bootstrap>,
     ) -> Result<Self, BuildError> {
-        let general = properties.filtered(|entry| !ClientSecurity::reads_key(&entry.key));
+        let general = properties.filtered(|entry| {
+            !ClientSecurity::reads_key(&entry.key) && entry.key != canonical_names::KEY
+        });
         let (settings, values) = ClientSettings::read(&general)?;
         let addresses = |key: &str| {
             ServerAddress::parse_list(&values.list(key).join(",")).map_err(|error| {
@@ -83,6 +87,7 @@ impl ClientBuilder {
             }
             None => return Err(BuildError::NoBootstrap),
         };
+        let bootstrap = canonical_names::apply(properties, bootstrap)?;
         let config = ClientConfig {
             client_id: settings.client_id,
             request_timeout: settings.request_timeout,

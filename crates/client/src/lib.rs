@@ -36,6 +36,7 @@ mod admin;
 mod api;
 mod builder;
 mod call;
+mod canonical_names;
 mod client;
 mod config;
 mod consumer;

@@ -223,13 +223,13 @@ fn check(reading: &mut Reading<'_>) {
         both && values.duration(key) < values.duration(than)
     };
     // Ignore defaults: the calling tool may have its own, and lowers them as needed.
-    let less: Vec<_> = [
-        ("default.api.timeout.ms", "request.timeout.ms"),
+    let is_timeout_too_short = is_less("default.api.timeout.ms", "request.timeout.ms");
+    let static_backoffs: Vec<_> = [
         ("retry.backoff.max.ms", "retry.backoff.ms"),
         ("reconnect.backoff.max.ms", "reconnect.backoff.ms"),
     ]
     .into_iter()
-    .filter(|(key, than)| is_less(key, than))
+    .filter(|(max, initial)| is_less(max, initial))
     .collect();
     let has_both = ["bootstrap.servers", "bootstrap.controllers"]
         .iter()
@@ -240,8 +240,14 @@ fn check(reading: &mut Reading<'_>) {
             "ClientSettings supports only PLAINTEXT; use klamm_client::ClientBuilder",
         );
     }
-    for (key, than) in less {
-        reading.wrong(key, format!("the value must be at least {than}"));
+    if is_timeout_too_short {
+        let what = "the value must be at least request.timeout.ms";
+        reading.wrong("default.api.timeout.ms", what);
+    }
+    for (max, initial) in static_backoffs {
+        if let Some(entry) = reading.properties().get(max) {
+            reading.warn(entry, &format!("is less than {initial}, and replaces it"));
+        }
     }
     if has_both {
         reading.wrong(

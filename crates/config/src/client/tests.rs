@@ -89,16 +89,21 @@ fn wrong_values_are_all_named_with_file_and_line() {
         ],
     );
     error(
-        "retry.backoff.ms=10\nretry.backoff.max.ms=5",
-        &expect![
-            "client.properties:2: retry.backoff.max.ms=5: the value must be at least retry.backoff.ms"
-        ],
-    );
-    error(
         "bootstrap.servers=a:1\nbootstrap.controllers=b:2",
         &expect![
             "client.properties:2: bootstrap.controllers=b:2: bootstrap.servers is given too: keep one of them"
         ],
+    );
+}
+
+#[test]
+fn maximum_backoff_below_the_initial_one_is_a_warning() {
+    warnings(
+        "retry.backoff.ms=10\nretry.backoff.max.ms=5\n\
+         reconnect.backoff.ms=10\nreconnect.backoff.max.ms=5",
+        &expect![[r#"
+            client.properties:2: retry.backoff.max.ms is less than retry.backoff.ms, and replaces it
+            client.properties:4: reconnect.backoff.max.ms is less than reconnect.backoff.ms, and replaces it"#]],
     );
 }
 

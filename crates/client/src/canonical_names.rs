@@ -1,0 +1,105 @@
+//! `client.dns.lookup`, which can replace bootstrap aliases with the servers' canonical names.
+//! Certificates and Kerberos principals often contain only those.
+
+use std::net::IpAddr;
+
+use klamm_config::{ConfigError, Key, KeyTable, Kind, Properties};
+use klamm_net::ServerAddress;
+
+use crate::Bootstrap;
+
+pub(crate) const KEY: &str = "client.dns.lookup";
+const ALL_ADDRESSES: &str = "use_all_dns_ips";
+const CANONICAL: &str = "resolve_canonical_bootstrap_servers_only";
+
+/// Separate from the other client keys, because `ClientSettings` cannot hold this one.
+static KEYS: KeyTable = KeyTable {
+    keys: &[Key {
+        name: KEY,
+        kind: Kind::Enum(&[ALL_ADDRESSES, CANONICAL]),
+        default: Some(ALL_ADDRESSES),
+        doc: "Whether bootstrap servers are replaced with their canonical names.",
+    }],
+    unused: &[],
+    silent: &[],
+};
+
+/// Applies the setting to `bootstrap`. Blocks on the system's resolver.
+pub(crate) fn apply(
+    properties: &Properties,
+    mut bootstrap: Bootstrap,
+) -> Result<Bootstrap, ConfigError> {
+    let setting = properties.filtered(|entry| entry.key == KEY);
+    if KEYS.begin(&setting).finish()?.word(KEY) == Some(CANONICAL) {
+        let (Bootstrap::Brokers(servers) | Bootstrap::Controllers(servers)) = &mut bootstrap;
+        *servers = expand(
+            servers,
+            |host| Vec::from_iter(dns_lookup::lookup_host(host).into_iter().flatten()),
+            |address| dns_lookup::lookup_addr(&address).ok(),
+        );
+    }
+    Ok(bootstrap)
+}
+
+/// Replaces each server with the canonical names of its addresses. As in Java, a name counts only
+/// if it resolves back to the address; otherwise the address itself is used.
+fn expand(
+    servers: &[ServerAddress],
+    resolve: impl Fn(&str) -> Vec<IpAddr>,
+    reverse: impl Fn(IpAddr) -> Option<String>,
+) -> Vec<ServerAddress> {
+    let mut expanded = Vec::new();
+    for server in servers {
+        let addresses = resolve(server.host());
+        if addresses.is_empty() {
+            // Connecting reports the resolver's error.
+            expanded.push(server.clone());
+        }
+        for address in addresses {
+            let name = reverse(address).filter(|name| resolve(name).contains(&address));
+            let host = name.unwrap_or_else(|| address.to_string());
+            let canonical = ServerAddress::new(&*host, server.port());
+            if !expanded.contains(&canonical) {
+                expanded.push(canonical);
+            }
+        }
+    }
+    expanded
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ClientBuilder;
+
+    #[test]
+    fn alias_expands_to_the_names_that_resolve_back() {
+        let address = |last| IpAddr::from([192, 0, 2, last]);
+        let expanded = expand(
+            &ServerAddress::parse_list("alias:1,unknown:2").unwrap(),
+            |host| match host {
+                "alias" => vec![address(1), address(1), address(2)],
+                "b1" => vec![address(1)],
+                _ => Vec::new(),
+            },
+            |_| Some("b1".to_owned()),
+        );
+        let expected = ServerAddress::parse_list("b1:1,192.0.2.2:1,unknown:2").unwrap();
+        assert_eq!(expanded, expected);
+    }
+
+    #[test]
+    fn builder_applies_the_setting() {
+        let host = |value: &str| {
+            let text = format!("bootstrap.servers=127.0.0.1:1\n{KEY}={value}");
+            let properties = Properties::parse("f", &text).unwrap();
+            let builder = ClientBuilder::from_properties(&properties, None).ok()?;
+            assert_eq!(builder.warnings, []);
+            Some(builder.config.bootstrap.servers()[0].host().to_owned())
+        };
+        let loopback = dns_lookup::lookup_addr(&IpAddr::from([127, 0, 0, 1])).unwrap();
+        assert_eq!(host(CANONICAL), Some(loopback));
+        assert_eq!(host(ALL_ADDRESSES).as_deref(), Some("127.0.0.1"));
+        assert_eq!(host("canonical"), None);
+    }
+}
