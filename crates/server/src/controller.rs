@@ -30,6 +30,7 @@ use crate::os::Clock;
 use crate::quorum::shared::LocalLogPublisher;
 use crate::quorum::{DiskEvent, Quorum, RaftResponse, Transport, snapshot_policy};
 use crate::rpc::{Access, Client, Peer};
+use crate::settings::DynamicConfigs;
 use handle::{Inputs, Work};
 
 pub(crate) use accounts::StartupUsers;
@@ -70,6 +71,7 @@ pub(crate) struct Controller {
     logged_voters: VoterSet,
     /// Whether this controller has caught up with the metadata log at least once since it started.
     has_caught_up: bool,
+    dynamic_configs: DynamicConfigs,
     prober: Prober,
     /// Publishes the metadata log's committed offset to the broker of a combined node.
     local_log: Option<LocalLogPublisher>,
@@ -87,6 +89,7 @@ impl Controller {
         transport: Transport,
         prober: Prober,
         local_log: Option<LocalLogPublisher>,
+        dynamic_configs: DynamicConfigs,
     ) -> Self {
         let snapshots = snapshot_policy(&node.settings.metadata_log);
         Self {
@@ -97,6 +100,7 @@ impl Controller {
             transport,
             logged_voters: VoterSet::default(),
             has_caught_up: false,
+            dynamic_configs,
             prober,
             local_log,
             metrics: MetricsRecorder::new(clock.elapsed()),

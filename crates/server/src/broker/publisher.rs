@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 use super::BrokerService;
 use super::feed::Feed;
 use super::lifecycle::{Signals, Stage};
 use super::{MetadataDelta, Published};
 use crate::rpc::{BoundListener, ListenerRegistry, listen};
-use crate::settings::max_request_memory;
+use crate::settings::{DynamicConfigError, DynamicConfigs, max_request_memory};
 
 /// Publishes each metadata update to the replicas first, then to the rest of the broker.
 #[derive(Debug)]
@@ -18,6 +18,9 @@ pub(crate) struct Publisher {
     pub(crate) published: watch::Sender<Published>,
     pub(crate) signals: Arc<Signals>,
     pub(crate) service: BrokerService,
+    /// `None` in a combined node, whose controller applies them.
+    pub(crate) dynamic_configs: Option<DynamicConfigs>,
+    pub(crate) config_error: mpsc::Sender<DynamicConfigError>,
     pub(crate) listeners: Vec<BoundListener>,
     pub(crate) listener_registry: ListenerRegistry,
     pub(crate) closing: watch::Receiver<bool>,
@@ -37,6 +40,14 @@ impl Publisher {
             broker.replicas.set_broker_epoch(epoch);
         }
         let known = broker.published();
+        if let Some(dynamic_configs) = &mut self.dynamic_configs
+            && let Err(error) = dynamic_configs.apply_at_startup(known.image.configs())
+        {
+            // The node may already have been dropped.
+            let _ = self.config_error.send(error).await;
+            // The lifecycle manager reads the published metadata until the node has stopped it.
+            return std::future::pending().await;
+        }
         broker.replicas.publish(&known, &MetadataDelta::All).await;
         while broker.replicas.has_backlog() {
             broker.replicas.create_from_backlog().await;
@@ -62,6 +73,9 @@ impl Publisher {
                 }
             }
             let (published, delta) = self.feed.next().await;
+            if let Some(dynamic_configs) = &mut self.dynamic_configs {
+                dynamic_configs.apply(published.image.configs());
+            }
             if !delta.is_empty() {
                 broker.replicas.publish(&published, &delta).await;
             }

@@ -25,6 +25,10 @@ impl Controller {
         }
         self.has_caught_up |= matches!(self.readiness(), Readiness::Active | Readiness::Following)
             && Some(self.end()) >= self.quorum.raft().high_watermark();
+        // An image from the middle of the log could restore a withdrawn trust store.
+        if self.has_caught_up {
+            self.dynamic_configs.apply(self.runtime.image().configs());
+        }
         if let Some(local_log) = &self.local_log {
             local_log.publish(self.quorum.raft());
         }

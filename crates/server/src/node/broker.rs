@@ -24,6 +24,7 @@ use super::StartError;
 use super::dirs::LockedDirs;
 use crate::broker::lifecycle::{LifecycleError, Signals, Stage};
 use crate::broker::{ControllerChannel, Published};
+use crate::node::setup::unusable_configs;
 use crate::os::joined;
 use crate::quorum::StoreError;
 use crate::rpc::ListenerRegistry;
@@ -239,6 +240,10 @@ impl BrokerNode {
                 Err(_) => Ok(()),
             },
             _ = &mut self.components.observer_exit => Ok(self.join_observer()?),
+            Some(error) = self.components.config_error.recv() => {
+                let _ = self.components.closing.send(true);
+                Err(unusable_configs(&self.components.locked_dirs.metadata, error).into())
+            }
         }
     }
 

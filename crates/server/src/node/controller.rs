@@ -13,7 +13,9 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::dirs::LockedDir;
 use super::endpoint::Endpoint as HttpEndpoint;
-use super::setup::{bind, endpoints, open_store, raft_settings, secure, static_voters};
+use super::setup::{
+    apply_local_configs, bind, endpoints, open_store, raft_settings, secure, static_voters,
+};
 use super::{Network, StartError};
 use crate::broker::Signals;
 use crate::controller::{
@@ -25,7 +27,8 @@ use crate::quorum::shared::{LocalLog, share};
 use crate::quorum::{Durability, LastErrors, Quorum, StoreError, Transport, check_identity};
 use crate::rpc::{Authorizer, BoundListener, ListenerRegistry, listen};
 use crate::settings::{
-    ControllerSettings, Listener, NodeSecurity, Secured, max_request_memory, supported_features,
+    ControllerSettings, DynamicConfigs, Listener, NodeSecurity, Secured, max_request_memory,
+    supported_features,
 };
 
 /// The state that a combined node's broker shares with the controller, for health checks and
@@ -88,6 +91,8 @@ impl ControllerNode {
             ..settings.metadata_log.options
         };
         let (store, mut start) = open_store(&locked, options)?;
+        let mut dynamic_configs = DynamicConfigs::new(&settings.node, &security);
+        apply_local_configs(&mut dynamic_configs, &store, &locked)?;
         let (outcomes, responses) = mpsc::unbounded_channel();
         let options = ConnectionOptions {
             client_id: Some(format!("raft-client-{}", settings.node.id).as_str().into()),
@@ -151,8 +156,15 @@ impl ControllerNode {
         let (stop, stopped) = oneshot::channel();
         let (handle, inputs) = channels(clock, disk, responses, stopped);
         let prober = Prober::new(connector, handle.clone());
-        let controller =
-            Controller::new(clock, Arc::clone(&node), quorum, transport, prober, sharing);
+        let controller = Controller::new(
+            clock,
+            Arc::clone(&node),
+            quorum,
+            transport,
+            prober,
+            sharing,
+            dynamic_configs,
+        );
         let (exited, has_exited) = oneshot::channel();
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()

@@ -12,9 +12,11 @@ use super::StartError;
 use super::dirs::LockedDir;
 use crate::format::METADATA_DIR;
 use crate::os::host_name;
-use crate::quorum::{Opened, Store};
+use crate::quorum::{Opened, Store, StoreError};
 use crate::rpc::BoundListener;
-use crate::settings::{self, KRAFT_VERSIONS, Listener, NodeSecurity, NodeSettings};
+use crate::settings::{
+    self, DynamicConfigError, DynamicConfigs, KRAFT_VERSIONS, Listener, NodeSecurity, NodeSettings,
+};
 
 /// Binds the listeners. There must be at least one.
 pub(crate) async fn bind(
@@ -85,6 +87,30 @@ pub(crate) fn open_store(
         tracing::warn!(%cut, "truncated the metadata log during recovery");
     }
     Ok((store, start))
+}
+
+/// Applies the node's dynamic configs from its own copy of the metadata log. This must precede the
+/// first connection: replay needs a quorum, and the file may name a CA that has been withdrawn.
+pub(crate) fn apply_local_configs(
+    dynamic_configs: &mut DynamicConfigs,
+    store: &Store,
+    locked: &LockedDir,
+) -> Result<(), StoreError> {
+    if !dynamic_configs.is_secured() {
+        return Ok(());
+    }
+    let end = store.log().end();
+    let loaded = store.load(end)?;
+    let applied = dynamic_configs.apply_at_startup(loaded.loader.image().configs());
+    applied.map_err(|error| unusable_configs(locked, error))
+}
+
+/// Wraps `error` in an existing variant, because the public error enums are exhaustive.
+pub(crate) fn unusable_configs(locked: &LockedDir, error: DynamicConfigError) -> StoreError {
+    StoreError::Io {
+        path: locked.path.clone(),
+        source: io::Error::new(io::ErrorKind::InvalidInput, error),
+    }
 }
 
 /// Builds the voter set from `controller.quorum.voters`. Each of these voters has one endpoint and

@@ -3,11 +3,11 @@
 
 use klamm_config::{KeyTable, Property, Reading, Warning};
 use klamm_metadata::config_keys::{ConfigError, Scope, TOPIC_KEYS, broker_key, config_key};
-use klamm_metadata::{ConfigResource, ConfigResourceKind, Record};
-use klamm_protocol::BrokerId;
+use klamm_metadata::{ConfigResource, ConfigResourceKind};
 use klamm_security::server::SecurityReader;
 
 use super::broker_keys::BROKER_KEYS;
+use super::dynamic::split_store_key;
 use super::keys::KEYS;
 use super::logs::{CLEANER_RATE, REPLICA_SELECTOR, check_cleaner_rate, check_replica_selector};
 use super::other_keys::SILENT;
@@ -83,7 +83,7 @@ const NOT_ON_BROKER: &str = "has no effect on a broker: set it on the controller
 const NOT_ON_CONTROLLER: &str =
     "has no effect on a controller, except to validate and describe configs";
 const SECURITY_FROM_FILE: &str =
-    "is not dynamic: listeners read the node's file, and reload key stores that change";
+    "is read only from the node's file: only key stores and trust stores are dynamic";
 const STATIC_ONLY: &str = "is read only at startup: set it in the node's file and restart";
 
 /// Validates the topic defaults in `server.properties`, and warns about entries that `table`
@@ -189,6 +189,7 @@ pub(crate) fn ignored_reason(resource: &ConfigResource, key: &str, value: &str) 
         }
         Some(UNCLEAN_ELECTION) => return None,
         Some(name) if TOPIC_DEFAULTS.contains(&name) => return None,
+        _ if split_store_key(key).is_some() => return None,
         _ if BROKER_KEYS.key(key).is_some() && !PARSED_ONLY.contains(&key) => STATIC_ONLY,
         _ if SecurityReader::reads_key(key) => SECURITY_FROM_FILE,
         _ => UNSUPPORTED,
@@ -196,33 +197,25 @@ pub(crate) fn ignored_reason(resource: &ConfigResource, key: &str, value: &str) 
     Some(format!("{key} {reason}"))
 }
 
-/// Warns about the node configs in `records` that controller `id` stores but does not apply.
-pub(crate) fn report_on_controller(id: BrokerId, records: &[Record]) {
-    for record in records {
-        if let Record::Config(config) = record
-            && config.resource_type == ConfigResourceKind::BROKER.0
-            && let Some(value) = &config.value
-            && let Some(reason) = controller_reason(id, &config.resource_name, &config.name, value)
-        {
-            let key = &*config.name;
-            tracing::warn!(
-                key,
-                reason,
-                "dynamic config has no effect on the controller"
-            );
-        }
+/// Warns if a dedicated controller does not apply one of its own configs or a cluster default.
+pub(super) fn report_on_controller(scope: Scope, key: &str, value: &str) {
+    if let Some(reason) = controller_reason(scope, key, value) {
+        tracing::warn!(
+            key,
+            reason,
+            "dynamic config has no effect on the controller"
+        );
     }
 }
 
-fn controller_reason(id: BrokerId, node: &str, key: &str, value: &str) -> Option<String> {
-    let scope = match node {
-        "" => Scope::Cluster,
-        _ if node == id.to_string() => Scope::Node,
-        _ => return None,
-    };
+fn controller_reason(scope: Scope, key: &str, value: &str) -> Option<String> {
     match scope.validate(key, value) {
         Err(error) => Some(error.to_string()),
         Ok(()) if matches!(key, UNCLEAN_ELECTION | "min.insync.replicas") => None,
+        Ok(()) if split_store_key(key).is_some() => None,
+        Ok(()) if scope == Scope::Node && SecurityReader::reads_key(key) => {
+            Some(format!("{key} {SECURITY_FROM_FILE}"))
+        }
         Ok(()) if KEYS.key(key).is_some() => Some(format!("{key} {STATIC_ONLY}")),
         // Other cluster defaults are meant for the brokers.
         Ok(()) => (scope == Scope::Node).then(|| format!("{key} {NOT_ON_CONTROLLER}")),

@@ -85,6 +85,11 @@ pub(super) static KEYS: KeyTable = KeyTable {
             "",
             "HTTP address for health and metrics, as host:port; empty disables it.",
         ),
+        without_default(
+            super::dynamic::IGNORED,
+            Kind::List,
+            "Stored dynamic TLS and SASL configs of this node to ignore, by key.",
+        ),
         // Directories.
         key(
             "log.dir",

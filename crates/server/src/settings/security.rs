@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use klamm_config::{ConfigError, Properties, Reading, Warning};
 use klamm_controller::DelegationTokenConfig;
-use klamm_security::ClientSecurity;
 use klamm_security::server::{ListenerSecurity, SecurityReader, Verifier};
+use klamm_security::{ClientSecurity, TlsClient};
 
+use super::dynamic::{IGNORED, StaticSecurity};
 use super::listeners::{PROTOCOL_MAP, mapped_protocols};
 use super::{
     BrokerSettings, ControllerSettings, Listener, NodeSettings, ServerSettings, TokenSettings, keys,
@@ -81,6 +82,7 @@ pub(crate) struct NodeSecurity {
     /// inter-broker requests.
     pub(crate) to_brokers: ClientSecurity,
     pub(crate) tokens: DelegationTokenConfig,
+    pub(super) file: StaticSecurity,
 }
 
 impl NodeSecurity {
@@ -120,8 +122,18 @@ impl NodeSecurity {
         let mut reader = SecurityReader::new(properties);
         let mut reading = keys::KEYS.begin(properties);
         let mut security = Self::default();
+        let mut file = StaticSecurity::default();
+        for listener in node.listeners() {
+            let name = listener.name.to_lowercase();
+            file.bound.push(name.clone());
+            file.protocols.insert(name, listener.security_protocol);
+        }
         for listener in node.listeners().filter(|listener| !listener.is_plaintext()) {
             let loaded = reader.listener(&listener.name, listener.security_protocol)?;
+            if let Some(tls) = &loaded.tls {
+                file.stores
+                    .push((listener.name.to_lowercase(), tls.stores().clone()));
+            }
             security
                 .listeners
                 .insert(listener.name.clone(), loaded.into());
@@ -138,7 +150,12 @@ impl NodeSecurity {
             }
         }
         let mut outgoing = |name: &str, key| -> Result<_, ConfigError> {
-            let client = reader.outgoing(name, protocols.get(name).unwrap_or(&"PLAINTEXT"), key)?;
+            let protocol = protocols.get(name).copied().unwrap_or("PLAINTEXT");
+            let client = reader.outgoing(name, protocol, key)?;
+            file.protocols.insert(name.to_lowercase(), protocol);
+            if let Some(stores) = client.tls().and_then(TlsClient::stores) {
+                file.stores.push((name.to_lowercase(), stores.clone()));
+            }
             if let Some(own) = security.listeners.get(name) {
                 check_mechanism_is_enabled(&client, own, key, &mut reading);
             }
@@ -149,7 +166,15 @@ impl NodeSecurity {
         if let Some(broker) = broker {
             security.to_brokers = outgoing(&broker.inter_broker_listener, INTER_BROKER_MECHANISM)?;
         }
-        security.tokens = TokenSettings::new(&reading.finish()?).config;
+        let values = reading.finish()?;
+        security.tokens = TokenSettings::new(&values).config;
+        file.ignored = values.list(IGNORED).iter().cloned().collect();
+        let entries = properties.effective();
+        let entries = entries.filter(|entry| SecurityReader::reads_key(&entry.key));
+        file.values = entries
+            .map(|entry| (entry.key.clone(), entry.value.trim().to_owned()))
+            .collect();
+        security.file = file;
 
         let is_read = |key: &str| {
             SecurityReader::reads_key(key) || (is_secured && key == "delegation.token.secret.key")

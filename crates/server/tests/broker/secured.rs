@@ -1,5 +1,7 @@
 //! A combined node with a mutual TLS listener and SCRAM listeners.
 
+mod dynamic;
+
 use std::fs;
 use std::time::Duration;
 
@@ -93,7 +95,7 @@ impl Files {
         ))
     }
 
-    fn format(&self) {
+    fn format(&self, more: &str) {
         let user = |name| {
             format!("SCRAM-SHA-256=[name={name},password=hunter2]")
                 .parse()
@@ -109,7 +111,7 @@ impl Files {
             scram: vec![user("node"), user("carol")],
             ignore_formatted: true,
         };
-        let (secured, _) = ServerSettings::read_secured(&self.node_properties("")).unwrap();
+        let (secured, _) = ServerSettings::read_secured(&self.node_properties(more)).unwrap();
         Plan::new(secured.settings().node(), &request)
             .unwrap()
             .carry_out(1)
@@ -117,7 +119,7 @@ impl Files {
     }
 
     async fn start(&self, more: &str) -> ServerNode {
-        self.format();
+        self.format("");
         let (secured, warnings) =
             ServerSettings::read_secured(&self.node_properties(more)).unwrap();
         assert_eq!(warnings, []);
@@ -346,7 +348,7 @@ async fn controller_without_a_quorum_knows_the_users_on_its_disk() {
         node.stop_and_unbind().await.unwrap();
         accepted
     };
-    files.format();
+    files.format("");
     assert_eq!(accepted_users().await, ["node", "carol"]);
 
     let node = files.start("").await;

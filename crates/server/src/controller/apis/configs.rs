@@ -11,7 +11,6 @@ use klamm_protocol::messages::incremental_alter_configs::IncrementalAlterConfigs
 
 use super::call::{ActiveHandler, Call, Outcome, ReadHandler};
 use crate::controller::{Active, Controller};
-use crate::settings::effects::report_on_controller;
 
 impl ReadHandler for DescribeConfigsRequest {
     const FAILS_ON_STEP_DOWN: bool = true;
@@ -35,7 +34,6 @@ impl ActiveHandler for AlterConfigsRequest {
             may_alter: &|kind, name| access.allows(Operation::AlterConfigs, kind, name),
         };
         let decision = alter.decide(&active.view()?);
-        report_on_controller(active.node.settings.node.id, &decision.records);
         active.commit(decision)
     }
 }
@@ -50,7 +48,6 @@ impl ActiveHandler for IncrementalAlterConfigsRequest {
             may_act: access.allows_on_cluster_quietly(Operation::ClusterAction),
         };
         let decision = alter.decide(&active.view()?);
-        report_on_controller(active.node.settings.node.id, &decision.records);
         active.commit(decision)
     }
 }

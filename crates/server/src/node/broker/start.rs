@@ -28,13 +28,17 @@ use crate::broker::{
 };
 use crate::node::dirs::{LockedDir, LockedDirs};
 use crate::node::endpoint::Endpoint as HttpEndpoint;
-use crate::node::setup::{bind, endpoints, open_store, raft_settings, secure, static_voters};
+use crate::node::setup::{
+    apply_local_configs, bind, endpoints, open_store, raft_settings, secure, static_voters,
+};
 use crate::node::{StartError, Workers};
 use crate::os::{Clock, Descriptors, joined, random_id};
 use crate::quorum::shared::{ActiveController, LocalLog};
 use crate::quorum::{Durability, LastErrors, Quorum, Transport};
 use crate::rpc::{Authorizer, BoundListener, ListenerRegistry};
-use crate::settings::{BrokerSettings, Listener, Secured, supported_features};
+use crate::settings::{
+    BrokerSettings, DynamicConfigError, DynamicConfigs, Listener, Secured, supported_features,
+};
 
 /// The capacity of the queue of requests from the replicas to the controller.
 const MAX_CONTROLLER_REQUESTS: usize = 100;
@@ -55,7 +59,9 @@ pub(super) struct Components {
     /// Completes when the thread that follows the metadata log exits.
     pub(super) observer_exit: oneshot::Receiver<()>,
     pub(super) observer: Option<ObserverThread>,
-    _locked_dirs: Arc<LockedDirs>,
+    /// Receives the error if the configs that the broker has caught up with prevent its startup.
+    pub(super) config_error: mpsc::Receiver<DynamicConfigError>,
+    pub(super) locked_dirs: Arc<LockedDirs>,
 }
 
 /// The thread of the lifecycle manager, which exits when the node shuts down.
@@ -134,12 +140,16 @@ pub(super) async fn start(
     let (controller_requests, queued) = mpsc::channel(MAX_CONTROLLER_REQUESTS);
     let replicas = startup.open_replicas(controller_requests).await?;
     let feed = Feed::default();
+    let mut dynamic_configs = None;
     let MetadataSource {
         active,
         observer,
         observer_exit,
     } = match shared {
-        None => startup.observe(feed.clone())?,
+        None => {
+            let configs = DynamicConfigs::new(&startup.settings.node, &security);
+            startup.observe(feed.clone(), dynamic_configs.insert(configs))?
+        }
         Some(shared) => follow(shared, feed.clone())?,
     };
     let controllers = startup.controllers(active);
@@ -178,6 +188,7 @@ pub(super) async fn start(
             published.subscribe(),
         ),
     );
+    let (config_error_sender, config_error) = mpsc::channel(1);
     let publisher = Publisher {
         feed,
         signals: Arc::clone(&signals),
@@ -195,6 +206,8 @@ pub(super) async fn start(
             forwarding: controllers.channel(),
         })),
         published,
+        dynamic_configs,
+        config_error: config_error_sender,
         listeners: bound,
         listener_registry,
         closing: is_closing,
@@ -211,7 +224,8 @@ pub(super) async fn start(
         lifecycle,
         observer_exit,
         observer: Some(observer),
-        _locked_dirs: startup.locked_dirs,
+        config_error,
+        locked_dirs: startup.locked_dirs,
     })
 }
 
@@ -336,9 +350,14 @@ impl Startup {
 
     /// Starts the thread that follows the metadata quorum as a Raft observer, with its own copy of
     /// the metadata log.
-    fn observe(&self, feed: Feed) -> Result<MetadataSource, StartError> {
+    fn observe(
+        &self,
+        feed: Feed,
+        dynamic_configs: &mut DynamicConfigs,
+    ) -> Result<MetadataSource, StartError> {
         let settings = &self.settings;
         let (store, mut start) = open_store(self.metadata_dir(), settings.metadata_log.options)?;
+        apply_local_configs(dynamic_configs, &store, self.metadata_dir())?;
         let raft = raft_settings(&settings.node, self.metadata_dir());
         start.static_voters = static_voters(&settings.node, &raft.listener);
         let (disk_events, disk) = mpsc::unbounded_channel();

@@ -178,14 +178,15 @@ fn reasons_contain_no_secrets() {
 
 #[test]
 fn controller_reports_every_dynamic_key_except_the_election_settings() {
-    let reason = |node, key, value| controller_reason(BrokerId(1), node, key, value);
     let applied = broker_keys().filter(|key| {
-        reason("1", key.name, other_value(key.name, key.kind, key.default)).is_none()
+        let value = other_value(key.name, key.kind, key.default);
+        controller_reason(Scope::Node, key.name, value).is_none()
     });
     let applied: Vec<_> = applied.map(|key| key.name).collect();
     assert_eq!(applied, ["min.insync.replicas", UNCLEAN_ELECTION]);
-    assert!(reason("", "min.insync.replicas", "two").is_some());
-    assert!(reason("", "max.connections", "5").is_some());
-    assert_eq!(reason("", "log.retention.ms", "5"), None);
-    assert_eq!(reason("2", "max.connections", "5"), None);
+    let of_cluster = |key, value| controller_reason(Scope::Cluster, key, value);
+    assert!(of_cluster("min.insync.replicas", "two").is_some());
+    assert!(of_cluster("max.connections", "5").is_some());
+    assert!(of_cluster("listener.name.a.ssl.truststore.location", "/x").is_some());
+    assert_eq!(of_cluster("log.retention.ms", "5"), None);
 }
