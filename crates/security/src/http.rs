@@ -1,27 +1,39 @@
-//! A blocking HTTP/1.1 client for token and credential endpoints: one request per connection, no
-//! redirects and no proxies. It shares the TLS settings and store formats of Kafka connections.
+//! Blocking HTTP requests to token and credential endpoints, one per connection.
+//!
+//! `ureq` implements the protocol. HTTPS shares the TLS settings and store formats of Kafka
+//! connections.
 
-use std::io::{self, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
-use std::time::{Duration, Instant};
+mod proxy;
+mod replay;
+#[cfg(feature = "tls")]
+mod tls;
+mod url;
 
-use httparse::Status;
+use std::time::Duration;
+
+use ureq::http::header::{CONTENT_TYPE, HOST, LOCATION};
+use ureq::http::{self, Method, Request};
+use ureq::unversioned::resolver::DefaultResolver;
+use ureq::unversioned::transport::{ConnectProxyConnector, Connector, TcpConnector};
+use ureq::{Agent, Body, Proxy};
+
+pub use replay::parse_response;
+pub(crate) use url::{Url, encode_form, percent_encode};
 
 use crate::environment::Environment;
 use crate::error::Invalid;
-use crate::files::MAX_BYTES;
 use crate::options::Options;
-use crate::{SecurityError, TlsClient};
+use crate::{SecurityError, TlsClient, files};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_REDIRECTS: usize = 5;
 
+/// An HTTP or HTTPS URL, with the settings for connecting to it.
 pub(crate) struct Endpoint {
-    /// The host and the optional port, as in the URL.
-    pub(crate) authority: String,
-    pub(crate) host: String,
-    port: u16,
-    path: String,
+    url: Url,
+    #[cfg_attr(not(feature = "tls"), expect(dead_code, reason = "HTTPS is rejected"))]
     tls: Option<TlsClient>,
+    proxy: Option<Proxy>,
     pub(crate) connect_timeout: Duration,
     read_timeout: Duration,
 }
@@ -35,43 +47,36 @@ pub struct Response {
 }
 
 impl Endpoint {
-    /// Creates an HTTP client for a URL. `tls_options` holds the `ssl.*` settings for `https`.
+    /// Creates an endpoint that is reached through the proxy that `env` selects for it, if any.
+    /// `tls_options` holds the `ssl.*` settings for `https`.
     pub(crate) fn new(url: &str, tls_options: &Options, env: &Environment) -> Result<Self, String> {
-        let malformed = || "the URL must have the form http[s]://host[:port][/path]".to_owned();
-        let Some((scheme @ ("http" | "https"), rest)) = url.split_once("://") else {
-            return Err(malformed());
-        };
-        let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-        let (host, port) = match authority
-            .rsplit_once(':')
-            .filter(|_| !authority.ends_with(']'))
-        {
-            Some((host, port)) => (host, port.parse().map_err(|_| malformed())?),
-            None => (authority, if scheme == "https" { 443 } else { 80 }),
-        };
-        if host.is_empty() || host.contains('@') || !url.bytes().all(|byte| byte.is_ascii_graphic())
-        {
-            return Err(malformed());
-        }
-        if env.java_property(&format!("{scheme}.proxyHost")).is_some() {
-            return Err(format!(
-                "HTTP proxies are not supported; remove {scheme}.proxyHost from KAFKA_OPTS"
-            ));
-        }
-        let tls = (scheme == "https")
-            .then(|| TlsClient::new(tls_options, env))
-            .transpose();
+        let mut endpoint = Self::direct(url, tls_options, env)?;
+        endpoint.proxy = proxy::select(&endpoint.url, env)?;
+        Ok(endpoint)
+    }
+
+    /// Creates an endpoint that is never reached through a proxy.
+    pub(crate) fn direct(
+        url: &str,
+        tls_options: &Options,
+        env: &Environment,
+    ) -> Result<Self, String> {
+        let url =
+            Url::parse(url).ok_or("the URL must have the form http[s]://host[:port][/path]")?;
+        let tls = url.is_https.then(|| TlsClient::new(tls_options, env));
         Ok(Self {
-            authority: authority.to_owned(),
-            host: host.trim_matches(['[', ']']).to_owned(),
-            port,
-            path: path.strip_prefix('/').unwrap_or(path).to_owned(),
-            tls: tls.map_err(|Invalid { key, message }| {
+            url,
+            tls: tls.transpose().map_err(|Invalid { key, message }| {
                 format!("failed to set up HTTPS: {key}: {message}")
             })?,
+            proxy: None,
             connect_timeout: DEFAULT_TIMEOUT,
             read_timeout: DEFAULT_TIMEOUT,
         })
+    }
+
+    pub(crate) fn url(&self) -> &Url {
+        &self.url
     }
 
     /// Sets the connect and read timeouts from the two named options, whose values are in `unit`.
@@ -99,176 +104,135 @@ impl Endpoint {
         headers: &[(&str, &str)],
         form: &str,
     ) -> Result<Response, SecurityError> {
-        let Self {
-            authority, path, ..
-        } = self;
-        let mut lines = vec![
-            format!("{method} /{path}{suffix} HTTP/1.1"),
-            format!("Host: {authority}"),
-            format!("Content-Length: {}", form.len()),
-        ];
-        lines.extend(["Connection: close", "User-Agent: klamm"].map(String::from));
-        lines.extend(
-            (!form.is_empty())
-                .then(|| "Content-Type: application/x-www-form-urlencoded".to_owned()),
-        );
-        lines.extend(
-            headers
-                .iter()
-                .map(|(name, value)| format!("{name}: {value}")),
-        );
-        if lines.iter().any(|line| line.contains(['\r', '\n'])) {
-            return Err(SecurityError::Login(format!(
-                "a header for {authority} contains a line break"
-            )));
-        }
-        let request = format!("{}\r\n\r\n{form}", lines.join("\r\n"));
-
-        tracing::debug!(endpoint = authority, "requesting credentials");
-        let unavailable = |cause: String| {
-            SecurityError::Unavailable(format!(
-                "failed to fetch credentials from {authority}: {cause}"
-            ))
-        };
-        let stream = self
-            .connect()
-            .map_err(|error| unavailable(error.to_string()))?;
-        let response = match &self.tls {
-            None => self.round_trip(stream, &request),
-            Some(tls) => match tls.connect_blocking(&self.host, stream) {
-                Ok(stream) => self.round_trip(stream, &request),
-                Err(error) if error.is_retriable() => {
-                    Err(io::Error::other("the TLS handshake was interrupted"))
-                }
-                Err(error) => {
-                    return Err(SecurityError::Login(format!(
-                        "{authority}: {error} (for a token endpoint, set the ssl.* options in sasl.jaas.config)"
-                    )));
-                }
-            },
-        };
-        match response {
-            Ok(Response {
-                status: status @ (429 | 500..),
-                ..
-            }) => Err(unavailable(format!("HTTP {status}"))),
-            Ok(response) => Ok(response),
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                Err(unavailable("timed out".into()))
-            }
-            Err(error) => Err(unavailable(error.to_string())),
-        }
-    }
-
-    fn connect(&self) -> io::Result<TcpStream> {
-        let mut stream = Err(io::Error::other("the host has no address"));
-        for address in (self.host.as_str(), self.port).to_socket_addrs()? {
-            stream = stream.or_else(|_| TcpStream::connect_timeout(&address, self.connect_timeout));
-        }
-        let stream = stream?;
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(self.read_timeout))?;
-        stream.set_write_timeout(Some(self.read_timeout))?;
-        Ok(stream)
-    }
-
-    fn round_trip(&self, mut stream: impl Read + Write, request: &str) -> io::Result<Response> {
-        stream.write_all(request.as_bytes())?;
-        let start = Instant::now();
-        let (mut received, mut buffer) = (Vec::new(), [0; 16 << 10]);
-        while start.elapsed() < self.read_timeout {
-            let count = stream.read(&mut buffer)?;
-            received.extend_from_slice(&buffer[..count]);
-            if let Some(response) = parse_response(&received, count == 0) {
-                return Ok(response);
-            }
-            if count == 0 || received.len() > MAX_BYTES {
-                return Err(io::Error::other(
-                    "the HTTP response is malformed, truncated or too large",
-                ));
+        let authority = &self.url.authority;
+        let proxy = self.proxy.as_ref().map(Proxy::host);
+        tracing::debug!(endpoint = authority, proxy, "requesting credentials");
+        let mut path = format!("{}{suffix}", self.url.path);
+        for _ in 0..=MAX_REDIRECTS {
+            let response = self.request(method, &path, headers, form);
+            let response = response.map_err(|error| self.failure(error))?;
+            match response.status().as_u16() {
+                300..400 => path = self.redirect(&path, &response)?,
+                status @ (429 | 500..) => return Err(self.unavailable(&format!("HTTP {status}"))),
+                _ => return Response::read(response).map_err(|error| self.failure(error)),
             }
         }
-        Err(io::ErrorKind::TimedOut.into())
+        Err(SecurityError::Login(format!(
+            "{authority} sent more than {MAX_REDIRECTS} redirects; check the endpoint's URL"
+        )))
     }
-}
 
-/// Parses the HTTP response at the start of `bytes`, or returns `None` if it is incomplete or
-/// malformed. `is_closed` means that the server closed the connection, which ends a body without a
-/// declared length.
-pub fn parse_response(bytes: &[u8], is_closed: bool) -> Option<Response> {
-    let mut headers = [httparse::EMPTY_HEADER; 100];
-    let mut head = httparse::Response::new(&mut headers);
-    let Ok(Status::Complete(head_length)) = head.parse(bytes) else {
-        return None;
-    };
-    let rest = &bytes[head_length..];
-    let header = |name| {
-        head.headers
-            .iter()
-            .find(|header| header.name.eq_ignore_ascii_case(name))
-    };
-    let body = match (header("transfer-encoding"), header("content-length")) {
-        (Some(_), _) => join_chunks(rest)?,
-        (None, Some(length)) => rest
-            .get(..str::from_utf8(length.value).ok()?.parse::<usize>().ok()?)?
-            .to_vec(),
-        (None, None) => is_closed.then(|| rest.to_vec())?,
-    };
-    Some(Response {
-        status: head.code?,
-        body,
-    })
-}
-
-fn join_chunks(mut bytes: &[u8]) -> Option<Vec<u8>> {
-    let mut body = Vec::new();
-    while let Ok(Status::Complete((start, size))) = httparse::parse_chunk_size(bytes) {
-        if size == 0 {
-            return Some(body);
+    fn request(
+        &self,
+        method: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+        form: &str,
+    ) -> Result<http::Response<Body>, ureq::Error> {
+        let (scheme, authority) = (self.url.scheme(), &self.url.authority);
+        let mut request = Request::builder()
+            .method(method)
+            .uri(format!("{scheme}://{authority}{path}"))
+            // An AWS signature covers this exact value.
+            .header(HOST, authority);
+        for &(name, value) in headers {
+            request = request.header(name, value);
         }
-        let (chunk, rest) = bytes[start..].split_at_checked(size.try_into().ok()?)?;
-        body.extend_from_slice(chunk);
-        bytes = rest.strip_prefix(b"\r\n")?;
-    }
-    None
-}
-
-/// Encodes a query string or a form body.
-pub(crate) fn encode_form(pairs: &[(&str, &str)]) -> String {
-    let pairs = pairs
-        .iter()
-        .map(|(name, value)| format!("{name}={}", percent_encode(value)));
-    pairs.collect::<Vec<_>>().join("&")
-}
-
-/// Escapes all but the unreserved characters of RFC 3986, as AWS signatures require.
-pub(crate) fn percent_encode(text: &str) -> String {
-    let mut encoded = String::new();
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            encoded.push(byte.into());
+        if !form.is_empty() {
+            request = request.header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+        }
+        if method == Method::GET {
+            self.agent().run(request.body(())?)
         } else {
-            encoded += &format!("%{byte:02X}");
+            self.agent().run(request.body(form)?)
         }
     }
-    encoded
+
+    fn agent(&self) -> Agent {
+        let read_timeout = Some(self.read_timeout);
+        let config = base_config()
+            .proxy(self.proxy.clone())
+            .timeout_connect(Some(self.connect_timeout))
+            .timeout_send_request(read_timeout)
+            .timeout_send_body(read_timeout)
+            .timeout_recv_response(read_timeout)
+            .timeout_recv_body(read_timeout);
+        let connector = ().chain(ConnectProxyConnector::default());
+        let connector = connector.chain(TcpConnector::default());
+        #[cfg(feature = "tls")]
+        let connector = connector.chain(tls::TlsConnector(self.tls.clone()));
+        Agent::with_parts(config.build(), connector, DefaultResolver::default())
+    }
+
+    /// Returns the path to which `response` redirects the request for `path`.
+    ///
+    /// The request carries credentials, so it is repeated only to the same scheme, host and port.
+    /// Statuses other than 307 and 308 would turn it into a GET without a body.
+    fn redirect(
+        &self,
+        path: &str,
+        response: &http::Response<Body>,
+    ) -> Result<String, SecurityError> {
+        let status = response.status().as_u16();
+        let location = response.headers().get(LOCATION);
+        location
+            .and_then(|location| self.url.resolve(path, location.to_str().ok()?))
+            .filter(|_| matches!(status, 307 | 308))
+            .ok_or_else(|| {
+                SecurityError::Login(format!(
+                    "{} returned the redirect HTTP {status}, and only 307 and 308 to the same \
+                     scheme, host and port are followed; configure the final URL",
+                    self.url.authority
+                ))
+            })
+    }
+
+    fn failure(&self, error: ureq::Error) -> SecurityError {
+        let authority = &self.url.authority;
+        match error {
+            ureq::Error::Http(error) => {
+                SecurityError::Login(format!("invalid request for {authority}: {error}"))
+            }
+            ureq::Error::Other(error) if error.is::<SecurityError>() => {
+                SecurityError::Login(format!(
+                    "{authority}: {error} (for a token endpoint, set the ssl.* options in \
+                     sasl.jaas.config)"
+                ))
+            }
+            ureq::Error::Timeout(_) => self.unavailable("timed out"),
+            ureq::Error::Io(error) => self.unavailable(&error.to_string()),
+            error => self.unavailable(&error.to_string()),
+        }
+    }
+
+    fn unavailable(&self, cause: &str) -> SecurityError {
+        let route = self.proxy.as_ref().map_or_else(String::new, |proxy| {
+            format!(" through the proxy {}:{}", proxy.host(), proxy.port())
+        });
+        SecurityError::Unavailable(format!(
+            "failed to fetch credentials from {}{route}: {cause}",
+            self.url.authority
+        ))
+    }
+}
+
+/// Turns off what `ureq` would otherwise decide by itself: proxies, redirects and error statuses.
+fn base_config() -> ureq::config::ConfigBuilder<ureq::typestate::AgentScope> {
+    Agent::config_builder()
+        .proxy(None)
+        .max_redirects(0)
+        .http_status_as_error(false)
+        .user_agent("klamm")
+}
+
+impl Response {
+    fn read(response: http::Response<Body>) -> Result<Self, ureq::Error> {
+        Ok(Self {
+            status: response.status().as_u16(),
+            body: files::read_to_end(response.into_body().into_reader())?,
+        })
+    }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn response_is_returned_only_when_complete() {
-        for rest in [
-            "Content-Length: 5\r\n\r\nhello",
-            "transfer-encoding: chunked\r\n\r\n2\r\nhe\r\n3;x\r\nllo\r\n0\r\n",
-        ] {
-            let bytes = format!("HTTP/1.1 200 OK\r\n{rest}").into_bytes();
-            assert_eq!(parse_response(&bytes, false).expect(rest).body, b"hello");
-            assert!(
-                (0..bytes.len()).all(|length| parse_response(&bytes[..length], true).is_none())
-            );
-        }
-    }
-}
+pub(crate) mod tests;

@@ -1,19 +1,17 @@
-//! Finds AWS credentials.
+//! Finds AWS credentials, in the order of Amazon's `aws-msk-iam-auth` library.
 //!
 //! A source that is not configured is skipped. A source that is configured and fails is an error:
 //! falling through to the next one would run the command under another identity.
 
-use std::net::IpAddr;
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
-use super::{Credentials, Signer, profiles};
+use super::settings::{PROFILE, Setting};
+use super::{Credentials, Signer, metadata, profiles, region};
 use crate::SecurityError::{self, Login};
 use crate::environment::Environment;
 use crate::error::Invalid;
 use crate::files;
-use crate::http::{Endpoint, Response, encode_form};
-use crate::json::Fields;
+use crate::http::{Endpoint, encode_form};
 use crate::options::Options;
 use crate::sasl::unix_time;
 
@@ -23,7 +21,17 @@ use crate::sasl::unix_time;
 const DEFAULT_SESSION_NAME: &str = "aws-msk-iam-auth";
 const MAX_PROFILE_CHAIN: usize = 8;
 const SESSION_FIELDS: [&str; 3] = ["AccessKeyId", "SecretAccessKey", "SessionToken"];
-const METADATA_FIELDS: [&str; 3] = ["AccessKeyId", "SecretAccessKey", "Token"];
+
+const ACCESS_KEY: [Setting; 3] = [
+    Setting("aws.accessKeyId", "AWS_ACCESS_KEY_ID"),
+    Setting("aws.secretAccessKey", "AWS_SECRET_ACCESS_KEY"),
+    Setting("aws.sessionToken", "AWS_SESSION_TOKEN"),
+];
+const TOKEN_FILE: Setting = Setting("aws.webIdentityTokenFile", "AWS_WEB_IDENTITY_TOKEN_FILE");
+const ROLE_ARN: Setting = Setting("aws.roleArn", "AWS_ROLE_ARN");
+const SESSION_NAME: Setting = Setting("aws.roleSessionName", "AWS_ROLE_SESSION_NAME");
+const STS_URL: Setting = Setting("aws.endpointUrlSts", "AWS_ENDPOINT_URL_STS");
+const SERVICE_URL: Setting = Setting("aws.endpointUrl", "AWS_ENDPOINT_URL");
 
 pub(crate) struct Provider {
     env: Environment,
@@ -101,27 +109,21 @@ impl Provider {
         Ok(provider)
     }
 
-    /// Determines the AWS region of a broker. The sources are, in order: the broker's host name,
-    /// `KAFKA_OPTS`, the environment and the AWS profile.
-    pub(crate) fn region(&self, host: &str) -> Result<String, SecurityError> {
-        let in_host = host
-            .rsplit_once(".amazonaws.com")
-            .and_then(|(prefix, _)| prefix.rsplit('.').next());
-        let region = in_host
-            .filter(|label| label.matches('-').count() >= 2)
-            .or(self.env.java_property("aws.region"))
-            .or(self.env.variable("AWS_REGION"))
-            .or(self.env.variable("AWS_DEFAULT_REGION"));
-        match region {
-            Some(region) => Ok(region.to_owned()),
-            None => profiles::load(self.named_profile().unwrap_or("default"), &self.env)?
-                .owned("region")
-                .ok_or_else(|| {
-                    Login(format!(
-                        "the host name {host} contains no AWS region; set AWS_REGION"
-                    ))
-                }),
+    /// Determines the AWS region of a broker, from its host name or else the configuration.
+    ///
+    /// For a bearer token, the Java library uses only the configuration. That therefore takes
+    /// precedence over a custom host name, which may mention a region by chance.
+    pub(crate) fn region(&self, host: &str, is_bearer: bool) -> Result<String, SecurityError> {
+        let custom = region::in_host(host);
+        if let Some(region) = region::of_aws_host(host).or(custom.clone().filter(|_| !is_bearer)) {
+            return Ok(region);
         }
+        let configured = region::configured(self.profile.as_deref(), &self.env)?;
+        configured.or(custom).ok_or_else(|| {
+            Login(format!(
+                "the host name {host} contains no AWS region; set AWS_REGION"
+            ))
+        })
     }
 
     pub(crate) fn credentials(&self, region: &str) -> Result<Credentials, SecurityError> {
@@ -136,43 +138,37 @@ impl Provider {
         }
     }
 
-    fn named_profile(&self) -> Option<&str> {
-        self.profile
-            .as_deref()
-            .or(self.env.java_property("aws.profile"))
-            .or(self.env.variable("AWS_PROFILE"))
+    fn key_in_variables(&self) -> Option<Credentials> {
+        Credentials::read(ACCESS_KEY, |setting| setting.variable(&self.env))
+    }
+
+    fn key_in_properties(&self) -> Option<Credentials> {
+        Credentials::read(ACCESS_KEY, |setting| setting.property(&self.env))
     }
 
     fn default_chain(&self, region: &str) -> Result<Credentials, SecurityError> {
         let env = &self.env;
-        let variables = [
-            "AWS_ACCESS_KEY_ID",
-            "AWS_SECRET_ACCESS_KEY",
-            "AWS_SESSION_TOKEN",
-        ];
-        let properties = ["aws.accessKeyId", "aws.secretAccessKey", "aws.sessionToken"];
-        let key = Credentials::read(variables, |name| env.variable(name))
-            .or_else(|| Credentials::read(properties, |name| env.java_property(name)));
+        // The library prefers variables, but assumes a role with the SDK's chain, which does not.
+        let key = match self.role {
+            None => self.key_in_variables().or(self.key_in_properties()),
+            Some(_) => self.key_in_properties().or(self.key_in_variables()),
+        };
         if let Some(key) = key {
             tracing::debug!("using AWS credentials from the environment");
             return Ok(key);
         }
-        if let Some(token_file) = env.variable("AWS_WEB_IDENTITY_TOKEN_FILE")
-            && let Some(role) = Role::new(
-                env.variable("AWS_ROLE_ARN"),
-                env.variable("AWS_ROLE_SESSION_NAME"),
-                None,
-            )
+        if let Some(token_file) = TOKEN_FILE.value(env)
+            && let Some(role) = Role::new(ROLE_ARN.value(env), SESSION_NAME.value(env), None)
         {
             return self.assume(&role, &Caller::WebIdentity { token_file }, region);
         }
-        if let Some(name) = self.named_profile() {
+        if let Some(name) = PROFILE.value(env) {
             return self.required_profile(name, region, 0);
         }
         if let Some(key) = self.profile("default", region, 0)? {
             return Ok(key);
         }
-        self.container()?.map_or_else(|| self.instance(), Ok)
+        metadata::container(env)?.map_or_else(|| metadata::instance(env), Ok)
     }
 
     fn required_profile(
@@ -205,45 +201,87 @@ impl Provider {
             ],
             |name| profile.get(name),
         );
-        let advice = "is not supported; export the keys with `aws configure export-credentials`";
-        profile
-            .reject(
-                &[
-                    "sso_session",
-                    "sso_start_url",
-                    "login_session",
-                    "mfa_serial",
-                    "credential_source",
-                ],
-                advice,
-            )
-            .map_err(|Invalid { key, message }| invalid(&format!("{key} {message}")))?;
-
-        let Some(role) = Role::new(
+        let role = Role::new(
             profile.get("role_arn"),
             profile.get("role_session_name"),
             profile.owned("external_id"),
-        ) else {
-            return match profile.get("credential_process") {
-                Some(command) => run_process(command)
-                    .map(Some)
-                    .map_err(|reason| invalid(&reason)),
-                None => Ok(key),
-            };
-        };
-        if let Some(token_file) = profile.get("web_identity_token_file") {
-            return self
-                .assume(&role, &Caller::WebIdentity { token_file }, region)
-                .map(Some);
+        );
+        let assume = |role: &Role, caller: &Caller<'_>| self.assume(role, caller, region).map(Some);
+        if let (Some(role), Some(token_file)) = (&role, profile.get("web_identity_token_file")) {
+            return assume(role, &Caller::WebIdentity { token_file });
         }
-        let key = match (profile.get("source_profile"), key) {
-            (Some(source), Some(key)) if source == name => key,
-            (Some(source), _) if depth < MAX_PROFILE_CHAIN => {
-                self.required_profile(source, region, depth + 1)?
+        self.reject_login(name, &profile, &["sso_session", "sso_start_url"])?;
+        // Without a source, `role_arn` has no effect. `mfa_serial` never has one.
+        if let Some(role) = &role {
+            let source = match (
+                profile.get("source_profile"),
+                profile.get("credential_source"),
+            ) {
+                (Some(_), Some(_)) => {
+                    return Err(invalid(
+                        "only one of source_profile and credential_source may be set",
+                    ));
+                }
+                (Some(source), None) if source == name && key.is_some() => key.clone(),
+                (Some(_), None) if depth == MAX_PROFILE_CHAIN => {
+                    return Err(invalid("source_profile forms a cycle"));
+                }
+                (Some(source), None) => Some(self.required_profile(source, region, depth + 1)?),
+                (None, Some(source)) => Some(self.credential_source(name, source)?),
+                (None, None) => None,
+            };
+            if let Some(source) = source {
+                return assume(role, &Caller::Key(&source));
             }
-            _ => return Err(invalid("source_profile is missing or forms a cycle")),
+        }
+        self.reject_login(name, &profile, &["login_session"])?;
+        match profile.get("credential_process") {
+            Some(command) => run_process(command)
+                .map(Some)
+                .map_err(|reason| invalid(&reason)),
+            None => Ok(key),
+        }
+    }
+
+    /// Fails if the profile has one of `keys`, which select an interactive login.
+    fn reject_login(
+        &self,
+        name: &str,
+        profile: &Options,
+        keys: &[&str],
+    ) -> Result<(), SecurityError> {
+        let Some(key) = keys.iter().find(|key| profile.get(key).is_some()) else {
+            return Ok(());
         };
-        self.assume(&role, &Caller::Key(&key), region).map(Some)
+        // A profile in the JAAS options takes precedence over exported keys.
+        let (selected, removal) = match &self.profile {
+            Some(selected) => (
+                &**selected,
+                ", and remove awsProfileName from sasl.jaas.config",
+            ),
+            None => (PROFILE.value(&self.env).unwrap_or("default"), ""),
+        };
+        Err(Login(format!(
+            "AWS profile {name}: {key} is not supported; export the keys that \
+             `aws configure export-credentials --profile {selected} --format env` prints{removal}"
+        )))
+    }
+
+    fn credential_source(&self, profile: &str, source: &str) -> Result<Credentials, SecurityError> {
+        let invalid = |reason| Login(format!("AWS profile {profile}: credential_source {reason}"));
+        match &*source.to_ascii_lowercase() {
+            "environment" => self
+                .key_in_properties()
+                .or(self.key_in_variables())
+                .ok_or_else(|| invalid("requires AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")),
+            "ecscontainer" => metadata::container(&self.env)?.ok_or_else(|| {
+                invalid("requires AWS_CONTAINER_CREDENTIALS_RELATIVE_URI or its FULL_URI form")
+            }),
+            "ec2instancemetadata" => metadata::instance(&self.env),
+            _ => Err(invalid(
+                "must be Environment, EcsContainer or Ec2InstanceMetadata",
+            )),
+        }
     }
 
     fn assume(
@@ -255,11 +293,9 @@ impl Provider {
         let region = self.sts_region.as_deref().unwrap_or(region);
         let suffix = if region.starts_with("cn-") { ".cn" } else { "" };
         let regional = format!("https://sts.{region}.amazonaws.com{suffix}");
-        let custom = self
-            .env
-            .variable("AWS_ENDPOINT_URL_STS")
-            .or(self.env.variable("AWS_ENDPOINT_URL"));
-        let sts = self.endpoint(custom.unwrap_or(&regional))?;
+        let custom = STS_URL.value(&self.env).or(SERVICE_URL.value(&self.env));
+        let sts = Endpoint::new(custom.unwrap_or(&regional), &Options::default(), &self.env)
+            .map_err(|reason| Login(format!("invalid STS endpoint: {reason}")))?;
 
         let mut parameters = vec![
             ("Version", "2011-06-15"),
@@ -275,7 +311,7 @@ impl Provider {
                     region,
                     unix_time: unix_time(),
                 };
-                let query = signer.presign("sts", &sts.authority, &parameters, encode_form);
+                let query = signer.presign("sts", &sts.url().authority, &parameters, encode_form);
                 sts.send("GET", &format!("?{query}"), &[], "")?
             }
             Caller::WebIdentity { token_file } => {
@@ -301,102 +337,11 @@ impl Provider {
         Credentials::read(SESSION_FIELDS, element).ok_or_else(|| {
             let (arn, status) = (&role.arn, response.status);
             let code = element("Code").unwrap_or_default().escape_debug();
-            Login(format!("failed to assume {arn}: STS returned HTTP {status} {code}; check the role's trust policy"))
-        })
-    }
-
-    /// Fetches credentials from the container endpoint of ECS task roles and EKS Pod Identity.
-    fn container(&self) -> Result<Option<Credentials>, SecurityError> {
-        const AGENTS: [&str; 4] = [
-            "169.254.170.2",
-            "169.254.170.23",
-            "fd00:ec2::23",
-            "localhost",
-        ];
-        let env = &self.env;
-        let relative = env
-            .variable("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI")
-            .map(|path| format!("http://{}{path}", AGENTS[0]));
-        let Some(url) = relative
-            .as_deref()
-            .or(env.variable("AWS_CONTAINER_CREDENTIALS_FULL_URI"))
-        else {
-            return Ok(None);
-        };
-        let endpoint = self.endpoint(url)?;
-        let is_local = AGENTS.contains(&&*endpoint.host)
-            || endpoint
-                .host
-                .parse()
-                .is_ok_and(|ip: IpAddr| ip.is_loopback());
-        if !is_local && !url.starts_with("https:") {
-            return Err(Login(
-                "AWS_CONTAINER_CREDENTIALS_FULL_URI must use HTTPS or name the local agent".into(),
-            ));
-        }
-        let token = env
-            .variable("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE")
-            .map(files::read_text)
-            .transpose()
-            .map_err(Login)?;
-        let token = token
-            .as_deref()
-            .or(env.variable("AWS_CONTAINER_AUTHORIZATION_TOKEN"));
-        let header = token.map(|token| ("Authorization", token));
-        let Response { status, body } = endpoint.send("GET", "", header.as_slice(), "")?;
-        from_json(&body, METADATA_FIELDS).map(Some).ok_or_else(|| {
             Login(format!(
-                "the container credentials endpoint returned HTTP {status} and no credentials"
+                "failed to assume {arn}: STS returned HTTP {status} {code}; check the role's trust \
+                 policy"
             ))
         })
-    }
-
-    /// Fetches the credentials of the EC2 instance's role through IMDSv2.
-    fn instance(&self) -> Result<Credentials, SecurityError> {
-        const ROLES: &str = "latest/meta-data/iam/security-credentials/";
-        let not_found = |reason: &str| {
-            Login(format!(
-                "found no AWS credentials (instance metadata: {reason}); set awsProfileName in sasl.jaas.config, \
-                 AWS_PROFILE, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
-            ))
-        };
-        let disabled = self
-            .env
-            .java_property("aws.disableEc2Metadata")
-            .or(self.env.variable("AWS_EC2_METADATA_DISABLED"));
-        if disabled.is_some_and(|value| !value.eq_ignore_ascii_case("false")) {
-            return Err(not_found("disabled"));
-        }
-        let url = self.env.variable("AWS_EC2_METADATA_SERVICE_ENDPOINT");
-        let mut service = self.endpoint(url.unwrap_or("http://169.254.169.254"))?;
-        // Outside EC2 the address does not respond.
-        service.connect_timeout = Duration::from_secs(1);
-        let fetch = |method, path: &str, header: (&str, &str)| match service.send(
-            method,
-            path,
-            &[header],
-            "",
-        ) {
-            Ok(Response { status: 200, body }) => {
-                Ok(String::from_utf8_lossy(&body).trim().to_owned())
-            }
-            Ok(Response { status, .. }) => Err(not_found(&format!("HTTP {status}"))),
-            Err(error) => Err(not_found(&error.to_string())),
-        };
-        let token = fetch(
-            "PUT",
-            "latest/api/token",
-            ("X-aws-ec2-metadata-token-ttl-seconds", "60"),
-        )?;
-        let session = ("X-aws-ec2-metadata-token", token.as_str());
-        let role = fetch("GET", ROLES, session)?;
-        let json = fetch("GET", &format!("{ROLES}{role}"), session)?;
-        from_json(json.as_bytes(), METADATA_FIELDS).ok_or_else(|| not_found("malformed response"))
-    }
-
-    fn endpoint(&self, url: &str) -> Result<Endpoint, SecurityError> {
-        Endpoint::new(url, &Options::default(), &self.env)
-            .map_err(|reason| Login(format!("invalid AWS endpoint: {reason}")))
     }
 }
 
@@ -416,12 +361,7 @@ pub(super) fn run_process(command: &str) -> Result<Credentials, String> {
     let status = child.wait().map_err(failed)?;
     let output = output
         .map_err(|error| format!("failed to read the output of credential_process: {error}"))?;
-    from_json(&output, SESSION_FIELDS)
+    Credentials::from_json(&output, SESSION_FIELDS)
         .filter(|_| status.success())
         .ok_or_else(|| format!("credential_process returned no credentials ({status})"))
-}
-
-fn from_json(bytes: &[u8], fields: [&str; 3]) -> Option<Credentials> {
-    let json = Fields::parse(bytes);
-    Credentials::read(fields, |name| json.string(name))
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
+use jiff::Timestamp;
 use sha2::{Digest, Sha256};
 
 use super::Credentials;
@@ -104,19 +105,10 @@ fn hex(bytes: &[u8]) -> String {
 
 /// Formats a time as `20240229T235959Z`.
 pub(super) fn timestamp(unix_time: u64) -> String {
-    let (mut year, mut month, mut day) = (1970_u64, 1, unix_time / 86_400 + 1);
-    loop {
-        let days_in_month = match month {
-            2 if year.is_multiple_of(if year.is_multiple_of(100) { 400 } else { 4 }) => 29,
-            2 => 28,
-            4 | 6 | 9 | 11 => 30,
-            _ => 31,
-        };
-        if day <= days_in_month {
-            break;
-        }
-        (year, month, day) = (year + month / 12, month % 12 + 1, day - days_in_month);
-    }
-    let (hour, minute, second) = (unix_time / 3600 % 24, unix_time / 60 % 60, unix_time % 60);
-    format!("{year}{month:02}{day:02}T{hour:02}{minute:02}{second:02}Z")
+    let time = i64::try_from(unix_time)
+        .ok()
+        .and_then(|time| Timestamp::from_second(time).ok());
+    time.unwrap_or(Timestamp::MAX)
+        .strftime("%Y%m%dT%H%M%SZ")
+        .to_string()
 }

@@ -1,10 +1,8 @@
 //! Every endpoint here is a loopback mock, and every key is made up.
 
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpListener;
-
 use super::*;
 use crate::environment::Environment;
+use crate::http::tests::serve;
 
 const STS: &str = "<R><AccessKeyId>ROLE</AccessKeyId><SecretAccessKey>s</SecretAccessKey></R>";
 const JSON: &str = r#"{"AccessKeyId":"JSON","SecretAccessKey":"s","Token":"t"}"#;
@@ -22,33 +20,27 @@ role_arn = arn:role
 source_profile = cycle
 [profile sso]
 sso_session = x
+[profile mfa]
+role_arn = arn:role
+mfa_serial = arn:mfa
+aws_access_key_id = MFA
+aws_secret_access_key = s
+[profile container]
+role_arn = arn:role
+credential_source = EcsContainer
+[profile environment]
+role_arn = arn:role
+credential_source = Environment
 "#;
 
 /// Serves one request per step. A request that lacks the step's fragment gets HTTP 403.
 fn mock(steps: &'static [(&str, &str)]) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let url = format!("http://{}", listener.local_addr().expect("bound"));
-    std::thread::spawn(move || {
-        for (fragment, body) in steps {
-            let (stream, _) = listener.accept()?;
-            let (mut reader, mut request) = (BufReader::new(&stream), String::new());
-            while reader.read_line(&mut request)? > 2 {}
-            let length = request
-                .lines()
-                .find_map(|line| line.strip_prefix("Content-Length: ")?.parse().ok());
-            reader
-                .take(length.unwrap_or(0))
-                .read_to_string(&mut request)?;
-            let (status, body) = if request.contains(fragment) {
-                (200, *body)
-            } else {
-                (403, "<Code>AccessDenied</Code>")
-            };
-            write!(&stream, "HTTP/1.1 {status} X\r\n\r\n{body}")?;
-        }
-        std::io::Result::Ok(())
-    });
-    url
+    let mut steps = steps.iter();
+    let respond = move |request: &str| match steps.next() {
+        Some((fragment, body)) if request.contains(fragment) => format!("200 X\r\n\r\n{body}"),
+        _ => "403 X\r\n\r\n<Code>AccessDenied</Code>".to_owned(),
+    };
+    serve(respond).0
 }
 
 /// Returns the key ID that is found, or the error.
@@ -108,7 +100,7 @@ fn each_source_supplies_credentials() {
         "ROLE"
     );
 
-    let agent = mock(&[("Authorization: jwt\r\n", JSON)]);
+    let agent = mock(&[("authorization: jwt\r\n", JSON)]);
     let container = [
         ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", token),
         ("AWS_CONTAINER_CREDENTIALS_FULL_URI", &agent),
@@ -132,6 +124,8 @@ fn failed_source_does_not_fall_back_to_another_identity() {
         ("missing", "has no credentials"),
         ("cycle", "forms a cycle"),
         ("sso", "sso_session is not supported"),
+        ("sso", "remove awsProfileName"),
+        ("container", "credential_source requires"),
         ("role", "HTTP 403 AccessDenied"),
     ] {
         let error = resolve(
@@ -144,15 +138,150 @@ fn failed_source_does_not_fall_back_to_another_identity() {
     assert!(resolve(&[], &[], &[]).contains("instance metadata: disabled"));
 }
 
+/// A home directory with the given files.
+fn home(files: &[(&str, &str)]) -> tempfile::TempDir {
+    let home = tempfile::tempdir().expect("a temporary directory");
+    std::fs::create_dir(home.path().join(".aws")).expect("writable");
+    for (name, text) in files {
+        std::fs::write(home.path().join(name), text).expect("writable");
+    }
+    home
+}
+
+fn section(header: &str, key_id: &str) -> String {
+    format!("[{header}]\naws_access_key_id={key_id}\t# comment\naws_secret_access_key=s\n")
+}
+
+#[test]
+fn profile_files_are_found_and_parsed_as_in_java() {
+    let credentials = section("reader", "READER") + &section("profile reader", "PREFIXED");
+    let config = section("profile default", "DEFAULT")
+        + "s3 =\n  aws_access_key_id = NESTED\n"
+        + &section("default", "BARE")
+        + "[reader]\nrole_arn=arn:admin\nsource_profile=default\n";
+    let home = home(&[
+        (".aws/credentials", &credentials),
+        (".aws/config", &config),
+        ("other", &section("default", "OTHER")),
+    ]);
+    let base = [
+        ("HOME", home.path().to_str().expect("Unicode")),
+        ("AWS_CONFIG_FILE", ""),
+    ];
+    for (variable, expected) in [
+        (("AWS_PROFILE", ""), "DEFAULT"),
+        (("AWS_PROFILE", "reader"), "READER"),
+        (("AWS_SHARED_CREDENTIALS_FILE", "~/other"), "OTHER"),
+        (
+            ("KAFKA_OPTS", "-Daws.sharedCredentialsFile=~/other"),
+            "OTHER",
+        ),
+        (("JAVA_TOOL_OPTIONS", "-Daws.configFile=~/other"), "OTHER"),
+    ] {
+        assert_eq!(
+            resolve(&[], &[base[0], base[1], variable], &[]),
+            expected,
+            "{variable:?}"
+        );
+    }
+}
+
+#[test]
+fn system_properties_select_the_same_identity_as_in_java() {
+    let home = home(&[("token", "jwt")]);
+    let options = format!(
+        "-Daws.roleArn=arn:pod -Daws.webIdentityTokenFile={}/token",
+        home.path().display()
+    );
+    let variables = [("KAFKA_OPTS", &*options), ("AWS_ROLE_ARN", "arn:other")];
+    assert_eq!(
+        resolve(&[], &variables, &[("RoleArn=arn%3Apod&", STS)]),
+        "ROLE"
+    );
+
+    let agent = mock(&[("authorization: t\r\n", JSON)]);
+    let options =
+        format!("-Daws.containerCredentialsFullUri={agent} -Daws.containerAuthorizationToken=t");
+    assert_eq!(resolve(&[], &[("KAFKA_OPTS", &options)], &[]), "JSON");
+
+    let both = [
+        KEY[0],
+        KEY[1],
+        (
+            "KAFKA_OPTS",
+            "-Daws.accessKeyId=JVM -Daws.secretAccessKey=s",
+        ),
+    ];
+    assert_eq!(resolve(&[], &both, &[]), "ENV");
+    assert_eq!(
+        resolve(
+            &[("awsRoleArn", "arn:x")],
+            &both,
+            &[("Credential=JVM%2F", STS)]
+        ),
+        "ROLE"
+    );
+}
+
+#[test]
+fn profile_role_applies_only_with_a_source() {
+    let profile = |name| [("awsProfileName", name)];
+    assert_eq!(resolve(&profile("mfa"), &[], &[]), "MFA");
+    assert_eq!(
+        resolve(&profile("environment"), KEY, &[("Credential=ENV%2F", STS)]),
+        "ROLE"
+    );
+    let agent = mock(&[("GET / ", JSON)]);
+    let container = [("AWS_CONTAINER_CREDENTIALS_FULL_URI", &*agent)];
+    assert_eq!(
+        resolve(
+            &profile("container"),
+            &container,
+            &[("Credential=JSON%2F", STS)]
+        ),
+        "ROLE"
+    );
+}
+
 #[test]
 fn region_comes_from_the_host_name_first() {
     let env = Environment::for_test(&[("AWS_REGION", "us-east-1")]);
     let provider = Provider::new(&Default::default(), &env).expect("valid");
-    for (host, region) in [
-        ("b-1.x.c2.kafka.cn-north-1.amazonaws.com.cn", "cn-north-1"),
-        ("kafka.test", "us-east-1"),
+    for (host, is_bearer, region) in [
+        (
+            "b-1.x.c2.kafka.cn-north-1.amazonaws.com.cn",
+            false,
+            "cn-north-1",
+        ),
+        (
+            "b-1.eu-west-1.c2.kafka.eu-north-9.amazonaws.com",
+            true,
+            "eu-north-9",
+        ),
+        ("kafka-eu-west-1.corp.test", false, "eu-west-1"),
+        ("kafka-eu-west-1.corp.test", true, "us-east-1"),
+        ("kafka-us-west-3.corp.test", false, "us-east-1"),
+        ("kafka.test", false, "us-east-1"),
     ] {
-        assert_eq!(provider.region(host).as_deref(), Ok(region));
+        assert_eq!(
+            provider.region(host, is_bearer).as_deref(),
+            Ok(region),
+            "{host}"
+        );
+    }
+}
+
+#[test]
+fn region_sources_that_java_ignores_come_last() {
+    let home = home(&[(
+        ".aws/config",
+        "[default]\nregion=a\n[profile jaas]\nregion=b",
+    )]);
+    let home = ("HOME", home.path().to_str().expect("Unicode"));
+    let (other, fallback) = (("AWS_PROFILE", "other"), ("AWS_DEFAULT_REGION", "c"));
+    for (variables, expected) in [([home, fallback], "a"), ([home, other], "b")] {
+        let region = region::configured(Some("jaas"), &Environment::for_test(&variables));
+        assert_eq!(region, Ok(Some(expected.to_owned())));
     }
 }
 

@@ -45,7 +45,7 @@ impl Iam {
 
 impl Mechanism for Iam {
     fn start(&self, host: &str) -> Result<Box<dyn SaslExchange>, SecurityError> {
-        let region = &self.provider.region(host)?;
+        let region = &self.provider.region(host, self.as_bearer_token)?;
         let credentials = &self
             .credentials
             .fresh(|| Ok((self.provider.credentials(region)?, CREDENTIAL_REUSE)))?;

@@ -133,6 +133,14 @@ fn kafka_source(
     let scope = options
         .get("sasl.oauthbearer.scope")
         .or_else(|| module.options.get("scope"));
+    // Kafka sends the scope as written by default, so it may be encoded already.
+    let scope = scope.map(str::trim).map(|scope| {
+        if encode {
+            http::percent_encode(scope)
+        } else {
+            scope.replace(' ', "%20")
+        }
+    });
     Ok(ClientCredentials::source(
         endpoint, &id, &secret, scope, None,
     ))
@@ -174,8 +182,8 @@ fn strimzi_source(jaas: &Options, env: &Environment) -> Result<TokenSource, Inva
         endpoint,
         id,
         secret,
-        jaas.get("oauth.scope"),
-        jaas.get("oauth.audience"),
+        jaas.get("oauth.scope").map(http::percent_encode),
+        jaas.get("oauth.audience").map(http::percent_encode),
     ))
 }
 
@@ -248,20 +256,21 @@ struct ClientCredentials {
 }
 
 impl ClientCredentials {
+    /// `scope` and `audience` must be URL-encoded.
     fn source(
         endpoint: Endpoint,
         id: &str,
         secret: &str,
-        scope: Option<&str>,
-        audience: Option<&str>,
+        scope: Option<String>,
+        audience: Option<String>,
     ) -> TokenSource {
-        let mut form = vec![("grant_type", "client_credentials")];
-        form.extend(scope.map(|scope| ("scope", scope)));
-        form.extend(audience.map(|audience| ("audience", audience)));
+        let mut form = "grant_type=client_credentials".to_owned();
+        form.extend(scope.map(|scope| format!("&scope={scope}")));
+        form.extend(audience.map(|audience| format!("&audience={audience}")));
         TokenSource::Endpoint(Box::new(Self {
             endpoint,
             authorization: format!("Basic {}", BASE64_STANDARD.encode(format!("{id}:{secret}"))),
-            form: http::encode_form(&form),
+            form,
             token: Cache::new(),
         }))
     }

@@ -33,10 +33,6 @@ impl TlsClient {
     pub fn first_read_error(&self, _: &std::io::Error) -> Option<SecurityError> {
         match self.0 {}
     }
-
-    pub(crate) fn connect_blocking<S>(&self, _: &str, _: S) -> Result<S, SecurityError> {
-        match self.0 {}
-    }
 }
 
 /// A listener's TLS settings. Without the `tls` feature, no value of this type exists.
