@@ -1,6 +1,6 @@
 //! The C interface of GSS-API (RFC 2744), and RAII wrappers for the objects that it allocates.
 
-use std::ffi::{c_char, c_int, c_void};
+use std::ffi::{CStr, c_char, c_int, c_void};
 use std::marker::PhantomData;
 use std::ptr::{null, null_mut};
 use std::sync::OnceLock;
@@ -111,22 +111,37 @@ pub(crate) type Handle = *mut c_void;
 /// An optional argument that is always null here.
 type Unused = *mut c_void;
 
+/// Functions of `libkrb5`, which the GSS-API library links. Zero means success.
+struct Krb5 {
+    init_context: unsafe extern "C" fn(context: &mut Handle) -> i32,
+    get_host_realm: unsafe extern "C" fn(Handle, host: *const c_char, &mut *mut *mut c_char) -> i32,
+    free_host_realm: unsafe extern "C" fn(Handle, realms: *mut *mut c_char) -> i32,
+    free_context: unsafe extern "C" fn(Handle),
+}
+
 macro_rules! functions {
     ($($name:ident($($argument:ident: $type:ty),*);)*) => {
         /// The loaded GSS-API functions. Each sets a minor status and returns the major status.
         pub(crate) struct Api {
             $(pub(crate) $name:
                 unsafe extern "C" fn(minor: &mut u32, $($argument: $type),*) -> u32,)*
+            krb5: Krb5,
             _library: Library,
         }
 
         fn load() -> Result<Api, libloading::Error> {
             // SAFETY: the library's initializers have no preconditions, the signatures are those of
-            // gssapi.h and gssapi_ext.h, and the pointers are stored with the library.
+            // gssapi.h, gssapi_ext.h and krb5.h, and the pointers are stored with the library.
             unsafe {
                 let library = Library::new(LIBRARY)?;
                 Ok(Api {
                     $($name: *library.get(stringify!($name).as_bytes())?,)*
+                    krb5: Krb5 {
+                        init_context: *library.get(b"krb5_init_context")?,
+                        get_host_realm: *library.get(b"krb5_get_host_realm")?,
+                        free_host_realm: *library.get(b"krb5_free_host_realm")?,
+                        free_context: *library.get(b"krb5_free_context")?,
+                    },
                     _library: library,
                 })
             }
@@ -173,6 +188,28 @@ impl Api {
         API.get_or_init(|| load().ok())
             .as_ref()
             .ok_or(Error::Library(LIBRARY))
+    }
+
+    /// The realm of `host` in the `domain_realm` section of `krb5.conf`, or else an empty string.
+    /// GSS-API applies that section only to names that it also canonicalizes.
+    pub(crate) fn host_realm(&self, host: &CStr) -> String {
+        let (mut context, mut realms) = (null_mut(), null_mut());
+        let mut realm = String::new();
+        // SAFETY: each object is used only after the call that creates it succeeded, and is freed
+        // once. The list is a null-terminated array of C strings.
+        unsafe {
+            if (self.krb5.init_context)(&mut context) != 0 {
+                return realm;
+            }
+            if (self.krb5.get_host_realm)(context, host.as_ptr(), &mut realms) == 0 {
+                if !(*realms).is_null() {
+                    realm = CStr::from_ptr(*realms).to_string_lossy().into_owned();
+                }
+                (self.krb5.free_host_realm)(context, realms);
+            }
+            (self.krb5.free_context)(context);
+        }
+        realm
     }
 
     /// Runs a GSS-API call and returns its major status, or the library's error message.

@@ -4,11 +4,13 @@
 //! Kerberos. This crate exists to confine the `unsafe` code that such calls need.
 
 mod ffi;
+mod names;
 
 use std::ffi::{CString, c_int};
 use std::ptr::null_mut;
 
 use ffi::{Api, Buffer, Handle, KeyValueSet, Oid, Slice};
+use names::Candidate;
 
 /// A GSS-API failure.
 #[derive(Debug, thiserror::Error)]
@@ -50,6 +52,8 @@ unsafe impl Send for Context {}
 impl Context {
     /// Obtains a ticket for `target`, which is `service@host`, and returns the first token to send.
     /// Blocks while it contacts the KDC.
+    ///
+    /// The ticket is for the host as named, or else for its canonical name.
     pub fn initiate(
         source: &CredentialSource,
         principal: Option<&str>,
@@ -63,13 +67,23 @@ impl Context {
             context: null_mut(),
             is_established: false,
         };
-        this.target = this.import_name(target, Oid::HOST_BASED_SERVICE)?;
         if let Some(principal) = principal {
             this.principal = this.import_name(principal, Oid::PRINCIPAL_NAME)?;
         }
         this.acquire_credential(source, principal.unwrap_or_default())?;
-        let token = this.step(&[])?;
-        Ok((this, token))
+        let candidates = match target.split_once('@') {
+            Some((_, host)) => names::candidates(host, |ip| dns_lookup::lookup_addr(&ip).ok()),
+            None => vec![Candidate::Canonical],
+        };
+        let mut failures = Vec::new();
+        for candidate in candidates {
+            match this.start(target, &candidate) {
+                Ok(token) => return Ok((this, token)),
+                Err(error) => failures.push(error.to_string()),
+            }
+        }
+        failures.dedup();
+        Err(Error::Failed(failures.join("; ")))
     }
 
     /// Whether both sides are authenticated.
@@ -166,6 +180,33 @@ impl Context {
         Ok(text.to_vec())
     }
 
+    /// Starts a new context with one of the names of `target`, and returns its first token.
+    fn start(&mut self, target: &str, candidate: &Candidate) -> Result<Vec<u8>, Error> {
+        self.release_target();
+        self.target = match candidate {
+            Candidate::Canonical => self.import_name(target, Oid::HOST_BASED_SERVICE)?,
+            Candidate::Exact(host) => {
+                let service = target.split('@').next().unwrap_or_default();
+                let realm = self.api.host_realm(&c_string(host)?);
+                self.import_name(
+                    &names::principal(service, host, &realm),
+                    Oid::PRINCIPAL_NAME,
+                )?
+            }
+        };
+        self.step(&[])
+    }
+
+    /// Releases the target's name and the context with it.
+    fn release_target(&mut self) {
+        // SAFETY: both functions accept null, and the handles are not used again.
+        unsafe {
+            (self.api.gss_delete_sec_context)(&mut 0, &mut self.context, null_mut());
+            (self.api.gss_release_name)(&mut 0, &mut self.target);
+        }
+        (self.context, self.target) = (null_mut(), null_mut());
+    }
+
     fn import_name(&self, text: &str, kind: &Oid) -> Result<Handle, Error> {
         let text = c_string(text)?;
         let mut name = null_mut();
@@ -224,11 +265,10 @@ impl Context {
 
 impl Drop for Context {
     fn drop(&mut self) {
-        // SAFETY: each handle is released once, by the function for its kind. All accept null.
+        self.release_target();
+        // SAFETY: each handle is released once, by the function for its kind. Both accept null.
         unsafe {
-            (self.api.gss_delete_sec_context)(&mut 0, &mut self.context, null_mut());
             (self.api.gss_release_cred)(&mut 0, &mut self.credential);
-            (self.api.gss_release_name)(&mut 0, &mut self.target);
             (self.api.gss_release_name)(&mut 0, &mut self.principal);
         }
     }

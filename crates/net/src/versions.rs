@@ -4,7 +4,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use klamm_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 use klamm_protocol::{ApiKey, DecodeError, ErrorCode, Request, SmallString, VersionRange, frame};
-use klamm_security::ClientSecurity;
+use klamm_security::{ClientSecurity, SaslClient, SecurityError};
 use thiserror::Error;
 use tokio::time::Instant;
 
@@ -92,6 +92,36 @@ impl Connection {
         options: &ConnectionOptions,
         deadline: Instant,
     ) -> Result<(Self, ServerVersions), VersionsError> {
+        let open = || Self::open_unauthenticated(connector, server, options, deadline);
+        let sasl = connector.security().and_then(ClientSecurity::sasl);
+        let mut attempts = sasl.map_or_else(Vec::new, SaslClient::attempts).into_iter();
+        loop {
+            let (connection, versions) = open().await?;
+            let Some(sasl) = attempts.next() else {
+                return Ok((connection, versions));
+            };
+            match connection.authenticate(&sasl, &versions, deadline).await {
+                Ok(()) => {
+                    sasl.record_success();
+                    return Ok((connection, versions));
+                }
+                Err(NetError {
+                    cause: Cause::Security(SecurityError::Authentication(_)),
+                    ..
+                }) if attempts.len() > 0 => {
+                    tracing::debug!(%server, "retrying with the credentials in another encoding");
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+
+    async fn open_unauthenticated(
+        connector: &dyn Connector,
+        server: &ServerAddress,
+        options: &ConnectionOptions,
+        deadline: Instant,
+    ) -> Result<(Self, ServerVersions), VersionsError> {
         let open = async |version| {
             let options = options.clone();
             let connection = Self::open(connector, server, options, deadline).await?;
@@ -105,9 +135,6 @@ impl Connection {
         let security = connector.security();
         let (connection, versions) = opened.map_err(|error| explain_tls_alert(security, error))?;
         tracing::debug!(%server, apis = versions.apis.len(), "negotiated API versions");
-        if let Some(sasl) = security.and_then(ClientSecurity::sasl) {
-            connection.authenticate(sasl, &versions, deadline).await?;
-        }
         Ok((connection, versions))
     }
 }

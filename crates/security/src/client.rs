@@ -109,12 +109,10 @@ impl ClientSecurity {
         if !protocol.starts_with("SASL") {
             return Ok((Self { tls, sasl: None }, Vec::new()));
         }
-        let module = jaas::load(options, env, "KafkaClient")?;
-        let sasl = Some(SaslClient::new(options, &module, env)?);
-        Ok((
-            Self { tls, sasl },
-            module.options.unused().map(str::to_owned).collect(),
-        ))
+        let modules = jaas::load(options, env, "KafkaClient")?;
+        let sasl = Some(SaslClient::new(options, &modules, env)?);
+        let unused = modules.iter().flat_map(|module| module.options.unused());
+        Ok((Self { tls, sasl }, unused.map(str::to_owned).collect()))
     }
 
     fn ignored(&self, key: &str) -> String {

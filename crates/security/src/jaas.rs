@@ -39,22 +39,23 @@ impl LoginModule {
     }
 }
 
-/// Loads the login module from `sasl.jaas.config`, or else from `section` of the JAAS file named in
-/// `KAFKA_OPTS`.
+/// Loads the login module from `sasl.jaas.config`, or else the modules in `section` of the JAAS
+/// file named in `KAFKA_OPTS`. The result is never empty.
 pub(crate) fn load(
     options: &Options,
     env: &Environment,
     section: &str,
-) -> Result<LoginModule, Invalid> {
+) -> Result<Vec<LoginModule>, Invalid> {
     if let Some(text) = options.get(KEY) {
-        return parse_inline(text).map_err(|message| Invalid::new(KEY, message));
+        let module = parse_inline(text).map_err(|message| Invalid::new(KEY, message))?;
+        return Ok(vec![module]);
     }
     let Some(path) = env.java_property(FILE_PROPERTY) else {
         let message = format!("SASL requires this property, or KAFKA_OPTS=-D{FILE_PROPERTY}=FILE");
         return Err(Invalid::new(KEY, message));
     };
     read_file(path, |text| {
-        parse_file(text, section, |name| system_property(env, name))
+        parse_required_section(text, section, |name| system_property(env, name))
     })
 }
 
@@ -103,18 +104,28 @@ pub fn parse_inline(text: &str) -> Result<LoginModule, String> {
     })
 }
 
-/// Parses a JAAS file and returns the login module of `section`. `property` resolves `${name}`.
+/// Parses a JAAS file and returns the first login module of `section`. `property` resolves
+/// `${name}`.
 pub fn parse_file<'a>(
     text: &str,
     section: &str,
     property: impl Fn(&str) -> Option<&'a str>,
 ) -> Result<LoginModule, String> {
-    match <[_; 1]>::try_from(parse_section(text, section, property)?) {
-        Ok([module]) => Ok(module),
-        Err(_) => Err(format!(
-            "a {section} section with exactly one login module is required"
-        )),
+    parse_required_section(text, section, property).map(|mut modules| modules.remove(0))
+}
+
+fn parse_required_section<'a>(
+    text: &str,
+    section: &str,
+    property: impl Fn(&str) -> Option<&'a str>,
+) -> Result<Vec<LoginModule>, String> {
+    let modules = parse_section(text, section, property)?;
+    if modules.is_empty() {
+        return Err(format!(
+            "a {section} section with a login module is required"
+        ));
     }
+    Ok(modules)
 }
 
 fn parse_section<'a>(

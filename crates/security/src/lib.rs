@@ -16,6 +16,7 @@
 mod aws;
 mod classes;
 mod client;
+mod encoding;
 mod environment;
 mod error;
 mod files;

@@ -10,10 +10,12 @@ mod plain;
 pub(crate) mod scram;
 
 use std::fmt;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use crate::SecurityError;
+use crate::encoding::as_latin1;
 use crate::environment::Environment;
 use crate::error::Invalid;
 use crate::jaas::LoginModule;
@@ -65,25 +67,33 @@ trait Mechanism: Send + Sync {
 #[derive(Clone)]
 pub struct SaslClient {
     name: &'static str,
-    mechanism: Arc<dyn Mechanism>,
+    /// The mechanism with each reading of the credentials. Only non-ASCII ones have two.
+    variants: Arc<[Box<dyn Mechanism>]>,
+    /// The index of the variant that this value uses.
+    selected: usize,
+    /// The index of the variant that a server last accepted.
+    last_accepted: Arc<AtomicUsize>,
 }
 
 impl SaslClient {
+    /// Creates a client from the first of `modules` that supports the mechanism. Kerberos tries
+    /// all that do.
     pub(crate) fn new(
         options: &Options,
-        module: &LoginModule,
+        modules: &[LoginModule],
         env: &Environment,
     ) -> Result<Self, Invalid> {
+        let is_usable = |module: &&LoginModule| mechanism_name(options, module).is_ok();
+        let usable: Vec<_> = modules.iter().filter(is_usable).collect();
+        let module = usable.first().copied().unwrap_or(&modules[0]);
         let name = mechanism_name(options, module)?;
-        let mechanism: Arc<dyn Mechanism> = match name {
-            _ if PASSWORD_MECHANISMS.contains(&name) => {
-                Self::with_password(name, module)?.mechanism
-            }
-            "GSSAPI" => Arc::new(gssapi::Kerberos::new(options, module, env)?),
+        let variants: Vec<Box<dyn Mechanism>> = match name {
+            _ if PASSWORD_MECHANISMS.contains(&name) => password_variants(name, module)?,
+            "GSSAPI" => vec![Box::new(gssapi::Kerberos::new(options, &usable, env)?)],
             "OAUTHBEARER" if options.get(LOGIN_HANDLER) != Some(iam::OAUTH_HANDLER) => {
-                Arc::new(oauth::OAuth::new(options, module, env)?)
+                vec![Box::new(oauth::OAuth::new(options, module, env)?)]
             }
-            _ => Arc::new(iam::Iam::new(name, options, module, env)?),
+            _ => vec![Box::new(iam::Iam::new(name, options, module, env)?)],
         };
         // A mechanism reads the class settings for which it knows a class.
         for key in [LOGIN_HANDLER, CLIENT_HANDLER, "sasl.login.class"] {
@@ -91,16 +101,43 @@ impl SaslClient {
                 crate::classes::reject_custom(options, &[key], UNKNOWN_CLASS)?;
             }
         }
-        Ok(Self { name, mechanism })
+        Ok(Self::with_variants(name, variants))
     }
 
     /// Creates a client for one of [`PASSWORD_MECHANISMS`].
     pub(crate) fn with_password(name: &'static str, module: &LoginModule) -> Result<Self, Invalid> {
-        let mechanism: Arc<dyn Mechanism> = match scram::ScramHash::of_mechanism(name) {
-            Some(hash) => Arc::new(module.read(|jaas| scram::Scram::new(hash, jaas))?),
-            None => Arc::new(module.read(plain::Plain::new)?),
+        Ok(Self::with_variants(name, password_variants(name, module)?))
+    }
+
+    fn with_variants(name: &'static str, variants: Vec<Box<dyn Mechanism>>) -> Self {
+        Self {
+            name,
+            variants: variants.into(),
+            selected: 0,
+            last_accepted: Arc::default(),
+        }
+    }
+
+    /// The clients to try in turn, each on a new connection, while the server rejects them. There
+    /// are two if the username or password is not ASCII, because Kafka decodes its properties files
+    /// differently. This method is only for `klamm-net`.
+    #[doc(hidden)]
+    pub fn attempts(&self) -> Vec<Self> {
+        let (first, count) = (
+            self.last_accepted.load(Ordering::Relaxed),
+            self.variants.len(),
+        );
+        let attempt = |index| Self {
+            selected: index % count,
+            ..self.clone()
         };
-        Ok(Self { name, mechanism })
+        (first..first + count).map(attempt).collect()
+    }
+
+    /// Makes this client the first of later [`attempts`](Self::attempts).
+    #[doc(hidden)]
+    pub fn record_success(&self) {
+        self.last_accepted.store(self.selected, Ordering::Relaxed);
     }
 
     /// The value of `sasl.mechanism`.
@@ -110,7 +147,7 @@ impl SaslClient {
 
     /// Starts an authentication with `host`. Blocks if it has to fetch a token or credentials.
     pub fn start(&self, host: &str) -> Result<Box<dyn SaslExchange>, SecurityError> {
-        self.mechanism.start(host)
+        self.variants[self.selected].start(host)
     }
 
     /// Builds the error for credentials that the server rejected. `message` is the server's error
@@ -124,7 +161,8 @@ impl SaslClient {
         if message.contains("Too many connects") {
             return SecurityError::Unavailable(report);
         }
-        SecurityError::Authentication(format!("{report}; {}", self.mechanism.advice()))
+        let advice = self.variants[self.selected].advice();
+        SecurityError::Authentication(format!("{report}; {advice}"))
     }
 }
 
@@ -134,6 +172,29 @@ impl fmt::Debug for SaslClient {
             .field("mechanism", &self.name)
             .finish_non_exhaustive()
     }
+}
+
+/// Builds one of [`PASSWORD_MECHANISMS`] with the credentials as klamm reads them, and as Kafka
+/// does if that differs.
+fn password_variants(name: &str, module: &LoginModule) -> Result<Vec<Box<dyn Mechanism>>, Invalid> {
+    let build = |jaas: &Options| -> Result<Box<dyn Mechanism>, Invalid> {
+        Ok(match scram::ScramHash::of_mechanism(name) {
+            Some(hash) => Box::new(scram::Scram::new(hash, jaas)?),
+            None => Box::new(plain::Plain::new(jaas)?),
+        })
+    };
+    module.read(|jaas| {
+        let mut variants = vec![build(jaas)?];
+        let credentials = [
+            ("username", jaas.require("username")?),
+            ("password", jaas.require("password")?),
+        ];
+        if credentials.iter().any(|(_, value)| !value.is_ascii()) {
+            let latin1 = credentials.map(|(key, value)| (key, as_latin1(value)));
+            variants.push(build(&latin1.into_iter().collect())?);
+        }
+        Ok(variants)
+    })
 }
 
 fn mechanism_name(options: &Options, module: &LoginModule) -> Result<&'static str, Invalid> {

@@ -102,6 +102,54 @@ fn oauth_extensions_follow_the_token() {
     assert_eq!(message, "n,,\x01auth=Bearer t\x01pool=p-1\x01\x01");
 }
 
+#[test]
+fn oauth_scope_is_encoded_only_on_request() {
+    let (url, requests) =
+        crate::http::tests::serve(|_| "200 OK\r\n\r\n{\"access_token\":\"t\"}".to_owned());
+    for (scope, urlencode, sent) in [
+        ("a%20b+c", false, "a%20b+c"),
+        ("a b", false, "a%20b"),
+        ("a%20b+c", true, "a%2520b%2Bc"),
+    ] {
+        first_message(&format!(
+            "{OAUTH} clientId=i clientSecret=s scope='{scope}';\n\
+             sasl.oauthbearer.token.endpoint.url={url}\n\
+             sasl.oauthbearer.header.urlencode={urlencode}\n\
+             sasl.login.callback.handler.class=\
+             org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginCallbackHandler"
+        ));
+        let request = requests.try_recv().expect("a token request");
+        assert!(request.ends_with(&format!("&scope={sent}")), "{request}");
+    }
+}
+
+#[test]
+fn jaas_file_may_have_several_login_modules() {
+    let kerberos = "com.sun.security.auth.module.Krb5LoginModule";
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    let text = format!(
+        "KafkaClient {{
+            {kerberos} sufficient useTicketCache=true useKeyTab=true serviceName=kafka;
+            {kerberos} required useTicketCache=true ticketCache=other;
+            {} required username=alice password=hunter2;
+        }};",
+        crate::sasl::PLAIN_MODULE
+    );
+    std::fs::write(&file, text).expect("writable");
+    let option = format!("-D{}={}", jaas::FILE_PROPERTY, file.path().display());
+    let env = Environment::for_test(&[("JAVA_TOOL_OPTIONS", &option)]);
+    for (mechanism, ignored) in [
+        ("GSSAPI", "ignored: password, username"),
+        ("PLAIN", "useTicketCache"),
+    ] {
+        let text = format!("security.protocol=SASL_PLAINTEXT\nsasl.mechanism={mechanism}");
+        let properties = Properties::parse("f", &text).expect("valid syntax");
+        let (security, warnings) = ClientSecurity::load(&properties, &env).expect("valid");
+        assert_eq!(security.sasl().map(SaslClient::mechanism), Some(mechanism));
+        assert!(warnings[0].what.ends_with(ignored), "{warnings:?}");
+    }
+}
+
 #[cfg(not(feature = "tls"))]
 #[test]
 fn tls_is_rejected_without_the_feature() {

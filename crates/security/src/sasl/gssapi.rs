@@ -32,16 +32,15 @@ fn conflicting_config(env: &Environment) -> Option<&str> {
 
 pub(super) struct Kerberos {
     service: String,
-    principal: Option<String>,
-    /// The Kerberos credential sources, tried in order. They are locked during a login, so that
-    /// concurrent connections share one ticket.
-    sources: Mutex<Vec<CredentialSource>>,
+    /// The Kerberos credential sources with their principals, tried in order. They are locked
+    /// during a login, so that concurrent connections share one ticket.
+    sources: Mutex<Vec<(CredentialSource, Option<String>)>>,
 }
 
 impl Kerberos {
     pub(super) fn new(
         options: &Options,
-        module: &LoginModule,
+        modules: &[&LoginModule],
         env: &Environment,
     ) -> Result<Self, Invalid> {
         if let Some(path) = conflicting_config(env) {
@@ -50,7 +49,10 @@ impl Kerberos {
                 format!("set KRB5_CONFIG={path} in the environment too"),
             ));
         }
-        let service = match (module.options.get("serviceName"), options.get(SERVICE_NAME)) {
+        let in_jaas = modules
+            .iter()
+            .find_map(|module| module.options.get("serviceName"));
+        let service = match (in_jaas, options.get(SERVICE_NAME)) {
             (Some(jaas), Some(property)) if jaas != property => {
                 return Err(Invalid::new(
                     SERVICE_NAME,
@@ -60,10 +62,15 @@ impl Kerberos {
             (Some(service), _) => service,
             (None, _) => options.require(SERVICE_NAME)?,
         };
+        let mut all_sources = Vec::new();
+        for module in modules {
+            for source in module.read(sources)? {
+                all_sources.push((source, module.options.owned("principal")));
+            }
+        }
         Ok(Self {
             service: service.to_owned(),
-            principal: module.options.owned("principal"),
-            sources: Mutex::new(module.read(sources)?),
+            sources: Mutex::new(all_sources),
         })
     }
 }
@@ -77,7 +84,9 @@ fn sources(jaas: &Options) -> Result<Vec<CredentialSource>, Invalid> {
     if jaas.flag("useTicketCache", false)? {
         sources.push(CredentialSource::TicketCache(jaas.owned("ticketCache")));
     }
-    if jaas.flag("useKeyTab", false)? {
+    // Java turns to the keytab only if the cache is empty, so it may then be incomplete.
+    let has_keytab = || jaas.get("principal").is_some() && jaas.get("keyTab").is_some();
+    if jaas.flag("useKeyTab", false)? && (sources.is_empty() || has_keytab()) {
         jaas.require("principal")?;
         let path = jaas
             .require("keyTab")?
@@ -106,14 +115,14 @@ impl Mechanism for Kerberos {
     fn start(&self, host: &str) -> Result<Box<dyn SaslExchange>, SecurityError> {
         let target = format!("{}@{host}", self.service);
         let mut failures = Vec::new();
-        for source in self
+        for (source, principal) in self
             .sources
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .iter()
         {
             tracing::debug!(service = target, "requesting a Kerberos service ticket");
-            match Context::initiate(source, self.principal.as_deref(), &target) {
+            match Context::initiate(source, principal.as_deref(), &target) {
                 Ok((context, token)) => {
                     return Ok(Box::new(Exchange {
                         context,

@@ -24,6 +24,44 @@ fn plain_accepts_only_a_listed_user_with_its_own_password() {
 }
 
 #[test]
+fn plain_accepts_non_ascii_credentials_as_java_reads_them() {
+    let users = PlainUsers::new([("ops", "a§"), ("é", "b"), ("ö", "c"), ("Ã¶", "d")]);
+    for (message, is_accepted) in [
+        ("\0ops\0a§", true),
+        ("\0ops\0aÂ§", true),
+        ("\0ops\0a", false),
+        ("\0Ã©\0b", true),
+        ("\0Ã¶\0c", false),
+    ] {
+        assert_eq!(
+            users.verify(message.as_bytes()).is_ok(),
+            is_accepted,
+            "{message:?}"
+        );
+    }
+}
+
+#[test]
+fn scram_client_can_use_a_credential_in_either_encoding() {
+    let module = jaas::parse_inline("M required username=ops password='a§';").unwrap();
+    let client = SaslClient::with_password("SCRAM-SHA-256", &module).unwrap();
+    for (password, expected) in [("a§", [true, false]), ("aÂ§", [false, true])] {
+        let is_accepted = |client: SaslClient| {
+            let mut exchange = client.start("").unwrap();
+            let first = ClientFirst::parse(&exchange.step(b"").unwrap().unwrap()).unwrap();
+            let stored = Credential::derive(ScramHash::Sha256, password, b"salt");
+            let challenge = first.challenge(ScramHash::Sha256, stored, b"1");
+            let proof = exchange.step(challenge.message().as_bytes()).unwrap();
+            challenge.verify(&proof.unwrap()).is_ok()
+        };
+        assert_eq!(
+            Vec::from_iter(client.attempts().into_iter().map(is_accepted)),
+            expected
+        );
+    }
+}
+
+#[test]
 fn scram_accepts_only_the_unchanged_proof_for_its_own_challenge() {
     let module = jaas::parse_inline("M required username='a,=2C' password=p;").unwrap();
     let hash = ScramHash::Sha256;
