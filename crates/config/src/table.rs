@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::error::ConfigError;
-use crate::properties::Properties;
+use crate::properties::{Properties, Property};
 use crate::providers::Resolution;
 use crate::reading::Reading;
 use crate::values::Values;
@@ -147,6 +147,19 @@ pub(crate) fn split_joined_secret(value: &str) -> Option<(&str, &str)> {
     None
 }
 
+/// Whether `key` looks like a line of a PEM block. A private key that is pasted without
+/// continuation backslashes is parsed as one such key per line. Only the last line may be short.
+fn is_base64_line(key: &str, follows_base64_line: bool) -> bool {
+    const MIN_LENGTH: usize = 32;
+    (follows_base64_line || key.len() >= MIN_LENGTH)
+        && key
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"+/".contains(&byte))
+}
+
+const STRAY_PEM: &str = "looks like part of a PEM block: ignored (end each line of a multi-line \
+                         value with a backslash)";
+
 /// The configuration keys that a program supports, like Kafka's `ConfigDef`.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyTable {
@@ -173,7 +186,21 @@ impl KeyTable {
     /// Parses every entry, and lets the caller add checks that span several keys.
     pub fn begin<'a>(&self, properties: &'a Properties) -> Reading<'a> {
         let mut reading = Reading::new(properties, self.defaults());
+        let mut follows_encoded_line = false;
         for entry in properties.effective() {
+            let is_encoded =
+                self.key(&entry.key).is_none() && is_base64_line(&entry.key, follows_encoded_line);
+            if is_encoded && !follows_encoded_line {
+                let hidden = Property {
+                    key: "[hidden]".to_owned(),
+                    ..entry.clone()
+                };
+                reading.warn(&hidden, STRAY_PEM);
+            }
+            follows_encoded_line = is_encoded;
+            if is_encoded {
+                continue;
+            }
             if let Some(Resolution::Failed(cause)) = properties.resolutions.get(&entry.key) {
                 let message = format!("cannot be resolved: {cause}");
                 match self.key(&entry.key) {

@@ -1,5 +1,8 @@
 //! Identifies fields that contain passwords, tokens or keys.
 
+use klamm_metadata::ConfigResourceKind;
+use klamm_metadata::config_keys::broker_key;
+use klamm_protocol::SmallString;
 use klamm_schema::{Field, Struct};
 
 /// The fields that hold secrets, as `(message name, struct name, field name)`.
@@ -80,16 +83,47 @@ pub(crate) fn has_any(message: &str) -> bool {
         || message == "EnvelopeRequest"
 }
 
-/// Whether a field is a secret. `name` is the most recently decoded configuration key.
-pub(crate) fn is_secret(message: &str, owner: &Struct, field: &Field, name: Option<&str>) -> bool {
-    let is_config = field.name == "Value" && CONFIGS.contains(&message);
-    (is_config && name.is_some_and(is_secret_config))
-        || SECRETS.contains(&(message, owner.name.as_str(), field.name.as_str()))
+/// The most recently decoded configuration key, which determines whether its value is masked.
+#[derive(Default)]
+pub(crate) struct ConfigContext {
+    name: Option<SmallString>,
+    /// Whether the key belongs to a broker or a controller.
+    is_broker: bool,
 }
 
-/// Whether a field contains a configuration key.
-pub(crate) fn names_config(field: &Field) -> bool {
-    field.name == "Name"
+impl ConfigContext {
+    pub(crate) fn notice_text(&mut self, field: &Field, text: &SmallString) {
+        if field.name == "Name" {
+            self.name = Some(text.clone());
+        }
+    }
+
+    pub(crate) fn notice_integer(&mut self, field: &Field, value: i64) {
+        if field.name == "ResourceType" {
+            self.is_broker = value == i64::from(ConfigResourceKind::BROKER.0);
+        }
+    }
+
+    /// Like DescribeConfigs, treats an unknown broker key as sensitive, because it may belong to a
+    /// plugin. In a response to that API, the server has already removed such values.
+    fn is_secret(&self, message: &str) -> bool {
+        let may_be_plugin = self.is_broker && message != "DescribeConfigsResponse";
+        self.name.as_deref().is_some_and(|name| {
+            is_secret_config(name) || (may_be_plugin && broker_key(name).is_none())
+        })
+    }
+}
+
+/// Whether a field is a secret.
+pub(crate) fn is_secret(
+    message: &str,
+    owner: &Struct,
+    field: &Field,
+    config: &ConfigContext,
+) -> bool {
+    let is_config = field.name == "Value" && CONFIGS.contains(&message);
+    (is_config && config.is_secret(message))
+        || SECRETS.contains(&(message, owner.name.as_str(), field.name.as_str()))
 }
 
 /// Whether a configuration key has Kafka's `password` type or looks like a plugin's secret.

@@ -83,8 +83,7 @@ pub(crate) struct Walk {
     nesting: usize,
     /// Whether undecoded bytes may contain secrets.
     sensitive: bool,
-    /// The last configuration key decoded, which determines whether its value is masked.
-    last_name: Option<klamm_protocol::SmallString>,
+    config: crate::secrets::ConfigContext,
     /// The format of record keys and values.
     contents: Contents,
     /// Whether the last protocol type decoded was `consumer`.
@@ -114,7 +113,7 @@ impl Walk {
             decompressed_left: options.limits.decompressed_bytes,
             nesting: 0,
             sensitive: false,
-            last_name: None,
+            config: Default::default(),
             contents: Contents::Opaque,
             is_consumer_group: false,
             inner: None,

@@ -37,6 +37,7 @@ use std::time::Duration;
 use klamm_config::{ConfigError, KeyTable, Properties, Reading, Values, Warning, is_secret};
 use klamm_controller::ControllerConfig;
 use klamm_metadata::AuthorizerConfig;
+use klamm_metadata::config_keys::broker_key;
 use klamm_net::ServerAddress;
 
 pub use authorization::TokenSettings;
@@ -244,9 +245,11 @@ fn check_heartbeats(reading: &mut Reading<'_>) {
 
 /// The non-secret entries of `server.properties`, for DescribeConfigs and topic defaults.
 fn configured(properties: &Properties) -> BTreeMap<String, String> {
+    // The name is only a guess: `delegation.token.max.lifetime.ms` is no secret.
+    let is_hidden = |key| broker_key(key).map_or_else(|| is_secret(key), |it| it.kind.is_secret());
     properties
         .effective()
-        .filter(|entry| !is_secret(&entry.key))
+        .filter(|entry| !is_hidden(&entry.key))
         .map(|entry| (entry.key.clone(), entry.value.trim().to_owned()))
         .collect()
 }

@@ -148,3 +148,14 @@ fn security_keys_are_ignored_with_a_warning_and_never_shown() {
     let debug = format!("{:?}", read(text).expect("accepted"));
     assert!(!debug.contains("hunter2"), "{debug}");
 }
+
+#[test]
+fn pasted_private_key_is_not_echoed_as_unknown_keys() {
+    let line = "MIGHAgEAMBMGByqGSM49AgEGCCqGSM49AwEHBG0wawIBAQQg/made+up";
+    let text = format!("{line}A\n{line}B\nAQQg==\n-----END PRIVATE KEY-----\nfoo=1");
+    let (_, values) = ClientSettings::read(&Properties::parse("f", &text).unwrap()).unwrap();
+    let warnings = values.warnings();
+    let keys = Vec::from_iter(warnings.iter().map(|warning| &*warning.key));
+    assert_eq!(keys, ["[hidden]", "-----END", "foo"]);
+    assert!(warnings[0].what.contains("backslash"));
+}

@@ -222,12 +222,7 @@ impl Walk {
         if let Some(embedded) = self.embedded(context.schema, field).filter(|_| len > 0) {
             return self.open(embedded, length, content, node, context.part, out);
         }
-        let is_secret = secrets::is_secret(
-            &context.schema.name,
-            owner,
-            field,
-            self.last_name.as_deref(),
-        );
+        let is_secret = secrets::is_secret(&context.schema.name, owner, field, &self.config);
         self.at += len;
         node.value = if is_secret && !self.options.show_secrets && len > 0 {
             Value::Hidden(len)
@@ -258,9 +253,7 @@ impl Walk {
     /// Remembers a config name, topic name or protocol type, which affects how later fields are
     /// decoded.
     fn notice_name(&mut self, field: &Field, text: &SmallString) {
-        if secrets::names_config(field) {
-            self.last_name = Some(text.clone());
-        }
+        self.config.notice_text(field, text);
         if field.entity_type.as_deref() == Some("topicName") {
             self.contents = Contents::of_topic(text);
         }
@@ -306,6 +299,7 @@ impl Walk {
             Type::Uint32 => (Value::Int(self.integer(4)? & 0xffff_ffff), "4 bytes"),
             _ => {
                 let value = self.integer(width)?;
+                self.config.notice_integer(field, value);
                 node.note = note(&field.name, ty, value);
                 let encoding = match width {
                     1 => "1 byte",

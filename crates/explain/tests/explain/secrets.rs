@@ -63,6 +63,37 @@ fn what_cannot_be_read_of_a_secret_is_left_out_too() {
 }
 
 #[test]
+fn values_of_unknown_broker_configs_are_masked() {
+    const BROKER: i8 = 4;
+    const BROKER_LOGGER: i8 = 8;
+    for (resource_type, name, is_masked) in [
+        (BROKER, "plugin.basic.auth.user.info", true),
+        (BROKER, "listener.name.a.max.connections", false),
+        (BROKER_LOGGER, "kafka.server", false),
+    ] {
+        let request = IncrementalAlterConfigsRequest {
+            resources: vec![AlterConfigsResource {
+                resource_type,
+                configs: vec![AlterableConfig {
+                    name: name.into(),
+                    value: Some("hunter2".into()),
+                    ..Default::default()
+                }],
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let frame = frame::encode_request(1, None, 1, &request).unwrap();
+        let tree = decode::request(frame.into_bytes(), &Options::default());
+        assert_eq!(
+            !text_of(&tree.root).contains("hunter2"),
+            is_masked,
+            "{name}"
+        );
+    }
+}
+
+#[test]
 fn values_of_password_configs_are_left_out() {
     let config = |name: &'static str, value: &'static str| AlterableConfig {
         name: name.into(),

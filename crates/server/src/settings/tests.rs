@@ -378,6 +378,17 @@ fn per_address_limits_are_parsed() {
 }
 
 #[test]
+fn only_secrets_are_withheld_from_describe_configs() {
+    let text = "delegation.token.max.lifetime.ms=1\ndelegation.token.secret.key=s\n\
+                listener.name.a.plain.sasl.jaas.config=s\nplugin.token=s";
+    let described = configured(&properties(text));
+    assert_eq!(
+        Vec::from_iter(described.keys()),
+        ["delegation.token.max.lifetime.ms"]
+    );
+}
+
+#[test]
 fn keys_are_unique() {
     let table = server_keys();
     let lists = [table.unused, table.silent].concat();
