@@ -4,6 +4,8 @@ use klamm_protocol::messages::api_versions::ApiVersionsRequest;
 use klamm_protocol::messages::elect_leaders::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
 };
+use klamm_protocol::messages::fetch::FetchRequest;
+use klamm_protocol::messages::fetch_snapshot::FetchSnapshotRequest;
 use klamm_protocol::messages::metadata::MetadataRequest;
 use klamm_protocol::messages::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
 use klamm_protocol::{ErrorCode, Request, VersionRange};
@@ -89,8 +91,11 @@ async fn secured_listener_suggests_a_client_file() {
     let sasl = cluster().await;
     let metadata = (MetadataRequest::KEY, MetadataRequest::STABLE);
     let handshake = (SaslHandshakeRequest::KEY, SaslHandshakeRequest::STABLE);
-    sasl.server
-        .offer(&[metadata, handshake], ApiVersionsRequest::STABLE);
+    let fetch = (FetchRequest::KEY, FetchRequest::STABLE);
+    let snapshot = (FetchSnapshotRequest::KEY, FetchSnapshotRequest::STABLE);
+    let offers = [metadata, handshake, fetch, snapshot];
+    sasl.server.offer(&offers, ApiVersionsRequest::STABLE);
+    sasl.server.on(|_, _: FetchRequest| Reply::Close);
     sasl.server.on(|_, _: MetadataRequest| Reply::Close);
     sasl.server.on(|_, _: SaslHandshakeRequest| {
         Reply::Answer(SaslHandshakeResponse {
@@ -99,8 +104,12 @@ async fn secured_listener_suggests_a_client_file() {
         })
     });
     for (port, cause) in [(tls_port, "requires TLS"), (sasl.port(), "requires SASL")] {
-        for command in ["leaders", &format!("elect {PREFERRED}")] {
-            let line = format!("{command} --bootstrap-server 127.0.0.1:{port}");
+        for command in [
+            "leaders --bootstrap-server",
+            &format!("elect {PREFERRED} --bootstrap-server"),
+            "history --bootstrap-controller",
+        ] {
+            let line = format!("{command} 127.0.0.1:{port}");
             let shown = klamm(&line).await.to_string();
             assert!(
                 shown.contains(cause) && shown.contains("--command-config"),

@@ -2,8 +2,11 @@ use std::collections::BTreeMap;
 
 use klamm_net::ServerAddress;
 use klamm_protocol::messages::describe_cluster::DescribeClusterRequest;
+use klamm_protocol::messages::describe_quorum::{
+    DescribeQuorumRequest, RequestPartitionData, RequestTopicData,
+};
 use klamm_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
-use klamm_protocol::{BrokerId, VersionRange};
+use klamm_protocol::{BrokerId, ErrorCode, VersionRange};
 use tokio::time::Instant;
 
 use crate::api::ClientRequest;
@@ -78,6 +81,11 @@ impl Cluster {
         let pause = move |response: &_| DescribeClusterRequest::pause(version, response);
         let response = peer.connection.call(version, &request, at, pause).await?;
         let server = peer.connection.server();
+        if ErrorCode(response.error_code) == ErrorCode::CLUSTER_AUTHORIZATION_FAILED
+            && let Some(cluster) = Self::fetch_quorum_leader(peer, at).await?
+        {
+            return Ok(cluster);
+        }
         ClientError::check::<DescribeClusterRequest>(
             server,
             response.error_code,
@@ -93,6 +101,38 @@ impl Cluster {
         })
     }
 
+    /// Checks whether `peer` is the active controller, which requires only DESCRIBE on the cluster.
+    /// A controller's DescribeCluster requires ALTER. Returns `None` if this is denied too.
+    async fn fetch_quorum_leader(peer: &Peer, at: Instant) -> Result<Option<Self>, ClientError> {
+        let Ok(version) =
+            peer.choose::<DescribeQuorumRequest>(VersionRange::new(0, i16::MAX), None)
+        else {
+            return Ok(None);
+        };
+        let request = describe_quorum_request();
+        let pause = move |response: &_| DescribeQuorumRequest::pause(version, response);
+        let response = peer.connection.call(version, &request, at, pause).await?;
+        let Some(log) = response
+            .topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .next()
+        else {
+            return Ok(None);
+        };
+        let server = peer.connection.server();
+        // A follower's response does not name the leader.
+        let advice = "without ALTER on the cluster, the bootstrap list must include the active \
+                      controller";
+        ClientError::check::<DescribeQuorumRequest>(server, log.error_code, Some(advice.into()))?;
+        let leader = BrokerId(log.leader_id);
+        Ok(Some(Self {
+            server: server.clone(),
+            controller: Some(leader),
+            nodes: BTreeMap::from([(leader, server.clone())]),
+        }))
+    }
+
     /// The address for controller requests, if known.
     pub(crate) fn controller(&self) -> Option<&ServerAddress> {
         self.nodes.get(&self.controller?)
@@ -105,6 +145,18 @@ pub(crate) fn no_topics(version: i16) -> MetadataRequest {
         topics: Some(Vec::new()),
         // Older versions cannot disable auto-creation, which is harmless without topics.
         allow_auto_topic_creation: version < 4,
+        ..Default::default()
+    }
+}
+
+/// Builds a DescribeQuorum request for the metadata log.
+pub(crate) fn describe_quorum_request() -> DescribeQuorumRequest {
+    DescribeQuorumRequest {
+        topics: vec![RequestTopicData {
+            topic_name: "__cluster_metadata".into(),
+            partitions: vec![RequestPartitionData::default()],
+            ..Default::default()
+        }],
         ..Default::default()
     }
 }

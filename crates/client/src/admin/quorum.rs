@@ -4,10 +4,7 @@ use std::collections::BTreeMap;
 
 use klamm_net::ServerAddress;
 use klamm_protocol::messages::add_raft_voter::{AddRaftVoterRequest, Listener};
-use klamm_protocol::messages::describe_quorum::{
-    DescribeQuorumRequest, Node, ReplicaState, RequestPartitionData, RequestTopicData,
-    ResponsePartitionData,
-};
+use klamm_protocol::messages::describe_quorum::{Node, ReplicaState, ResponsePartitionData};
 use klamm_protocol::messages::remove_raft_voter::RemoveRaftVoterRequest;
 use klamm_protocol::messages::unregister_controller::UnregisterControllerRequest;
 use klamm_protocol::{BrokerId, ErrorCode, SmallString, Uuid};
@@ -17,6 +14,7 @@ use crate::ClientError;
 use crate::api::ClientRequest;
 use crate::call::{Call, Effect, Verdict};
 use crate::client::Route;
+use crate::metadata::describe_quorum_request;
 
 /// The maximum time for which a replica may lag behind the leader and still count as caught up. It
 /// equals the default of `controller.quorum.fetch.timeout.ms`.
@@ -96,14 +94,7 @@ impl QuorumDescription {
 impl Admin {
     /// Describes the controller quorum. Requires DESCRIBE on the cluster.
     pub async fn describe_quorum(&self) -> Result<QuorumDescription, ClientError> {
-        let request = |_timeout_ms| DescribeQuorumRequest {
-            topics: vec![RequestTopicData {
-                topic_name: "__cluster_metadata".into(),
-                partitions: vec![RequestPartitionData::default()],
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
+        let request = |_timeout_ms| describe_quorum_request();
         let response = self.call_leader(Effect::Read, request, |response| {
             match response
                 .topics

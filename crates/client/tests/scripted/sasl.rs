@@ -1,6 +1,6 @@
-//! SASL authentication and re-authentication.
+//! SASL authentication, re-authentication and authorization.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use klamm_client::properties::Properties;
 use klamm_client::{
@@ -9,6 +9,10 @@ use klamm_client::{
 };
 use klamm_net::SecureConnector;
 use klamm_net::testing::Reply;
+use klamm_protocol::messages::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
+use klamm_protocol::messages::describe_quorum::{
+    DescribeQuorumRequest, DescribeQuorumResponse, ResponsePartitionData, ResponseTopicData,
+};
 use klamm_protocol::messages::metadata::MetadataRequest;
 use klamm_protocol::messages::sasl_authenticate::{
     SaslAuthenticateRequest, SaslAuthenticateResponse,
@@ -16,7 +20,7 @@ use klamm_protocol::messages::sasl_authenticate::{
 use klamm_protocol::messages::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::support::{Cluster, SECOND, partition};
+use crate::support::{Cluster, SECOND, connect_to_controllers, partition};
 
 /// One broker whose sessions last 100 s, and which accepts the first `logins` authentications.
 fn cluster(mut logins: i32) -> Cluster {
@@ -55,9 +59,14 @@ fn cluster(mut logins: i32) -> Cluster {
 }
 
 fn secured(cluster: &Cluster) -> (ClientConfig, Arc<dyn Connector>) {
+    with_password(cluster, "secret")
+}
+
+fn with_password(cluster: &Cluster, password: &str) -> (ClientConfig, Arc<dyn Connector>) {
     let text = "bootstrap.servers=broker-1:9092,down:9092\nsecurity.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n\
         sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required \
         username=alice password=secret;";
+    let text = &text.replace("secret", password);
     let builder =
         ClientBuilder::from_properties(&Properties::parse("f", text).unwrap(), None).unwrap();
     let connector = SecureConnector::new(cluster.network.clone(), builder.security);
@@ -143,4 +152,74 @@ async fn consumer_reports_credentials_that_are_rejected_later() {
     consumer.assign([partition("a", 0)]);
     let error = consumer.poll(60 * SECOND).await.unwrap_err().to_string();
     assert!(error.contains("rejected the PLAIN credentials"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn non_ascii_password_is_also_tried_as_kafka_reads_it() {
+    let (utf8, latin1) = ("a§", "aÂ§");
+    for (stored, expected) in [
+        (utf8, &[utf8, utf8][..]),
+        (latin1, &[utf8, latin1, latin1]),
+        ("other", &[utf8, latin1, utf8, latin1]),
+    ] {
+        let (cluster, received) = (cluster(0), Arc::new(Mutex::new(Vec::new())));
+        let log = received.clone();
+        cluster
+            .broker(1)
+            .on(move |_, request: SaslAuthenticateRequest| {
+                let password =
+                    String::from_utf8_lossy(&request.auth_bytes).replace("\0alice\0", "");
+                let code = if password == stored {
+                    ErrorCode::NONE
+                } else {
+                    ErrorCode::SASL_AUTHENTICATION_FAILED
+                };
+                log.lock().unwrap().push(password);
+                Reply::Answer(SaslAuthenticateResponse {
+                    error_code: code.0,
+                    ..Default::default()
+                })
+            });
+        let (config, connector) = with_password(&cluster, utf8);
+        for _ in 0..2 {
+            let admin = Admin::connect_with(config.clone(), connector.clone()).await;
+            assert_eq!(admin.is_ok(), stored != "other");
+        }
+        assert_eq!(*received.lock().unwrap(), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn quorum_is_described_without_alter_on_the_cluster() {
+    let cluster = Cluster::new(2);
+    for (id, code) in [(1, ErrorCode::NOT_LEADER_OR_FOLLOWER), (2, ErrorCode::NONE)] {
+        cluster.broker(id).on(|_, _: DescribeClusterRequest| {
+            Reply::Answer(DescribeClusterResponse {
+                error_code: ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0,
+                ..Default::default()
+            })
+        });
+        cluster.broker(id).on(move |_, _: DescribeQuorumRequest| {
+            Reply::Answer(DescribeQuorumResponse {
+                topics: vec![ResponseTopicData {
+                    partitions: vec![ResponsePartitionData {
+                        error_code: code.0,
+                        leader_id: 2,
+                        ..Default::default()
+                    }],
+                    ..Default::default()
+                }],
+                ..Default::default()
+            })
+        });
+    }
+    let admin = connect_to_controllers(&cluster.network, "broker-1:9092,broker-2:9092").await;
+    assert_eq!(admin.unwrap().describe_quorum().await.unwrap().leader.0, 2);
+
+    let follower_only = connect_to_controllers(&cluster.network, "broker-1:9092").await;
+    let error = follower_only.unwrap_err().to_string();
+    assert!(
+        error.contains("must include the active controller"),
+        "{error}"
+    );
 }

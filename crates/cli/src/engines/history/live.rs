@@ -9,7 +9,7 @@ use std::time::Duration;
 use klamm_client::{ClientBuilder, ServerAddress, ServerVersions};
 use klamm_explain::log::Cutter;
 use klamm_metadata::Image;
-use klamm_net::{Connection, ConnectionOptions, NetError, VersionsError};
+use klamm_net::{Cause, Connection, ConnectionOptions, NetError, VersionsError};
 use klamm_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
 use klamm_protocol::messages::fetch_snapshot::{
     FetchSnapshotRequest, RequestPartitionSnapshot, RequestSnapshotId, RequestTopicSnapshot,
@@ -59,6 +59,12 @@ impl FetchError {
             Self::Server(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
                 "grant this principal CLUSTER_ACTION on the cluster, or use --dir"
             }
+            Self::Net(NetError {
+                cause: Cause::Security(_),
+                ..
+            }) => {
+                "check the security settings in the file given with --command-config, or use --dir"
+            }
             Self::NotController => LISTENER_HINT,
             Self::Replay(_) => "use --dir to see the history up to this record",
             _ => "check the controllers' addresses, security settings and quorum, or use --dir",
@@ -78,8 +84,7 @@ pub(crate) async fn read(target: &Target, filter: &Filter) -> Result<History, Pr
     let mut failures = BTreeMap::new();
     loop {
         for server in servers.clone() {
-            let attempt = async { Session::open(client, &server).await?.read(filter).await };
-            let error = match attempt.await {
+            let error = match read_from(client, &server, filter).await {
                 Ok(history) => return Ok(history),
                 Err(error) => error,
             };
@@ -98,6 +103,31 @@ pub(crate) async fn read(target: &Target, filter: &Filter) -> Result<History, Pr
         }
         sleep(client.config.retry_backoff).await;
     }
+}
+
+async fn read_from(
+    client: &ClientBuilder,
+    server: &ServerAddress,
+    filter: &Filter,
+) -> Result<History, FetchError> {
+    let result = Session::open(client, server).await?.read(filter).await;
+    // A listener that requires SASL closes the connection without an error.
+    if matches!(result, Err(FetchError::Net(_)))
+        && client.security.sasl().is_none()
+        && let Ok(Session {
+            connection,
+            versions,
+            timeout,
+            ..
+        }) = Session::open(client, server).await
+        && let Err(error) = connection
+            .check_sasl_is_not_required(&versions, Instant::now() + timeout)
+            .await
+        && matches!(error.cause, Cause::Security(_))
+    {
+        return Err(error.into());
+    }
+    result
 }
 
 /// A connection to one controller.
