@@ -59,11 +59,8 @@ impl FetchError {
             Self::Server(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
                 "grant this principal CLUSTER_ACTION on the cluster, or use --dir"
             }
-            Self::Net(NetError {
-                cause: Cause::Security(_),
-                ..
-            }) => {
-                "check the security settings in the file given with --command-config, or use --dir"
+            Self::Net(error) if error.to_string().contains("set security.protocol") => {
+                "pass a client properties file with these settings to --command-config"
             }
             Self::NotController => LISTENER_HINT,
             Self::Replay(_) => "use --dir to see the history up to this record",
