@@ -24,9 +24,11 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("klamm-security", &["klamm-config", "klamm-gssapi"]),
     ("klamm-net", &["klamm-protocol", "klamm-security"]),
     ("klamm-client", &["klamm-net", "klamm-config", "klamm-plan"]),
+    ("klamm-testkit", &["klamm-net", "klamm-metadata"]),
     (
         "klamm-server",
         &[
+            "klamm-testkit",
             "klamm-client",
             "klamm-controller",
             "klamm-group",
@@ -59,7 +61,13 @@ const LAYERS: &[(&str, &[&str])] = &[
 ];
 
 /// The crates that may use tokio.
-const ASYNC: &[&str] = &["klamm-net", "klamm-server", "klamm-client", "klamm-cli"];
+const ASYNC: &[&str] = &[
+    "klamm-net",
+    "klamm-server",
+    "klamm-client",
+    "klamm-cli",
+    "klamm-testkit",
+];
 
 /// Compares the dependencies of the workspace's crates, as `cargo metadata` has them, with the layers.
 pub(super) fn check(metadata: &Value, sources: &[Source], findings: &mut Vec<Finding>) {

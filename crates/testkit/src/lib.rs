@@ -1,0 +1,19 @@
+//! Support code that klamm's tests and benchmarks share. It is not published, and does not depend
+//! on `klamm-server`.
+//!
+//! - [`eventually`], [`eventually_blocking`] and [`Poll`]: wait for a condition, with a deadline.
+//! - [`Client`]: sends raw requests, without version negotiation or retries.
+//! - [`ScriptedBroker`]: registers and sends heartbeats on command, and hosts no replicas.
+//! - [`MetadataFollower`]: fetches the metadata log as a broker does.
+//!
+//! A method that does not return a `Result` panics on failure.
+
+mod broker;
+mod client;
+mod follower;
+mod poll;
+
+pub use broker::{BackgroundBroker, Incarnation, ScriptedBroker, closing_port};
+pub use client::{Client, Error, call};
+pub use follower::MetadataFollower;
+pub use poll::{Observation, Poll, TIMEOUT, TimedOut, eventually, eventually_blocking};
