@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use klamm_config::Reading;
+use klamm_net::ServerAddress;
 
 pub(super) const PROTOCOL_MAP: &str = "listener.security.protocol.map";
 /// The security protocols, in the order of their IDs.
@@ -49,7 +50,15 @@ struct Entry {
 }
 
 /// Parses the listeners in file order, with their advertised addresses.
-pub(super) fn listeners(reading: &mut Reading<'_>) -> Vec<Listener> {
+///
+/// `voter` is the first controller listener's name and this node's address in
+/// `controller.quorum.voters`. That listener advertises the address if it binds all interfaces and
+/// is not in `advertised.listeners`. Peers prefer the advertised address to their own list of
+/// voters, and may be unable to resolve the machine's host name.
+pub(super) fn listeners(
+    reading: &mut Reading<'_>,
+    voter: Option<(&String, &ServerAddress)>,
+) -> Vec<Listener> {
     let protocols = protocols(reading);
     let advertised = entries(reading, "advertised.listeners");
     let entries = entries(reading, "listeners");
@@ -63,9 +72,15 @@ pub(super) fn listeners(reading: &mut Reading<'_>) -> Vec<Listener> {
         };
         let host = host.filter(|host| !is_wildcard(host));
         let advertised = advertised.iter().find(|entry| entry.name == name);
-        let (advertised_host, advertised_port) = match advertised {
-            Some(entry) => (entry.host.clone(), entry.port),
-            None => (host.clone(), port),
+        let voter = voter.filter(|(listener, address)| {
+            **listener == name && host.is_none() && !is_wildcard(address.host())
+        });
+        let (advertised_host, advertised_port) = match (advertised, voter) {
+            (Some(entry), _) => (entry.host.clone(), entry.port),
+            // The list of voters cannot name a port that is chosen at start-up.
+            (None, Some((_, address))) if port == 0 => (Some(address.host().to_owned()), 0),
+            (None, Some((_, address))) => (Some(address.host().to_owned()), address.port()),
+            (None, None) => (host.clone(), port),
         };
         if advertised_host.as_deref().is_some_and(is_wildcard) {
             let what = format!("{name} must advertise a routable address");

@@ -86,7 +86,11 @@ impl NodeSettings {
         let first = log_dirs.first().cloned().unwrap_or_default();
         let quorum = QuorumSettings::parse(reading);
         let names = controller_listener_names(reading);
-        let listeners = listeners(reading);
+        let voter = quorum.static_voters.iter().find(|voter| voter.id == id);
+        let listeners = listeners(
+            reading,
+            names.first().zip(voter.map(|voter| &voter.address)),
+        );
         let of_controllers = controller_listeners(reading, &listeners, &names, &roles);
         let [is_broker, is_controller] =
             [Role::Broker, Role::Controller].map(|role| roles.contains(&role));

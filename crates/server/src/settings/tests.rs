@@ -207,6 +207,38 @@ fn invalid_listeners_are_rejected() {
 }
 
 #[test]
+fn wildcard_controller_listener_advertises_its_voter_entry() {
+    let advertised = |more: &str| {
+        let voters = "controller.quorum.voters=1@ctl-1:19093,2@ctl-2:19093";
+        let node = read(&format!("{voters}\n{more}\n")).node;
+        let listener = node.controller_listeners.last().unwrap();
+        let host = listener.advertised_host.as_deref().unwrap_or_default();
+        format!("{host}:{}", listener.advertised_port)
+    };
+    for (more, expected) in [
+        ("listeners=CONTROLLER://:9093", "ctl-1:19093"),
+        ("listeners=CONTROLLER://0.0.0.0:9093", "ctl-1:19093"),
+        ("listeners=CONTROLLER://[::]:9093", "ctl-1:19093"),
+        ("listeners=CONTROLLER://:0", "ctl-1:0"),
+        ("listeners=CONTROLLER://own:9093", "own:9093"),
+        (
+            "listeners=CONTROLLER://:9093\nadvertised.listeners=CONTROLLER://:1",
+            ":1",
+        ),
+        (
+            "listeners=CONTROLLER://:9093\ncontroller.quorum.voters=1@0.0.0.0:9093",
+            ":9093",
+        ),
+        (
+            "listeners=CONTROLLER://:9093,B://:9094\ncontroller.listener.names=CONTROLLER,B",
+            ":9094",
+        ),
+    ] {
+        assert_eq!(advertised(more), expected, "{more}");
+    }
+}
+
+#[test]
 fn advertised_addresses_are_resolved() {
     let listeners = |more: &str| read(more).node.controller_listeners;
     let only = |more: &str| listeners(more).remove(0);
