@@ -87,6 +87,7 @@ impl Deadline {
         let total = self.total();
         if let Cause::Timeout { after, .. }
         | Cause::ConnectTimeout { after }
+        | Cause::ResolveTimeout { after }
         | Cause::Throttled { after, .. } = &mut error.cause
             && *after < total
             && total - *after <= total / Self::MARGIN_DIVISOR

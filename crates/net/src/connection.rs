@@ -14,6 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use self::sasl::Authenticator;
+use crate::connector::RESOLVER;
 use crate::frame::write_segments;
 use crate::{
     Cause, Connector, DEFAULT_MAX_FRAME_BYTES, FrameError, FrameReader, NetError, ServerAddress,
@@ -72,6 +73,9 @@ impl Connection {
         match timeout_at(deadline, connector.connect(server)).await {
             Ok(Ok(stream)) => Ok(Self::on(stream, server.clone(), options)),
             Ok(Err(cause)) => Err(fail(cause)),
+            Err(_) if RESOLVER.is_resolving(server) => Err(fail(Cause::ResolveTimeout {
+                after: start.elapsed(),
+            })),
             Err(_) => Err(fail(Cause::ConnectTimeout {
                 after: start.elapsed(),
             })),

@@ -1,5 +1,6 @@
 //! Opens streams to servers.
 
+mod resolver;
 mod rotation;
 
 use std::future::Future;
@@ -12,9 +13,10 @@ use std::time::Duration;
 use klamm_security::ClientSecurity;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+pub(crate) use self::resolver::RESOLVER;
 use self::rotation::{Attempt, TrackedStream};
 use crate::{Cause, ServerAddress};
 
@@ -40,6 +42,10 @@ pub trait Connector: Send + Sync + 'static {
     fn security(&self) -> Option<&ClientSecurity> {
         None
     }
+
+    /// Resolves a server's host name in the background, so that a later DNS failure does not
+    /// prevent the first connection to it. Does nothing by default.
+    fn prefetch(&self, _server: &ServerAddress) {}
 }
 
 impl Connector for Arc<dyn Connector> {
@@ -53,11 +59,15 @@ impl Connector for Arc<dyn Connector> {
     fn security(&self) -> Option<&ClientSecurity> {
         (**self).security()
     }
+
+    fn prefetch(&self, server: &ServerAddress) {
+        (**self).prefetch(server);
+    }
 }
 
 /// Connects over TCP with keepalive, without TLS. The connector tries a host's addresses in the
 /// resolver's order. Addresses on which this process has had a connection failure are moved to the
-/// end.
+/// end. While DNS is slow or failing, it uses the addresses that the host had last.
 #[derive(Clone, Copy, Debug)]
 pub struct TcpConnector {
     /// The connect timeout per address, Kafka's `socket.connection.setup.timeout.ms`.
@@ -83,12 +93,14 @@ impl Connector for TcpConnector {
         server: &'a ServerAddress,
     ) -> Pin<Box<dyn Future<Output = Result<Box<dyn Transport>, Cause>> + Send + 'a>> {
         Box::pin(async move {
-            let addresses = lookup_host((server.host(), server.port()))
-                .await
-                .map_err(|error| Cause::Resolve(Arc::new(error)))?;
-            let stream = self.connect_any(addresses.collect()).await?;
+            let addresses = RESOLVER.resolve(server).await.map_err(Cause::Resolve)?;
+            let stream = self.connect_any(addresses).await?;
             Ok(Box::new(stream) as Box<dyn Transport>)
         })
+    }
+
+    fn prefetch(&self, server: &ServerAddress) {
+        RESOLVER.prefetch(server);
     }
 }
 

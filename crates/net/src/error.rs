@@ -118,6 +118,12 @@ pub enum Cause {
     /// TLS or SASL failed.
     #[error(transparent)]
     Security(SecurityError),
+    /// The lookup of the host name did not finish in time.
+    #[error("DNS lookup timed out after {}; check the name servers", seconds(*.after))]
+    ResolveTimeout {
+        /// The elapsed time.
+        after: Duration,
+    },
 }
 
 impl Cause {
@@ -125,6 +131,7 @@ impl Cause {
     pub fn is_retriable(&self) -> bool {
         match self {
             Self::Resolve(_)
+            | Self::ResolveTimeout { .. }
             | Self::Refused
             | Self::Connect(_)
             | Self::ConnectTimeout { .. }

@@ -44,6 +44,10 @@ impl<C: Connector> Connector for SecureConnector<C> {
     fn security(&self) -> Option<&ClientSecurity> {
         Some(&self.security)
     }
+
+    fn prefetch(&self, server: &ServerAddress) {
+        self.inner.prefetch(server);
+    }
 }
 
 #[cfg(feature = "tls")]

@@ -125,6 +125,7 @@ impl Observer {
     }
 
     fn committed(&mut self, offset: Offset) -> Result<(), StoreError> {
+        self.transport.prefetch(self.quorum.raft().voters());
         let follower = &mut self.follower;
         let mut bytes = 0;
         let store = self.quorum.store();

@@ -135,6 +135,7 @@ impl Controller {
             Some(Effect::HighWatermark(offset)) => {
                 self.metrics.committed(offset, now.elapsed);
                 self.log_voters();
+                self.transport.prefetch(self.quorum.raft().voters());
             }
             Some(Effect::Send(send)) => self.transport.send(send),
             _ => {}

@@ -9,7 +9,7 @@ use klamm_net::{
     Cause, Connection, ConnectionOptions, Connector, NetError, ServerAddress, ServerVersions,
     VersionsError,
 };
-use klamm_raft::{Endpoint, Request, RequestId, Response, Send, SendError};
+use klamm_raft::{Endpoint, Request, RequestId, Response, Send, SendError, VoterSet};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::Instant;
 
@@ -31,6 +31,8 @@ pub(crate) struct Transport {
     links: HashMap<ServerAddress, Arc<Mutex<Option<Link>>>>,
     outcomes: mpsc::UnboundedSender<Outcome>,
     last_errors: LastErrors,
+    /// The voters whose host names were last prefetched.
+    prefetched: VoterSet,
 }
 
 /// A connection with negotiated API versions.
@@ -66,6 +68,20 @@ impl Transport {
             links: HashMap::new(),
             outcomes,
             last_errors,
+            prefetched: VoterSet::default(),
+        }
+    }
+
+    /// Resolves the voters' host names if the voter set has changed. A node may otherwise first
+    /// contact a voter during a failover, when DNS may be failing too.
+    pub(crate) fn prefetch(&mut self, voters: &VoterSet) {
+        if *voters == self.prefetched {
+            return;
+        }
+        self.prefetched = voters.clone();
+        for (_, endpoint) in voters.iter().flat_map(|voter| voter.endpoints.iter()) {
+            let address = ServerAddress::new(endpoint.host.clone(), endpoint.port);
+            self.connector.prefetch(&address);
         }
     }
 
