@@ -6,9 +6,9 @@ use bytes::Bytes;
 use klamm_protocol::{LeaderEpoch, Offset};
 
 use crate::{
-    Answer, Append, AppendError, AppendId, ControlRecord, ElectionState, Inbound, Incident,
-    KRaftVersion, Leadership, Now, OffsetAndEpoch, Output, Raft, RequestId, Response, Send,
-    SendError, SnapshotError, SnapshotPart, UpgradeError, VoterSet,
+    Answer, Append, AppendError, AppendId, ControlRecord, Diagnostic, ElectionState, Inbound,
+    Incident, KRaftVersion, Leadership, Now, OffsetAndEpoch, Output, Raft, RequestId, Response,
+    Send, SendError, SnapshotError, SnapshotPart, UpgradeError, VoterSet,
 };
 
 /// Control records with their offsets.
@@ -60,6 +60,8 @@ pub enum Effect {
     SnapshotInstalled(OffsetAndEpoch),
     /// A problem to log.
     Incident(Incident),
+    /// A condition of the node's environment to log.
+    Diagnostic(Diagnostic),
 }
 
 /// A wrapper around [`Raft`] that enforces write-before-send. It releases a message only after the
@@ -100,6 +102,12 @@ impl DurableRaft {
         storage: &mut S,
         now: Now,
     ) -> Result<Option<Effect>, S::Error> {
+        // Diagnostics depend on no write, and must not wait for one that blocks.
+        if !self.has_failed
+            && let Some(diagnostic) = self.raft.poll_diagnostic()
+        {
+            return Ok(Some(Effect::Diagnostic(diagnostic)));
+        }
         while !self.has_failed
             && let Some(output) = self.raft.poll_output()
         {

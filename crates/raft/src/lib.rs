@@ -16,6 +16,7 @@
 //! - Persistent state is emitted before any output that depends on it.
 //! - The caller owns the snapshot files. The state machine decides which chunk to send or write,
 //!   and when a fetched snapshot replaces the log.
+//! - A leader whose disk has stalled resigns if the other voters can replace it.
 //! - A misbehaving peer causes an [`Incident`], never a panic or the loss of committed records.
 //!
 //! Sources: KIP-595 (protocol), KIP-630 (snapshots), KIP-853 (dynamic voters), KIP-996 (pre-vote),
@@ -25,6 +26,7 @@
 //! This crate is pure: no clock, socket, file, thread or randomness.
 
 mod control;
+mod diagnostic;
 mod durable;
 mod election_state;
 mod endpoints;
@@ -43,6 +45,7 @@ mod voter_history;
 mod voters;
 
 pub use control::{ControlError, ControlRecord};
+pub use diagnostic::Diagnostic;
 pub use durable::{ControlRecords, DurableRaft, Effect, Storage};
 pub use election_state::ElectionState;
 pub use endpoints::{Endpoint, Endpoints, Node};

@@ -6,11 +6,14 @@ mod epoch;
 mod failover;
 mod fetch;
 mod fetched;
+mod future_epoch;
+mod invariants;
 mod membership;
 mod records;
 mod requests;
 mod responses;
 mod snapshot;
+mod stall;
 mod timers;
 mod transitions;
 mod upgrade;
@@ -27,15 +30,19 @@ use crate::peers::Peers;
 use crate::role::{Parked, Role, Unattached};
 use crate::time::{Now, Random};
 pub use describe::VoterProgress;
+use stall::FlushWait;
 pub use upgrade::UpgradeError;
 pub(crate) use voter_changes::VoterChange;
 
 use crate::voter_history::VoterHistory;
 use crate::{
-    AppendId, ControlRecord, ElectionState, Endpoint, Inbound, Incident, KRaftVersion, Leadership,
-    Node, OffsetAndEpoch, Output, ReplicaKey, Request, RequestId, Response, SendError, Settings,
-    VoterSet,
+    AppendId, ControlRecord, Diagnostic, ElectionState, Endpoint, Inbound, Incident, KRaftVersion,
+    Leadership, Node, OffsetAndEpoch, Output, ReplicaKey, Request, RequestId, Response, SendError,
+    Settings, VoterSet,
 };
+
+/// The maximum number of queued diagnostics. The caller need not poll them.
+const MAX_DIAGNOSTICS: usize = 16;
 
 /// One node of the metadata quorum.
 ///
@@ -54,7 +61,8 @@ use crate::{
 /// Appends may be flushed asynchronously. This node's records count towards the high watermark only
 /// after [`Raft::flushed`] reports them durable.
 ///
-/// Input from peers never causes a panic. Protocol violations are reported as [`Output::Incident`].
+/// Input from peers never causes a panic. Protocol violations are reported as [`Output::Incident`],
+/// and problems with the node's environment by [`Raft::poll_diagnostic`].
 #[derive(Debug)]
 pub struct Raft {
     settings: Settings,
@@ -67,6 +75,11 @@ pub struct Raft {
     peers: Peers,
     /// The number of elections that this node has started since it last knew a leader.
     elections: u32,
+    /// The number of leaders that this voter has suspected since it last fetched or committed.
+    failed_leaders: u32,
+    /// The epoch of the last of those leaders.
+    failed_epoch: Option<LeaderEpoch>,
+    flush_wait: Option<FlushWait>,
     /// Whether auto-join is pending: this node has yet to add itself to the voter set.
     is_joining: bool,
     /// The endpoint of an unresponsive leader that this observer is avoiding, and a deadline. Until
@@ -74,6 +87,7 @@ pub struct Raft {
     avoided: Option<(Endpoint, Duration)>,
     random: Random,
     outputs: VecDeque<Output>,
+    diagnostics: VecDeque<Diagnostic>,
     /// The current content of the `quorum-state` file.
     persisted: ElectionState,
     announced: Option<Leadership>,
@@ -128,9 +142,13 @@ impl Raft {
             high_watermark: snapshot.filter(|offset| *offset > Offset(0)),
             peers: Peers::default(),
             elections: 0,
+            failed_leaders: 0,
+            failed_epoch: None,
+            flush_wait: None,
             is_joining: false,
             avoided: None,
             outputs: VecDeque::new(),
+            diagnostics: VecDeque::new(),
             persisted: start.election.unwrap_or_default(),
             announced: None,
             installing: None,
@@ -144,6 +162,9 @@ impl Raft {
 
     /// Handles a request. The response is emitted as [`Output::Answer`], immediately or later.
     pub fn handle_request(&mut self, inbound: Inbound, now: Now) {
+        if let Some(refusal) = self.refusal_while_stalled(&inbound.request) {
+            return self.answer(inbound.id, refusal);
+        }
         match inbound.request {
             Request::Vote(ref request) => self.vote_request(&inbound, request, now),
             Request::BeginQuorumEpoch(ref request) => {
@@ -212,6 +233,11 @@ impl Raft {
     /// Removes and returns the next output.
     pub fn poll_output(&mut self) -> Option<Output> {
         self.outputs.pop_front()
+    }
+
+    /// Removes and returns the next diagnostic. Only the latest few are kept.
+    pub fn poll_diagnostic(&mut self) -> Option<Diagnostic> {
+        self.diagnostics.pop_front()
     }
 
     /// The time at which the caller must next call [`Raft::tick`]. It uses the same monotonic clock
@@ -289,6 +315,13 @@ impl Raft {
         self.outputs.push_back(Output::Incident(incident));
     }
 
+    fn diagnose(&mut self, diagnostic: Diagnostic) {
+        if self.diagnostics.len() == MAX_DIAGNOSTICS {
+            self.diagnostics.pop_front();
+        }
+        self.diagnostics.push_back(diagnostic);
+    }
+
     /// Persists the election state if it changed.
     fn persist(&mut self) {
         let state = ElectionState {
@@ -296,6 +329,7 @@ impl Raft {
             leader: self.leader(),
             voted: self.role.voted(self.settings.replica()),
         };
+        self.assert_transition(state);
         if std::mem::replace(&mut self.persisted, state) == state {
             return;
         }

@@ -23,8 +23,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use klamm_log::SnapshotId;
 use klamm_raft::{
-    Answer, AnswerId, DurableRaft, Effect, Inbound, Incident, Now, Raft, Read, Request, Response,
-    Settings, Start,
+    Answer, AnswerId, Diagnostic, DurableRaft, Effect, Inbound, Incident, Now, Raft, Read, Request,
+    Response, Settings, Start,
 };
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
@@ -173,6 +173,7 @@ impl Quorum {
         match effect {
             Effect::Respond(response) => self.respond(response),
             Effect::Incident(incident) => self.log_incident(&incident, now),
+            Effect::Diagnostic(diagnostic) => self.log_diagnostic(&diagnostic, now),
             Effect::Leadership(leadership) => {
                 let event = match (leadership.start, leadership.leader) {
                     (Some(_), _) => "became the metadata quorum leader",
@@ -205,6 +206,22 @@ impl Quorum {
                 tracing::warn!(server, %incident, untold, "metadata quorum error");
             }
             _ => tracing::warn!(%incident, untold, "metadata quorum error"),
+        }
+    }
+
+    fn log_diagnostic(&mut self, diagnostic: &Diagnostic, now: Now) {
+        let dir = self.storage.store.path().display();
+        match diagnostic {
+            Diagnostic::DiskStalled { .. } => tracing::error!(%dir, "{diagnostic}"),
+            Diagnostic::DiskRecovered { .. } => tracing::info!(%dir, "{diagnostic}"),
+            _ => {
+                let admitted = self
+                    .incidents
+                    .admit(diagnostic.to_string(), (), now.elapsed);
+                if admitted.is_some() {
+                    tracing::warn!("{diagnostic}");
+                }
+            }
         }
     }
 

@@ -159,6 +159,7 @@ impl Cluster {
             (self.plan.crash_every, Event::Crash),
             (self.plan.partition_every, Event::Partition),
             (self.plan.resign_every, Event::Resign),
+            (self.plan.stall_every(), Event::Stall),
             (self.plan.change_voters_every(), Event::ChangeVoters),
             (self.plan.snapshot_every, Event::Snapshot),
             (
@@ -203,7 +204,9 @@ impl Cluster {
                 generation,
                 append,
             } => {
-                if self.nodes[&node].generation == generation {
+                if self.now < self.nodes[&node].stalled_until {
+                    self.queue.push(self.nodes[&node].stalled_until, event);
+                } else if self.nodes[&node].generation == generation {
                     self.node(node).disk.flush(append);
                     self.with_raft(node, generation, |raft, now| raft.flushed(append, now));
                 }
@@ -220,6 +223,7 @@ impl Cluster {
             Event::Crash => self.crash_one(),
             Event::Partition => self.partition(),
             Event::Resign => self.resign_one(),
+            Event::Stall => self.stall_disks(),
             Event::ChangeVoters => self.change_voters(),
             Event::Snapshot => self.snapshot_one(),
             Event::Client => self.client_asks(),
@@ -377,6 +381,7 @@ impl Cluster {
             }
             Effect::SnapshotInstalled(_) => {}
             Effect::Incident(incident) => self.checker.incident(id, &incident)?,
+            Effect::Diagnostic(diagnostic) => self.check_diagnostic(id, &diagnostic)?,
             effect => return Err(format!("{id}: unexpected {effect:?}")),
         }
         Ok(())

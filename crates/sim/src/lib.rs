@@ -6,10 +6,10 @@
 //!
 //! # Quorum runs
 //!
-//! Nodes crash between any two outputs, and disks lose unflushed writes. The network drops,
-//! duplicates and delays messages, and partitions, also one-way. Raft messages pass through
-//! the codec in the versions of different releases. Static quorums are upgraded, voters are removed
-//! and added, and a voter can lose its disk and replace it through auto-join.
+//! Nodes crash between any two outputs, and disks stall for seconds and lose unflushed writes. The
+//! network drops, duplicates and delays messages, and partitions, also one-way. Raft messages pass
+//! through the codec in the versions of different releases. Static quorums are upgraded, voters are
+//! removed and added, and a voter can lose its disk and replace it through auto-join.
 //!
 //! # Cluster runs (`--controller`)
 //!

@@ -102,6 +102,12 @@ impl Plan {
             .map(|every| every / 16)
     }
 
+    /// The average time between disk stalls; `None` if this run has none. Stalls occur in a third
+    /// of the runs with network partitions.
+    pub(crate) fn stall_every(&self) -> Option<Duration> {
+        self.partition_every.filter(|_| self.seed.is_multiple_of(3))
+    }
+
     /// Creates the parameters of a simulation without faults, for liveness tests.
     pub fn calm(seed: u64, voters: usize, observers: usize) -> Self {
         Self {

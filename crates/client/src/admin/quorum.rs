@@ -47,8 +47,12 @@ pub struct QuorumReplica {
     /// The log end offset; `None` if the replica has not fetched from this leader.
     pub log_end_offset: Option<i64>,
     /// When the replica last had the leader's whole log, in Unix milliseconds on the leader's clock.
-    /// For the leader itself, this is the time of the response.
+    /// For the leader itself, this is the time of the response, unless it is a klamm controller
+    /// that is waiting for its disk.
     pub last_caught_up_ms: Option<i64>,
+    /// When the replica last fetched, on the same clock. For the leader itself, this is the time of
+    /// the response.
+    pub last_fetch_ms: Option<i64>,
     /// A voter's endpoints by listener name. Empty for observers, and before Kafka 3.9.
     pub endpoints: BTreeMap<SmallString, ServerAddress>,
 }
@@ -67,7 +71,8 @@ impl QuorumDescription {
 
     /// Returns the time of the response on the leader's clock, in Unix milliseconds.
     pub fn time_ms(&self) -> Option<i64> {
-        self.leader_replica()?.last_caught_up_ms
+        let leader = self.leader_replica()?;
+        leader.last_fetch_ms.max(leader.last_caught_up_ms)
     }
 
     /// Whether `replica` is caught up: it reached the leader's log end offset at some time in the
@@ -208,6 +213,7 @@ fn replicas(states: &[ReplicaState], nodes: &[Node]) -> Vec<QuorumReplica> {
         directory_id: Some(state.replica_directory_id).filter(|&id| id != Uuid::default()),
         log_end_offset: known(state.log_end_offset),
         last_caught_up_ms: known(state.last_caught_up_timestamp),
+        last_fetch_ms: known(state.last_fetch_timestamp),
         endpoints: nodes
             .iter()
             .filter(|node| node.node_id == state.replica_id)
@@ -227,4 +233,27 @@ fn replicas(states: &[ReplicaState], nodes: &[Node]) -> Vec<QuorumReplica> {
 
 fn known(value: i64) -> Option<i64> {
     (value >= 0).then_some(value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn leader_that_waits_for_its_disk_is_not_caught_up() {
+        let voter = |replica_id, last_caught_up_timestamp| ReplicaState {
+            replica_id,
+            last_fetch_timestamp: 9_000,
+            last_caught_up_timestamp,
+            ..Default::default()
+        };
+        let log = ResponsePartitionData {
+            leader_id: 1,
+            current_voters: vec![voter(1, 5_000), voter(2, 8_900), voter(3, 5_000)],
+            ..Default::default()
+        };
+        let quorum = QuorumDescription::new(&log, &[]);
+        let caught_up = quorum.voters.iter().map(|voter| quorum.is_caught_up(voter));
+        assert_eq!(caught_up.collect::<Vec<_>>(), [false, true, false]);
+    }
 }

@@ -280,6 +280,8 @@ fn leader_change_is_reported_if_it_commits_in_a_later_epoch() {
     node.fence_broker_1();
     node.raft.resign(node.raft.epoch(), node.now);
     node.drain();
+    // A node with an overdue flush starts no election.
+    assert!(node.flush().is_empty());
     for millis in [2_000, 4_000] {
         assert!(node.tick(millis, None).is_empty());
     }

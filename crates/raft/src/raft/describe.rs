@@ -19,7 +19,8 @@ pub struct VoterProgress {
     pub id: BrokerId,
     /// The number of records in the leader's log that the voter has not acknowledged in this epoch.
     pub lag: i64,
-    /// Whether the voter had all of the leader's records within the last fetch timeout.
+    /// Whether the voter had all of the leader's records within the last fetch timeout. The leader
+    /// is caught up unless its disk is stalled.
     pub is_caught_up: bool,
 }
 
@@ -54,8 +55,10 @@ impl Raft {
         let progress = |voter: &Replica| VoterProgress {
             id: voter.key.id,
             lag: self.log.end().0 - voter.end.unwrap_or_default().0,
-            is_caught_up: voter.key.id == self.settings.id
-                || voter.was_caught_up_within(self.settings.fetch_timeout, now),
+            is_caught_up: match voter.key.id == self.settings.id {
+                true => !self.is_disk_stalled(),
+                false => voter.was_caught_up_within(self.settings.fetch_timeout, now),
+            },
         };
         leader.voters.values().map(progress).collect()
     }
@@ -90,7 +93,6 @@ impl Raft {
     fn described(&self, leader: &Leader, version: i16, now: Now) -> DescribeQuorumResponse {
         let local = self.settings.replica();
         let state = |replica: &Replica| {
-            // The leader always counts as caught up.
             let is_local = replica.key.stands_for(local);
             let last_fetch = replica.last_fetch.map_or(-1, |last| last.timestamp_ms);
             ReplicaState {
@@ -106,7 +108,8 @@ impl Raft {
                     last_fetch
                 },
                 last_caught_up_timestamp: match is_local {
-                    true => now.timestamp_ms,
+                    // The leader counts as caught up unless a flush is overdue.
+                    true => self.flush_overdue_since().unwrap_or(now).timestamp_ms,
                     false => replica.caught_up.map_or(-1, |last| last.timestamp_ms),
                 },
                 ..ReplicaState::default()

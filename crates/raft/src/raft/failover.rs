@@ -12,11 +12,14 @@ use klamm_protocol::BrokerId;
 use super::Raft;
 use crate::role::Role;
 use crate::time::Now;
-use crate::{Endpoint, OffsetAndEpoch};
+use crate::{Diagnostic, Endpoint, Node, OffsetAndEpoch};
 
 /// The initial backoff between a rejected Vote request and the candidate's next election. The
 /// backoff doubles with each consecutive election.
 const ELECTION_BACKOFF: Duration = Duration::from_millis(40);
+
+/// The number of successive unreachable leaders that suggests a wrong address, not a crash.
+const REPORTED_LEADERS: u32 = 3;
 
 impl Raft {
     /// Records that `node` is unreachable or has denied being the leader. If this happens twice in
@@ -35,12 +38,28 @@ impl Raft {
             .random
             .spread(self.settings.retry_backoff / 2)
             .saturating_mul(rank as u32);
-        if let Role::Follower(role) = &mut self.role
-            && role.leader == node
-            && std::mem::replace(&mut role.has_failed, true)
+        let Role::Follower(role) = &mut self.role else {
+            return;
+        };
+        if role.leader != node || !std::mem::replace(&mut role.has_failed, true) {
+            return;
+        }
+        let is_new = self.failed_epoch.replace(self.epoch) != Some(self.epoch);
+        self.failed_leaders = self.failed_leaders.saturating_add(is_new.into());
+        // If leaders advertise addresses that do not work, no election helps. The backoff doubles
+        // with each unreachable leader after the first, until the fetch timeout applies.
+        let doublings = self.failed_leaders.saturating_sub(1).min(16);
+        let backoff = ELECTION_BACKOFF * ((1 << doublings) - 1);
+        role.has_fetched = false;
+        role.fetch_until = (role.fetch_until).min(now.after(delay.saturating_add(backoff)));
+        if is_new
+            && self.failed_leaders >= REPORTED_LEADERS
+            && let Some(Node { id, endpoint }) = self.leader_node()
         {
-            role.has_fetched = false;
-            role.fetch_until = role.fetch_until.min(now.after(delay));
+            self.diagnose(Diagnostic::LeadersUnreachable {
+                leader: id,
+                endpoint,
+            });
         }
     }
 

@@ -48,6 +48,12 @@ impl Raft {
             let response = self.fetch_response(&fetch, error, Position::Valid);
             return self.answer(inbound.id, Response::Fetch(response));
         }
+        if epoch > self.epoch {
+            let error = ErrorCode::UNKNOWN_LEADER_EPOCH;
+            let response = self.fetch_response(&fetch, error, Position::Valid);
+            self.answer(inbound.id, Response::Fetch(response));
+            return self.fetched_from_future_epoch(&fetch, now);
+        }
         let wait = Duration::from_millis(request.max_wait_ms.unsigned_abs().into());
         if self.check_fetch(&fetch).is_ok() && self.position_of(fetch.tip) == Position::Valid {
             self.update_replica_state(&fetch, now);
@@ -145,6 +151,7 @@ impl Raft {
             && let Some(offset) = leader.high_watermark
         {
             self.commit(offset);
+            self.failed_leaders = 0;
             self.complete_committed_change();
         }
     }

@@ -64,6 +64,7 @@ impl Raft {
             let committed = Offset(partition.high_watermark);
             let is_caught_up = committed >= Offset(0) && self.high_watermark >= Some(committed);
             self.avoided = None;
+            self.failed_leaders = 0;
             if let Role::Follower(role) = &mut self.role {
                 role.fetch_succeeded(fetch_until, is_caught_up);
             }
@@ -83,6 +84,9 @@ impl Raft {
                 high_watermark,
             });
             return false;
+        }
+        if to < self.log.start() {
+            return self.malformed(leader);
         }
         if to < self.log.end() {
             self.log.truncate(to);

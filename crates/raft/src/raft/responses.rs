@@ -73,6 +73,10 @@ impl Raft {
             // The peer has a stale epoch.
             return Some(false);
         }
+        if epoch > self.epoch && self.is_disk_stalled() {
+            // The new epoch cannot be persisted.
+            return Some(false);
+        }
         let is_stale = matches!(
             error,
             ErrorCode::FENCED_LEADER_EPOCH | ErrorCode::NOT_LEADER_OR_FOLLOWER

@@ -190,7 +190,7 @@ impl Raft {
 
     /// Starts fetching the snapshot that the leader's Fetch response refers to.
     pub(super) fn begin_snapshot(&mut self, node: BrokerId, id: OffsetAndEpoch) -> bool {
-        let is_id = id.epoch >= LeaderEpoch(0) && id.offset > Offset(0);
+        let is_id = (LeaderEpoch(0)..=self.epoch).contains(&id.epoch) && id.offset > Offset(0);
         // A snapshot below the high watermark would discard committed records.
         let is_older = self.high_watermark.is_some_and(|known| id.offset < known);
         if !is_id || is_older || self.log.snapshot_len(id).is_some() {

@@ -1,9 +1,12 @@
 mod alone;
 mod following;
+mod future_epochs;
+mod hostile;
 mod leading;
 mod network;
 mod scenarios;
 mod snapshots;
+mod stalls;
 mod support;
 mod voter_changes;
 mod voting;

@@ -7,7 +7,7 @@ use klamm_protocol::LeaderEpoch;
 use super::Raft;
 use crate::role::Role;
 use crate::time::Now;
-use crate::{Incident, Node, ReplicaKey};
+use crate::{Diagnostic, Incident, Node, ReplicaKey};
 
 impl Raft {
     /// Handles expired timers and sends the requests that are due, repeating until the node's role
@@ -22,12 +22,17 @@ impl Raft {
         self.finish_joining();
         while self.step(now) {}
         self.wake_parked(now);
+        self.assert_invariants();
     }
 
     /// Handles the current role's expired timers and sends its pending requests. Returns whether
     /// the role changed.
     fn step(&mut self, now: Now) -> bool {
-        let may_campaign = self.may_campaign();
+        self.check_flush(now);
+        if self.is_suspended() {
+            return false;
+        }
+        let (may_campaign, is_flush_overdue) = (self.may_campaign(), self.is_flush_overdue());
         match &mut self.role {
             Role::Unattached(role) => match role.election_at {
                 Some(at) if may_campaign && now.is_past(at) => {
@@ -70,9 +75,14 @@ impl Raft {
                 // A removed leader gets no BeginQuorumEpoch, so it must look for its successor.
                 let is_done = !may_campaign && role.unacknowledged.is_empty();
                 if is_done || now.is_past(role.election_at) {
+                    if is_flush_overdue {
+                        return false;
+                    }
                     // Bump the epoch, because an epoch has at most one leader.
-                    let next = LeaderEpoch(self.epoch.0.saturating_add(1));
-                    self.become_unattached(next, None, now);
+                    match self.epoch.0.checked_add(1) {
+                        Some(next) => self.become_unattached(LeaderEpoch(next), None, now),
+                        None => self.become_unattached(self.epoch, self.leader(), now),
+                    }
                     return true;
                 }
                 let (unacknowledged, successors) =
@@ -91,6 +101,11 @@ impl Raft {
     fn lead(&mut self, now: Now) -> bool {
         if !self.may_campaign() {
             // The leader's own removal has committed.
+            self.become_resigned(now);
+            return true;
+        }
+        if self.should_resign_for_stall(now) {
+            self.diagnose(Diagnostic::ResignedForStall { epoch: self.epoch });
             self.become_resigned(now);
             return true;
         }
@@ -195,6 +210,8 @@ impl Raft {
                 parked.chain(check).chain(begin).min()
             }
         };
-        of_role.into_iter().chain(self.peers.deadline()).min()
+        let of_role = of_role.filter(|_| self.is_leader() || !self.is_flush_overdue());
+        let deadlines = [of_role, self.peers.deadline(), self.flush_deadline()];
+        deadlines.into_iter().flatten().min()
     }
 }

@@ -133,7 +133,10 @@ impl Raft {
     /// Transitions to Leader after winning an election.
     pub(super) fn become_leader(&mut self, now: Now) {
         let granting = match &self.role {
-            Role::Candidate(role) => role.votes.granting(),
+            Role::Candidate(role) => {
+                debug_assert!(role.votes.is_won(), "a leader has a majority of the votes");
+                role.votes.granting()
+            }
             _ => return,
         };
         let check_at = self.next_quorum_check(now);

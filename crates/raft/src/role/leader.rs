@@ -33,6 +33,9 @@ pub(crate) struct Leader {
     pub(crate) check_quorum_at: Duration,
     /// When to resend BeginQuorumEpoch.
     pub(crate) begin_epoch_at: Duration,
+    /// From when a Fetch from a later epoch makes this leader move past that epoch. The first such
+    /// Fetch sets it.
+    pub(crate) skip_epoch_at: Option<Duration>,
     pub(crate) parked: Vec<Parked>,
     /// The voter change whose response is pending.
     pub(crate) change: Option<VoterChange>,
@@ -125,6 +128,7 @@ impl Leader {
             fetched: BTreeSet::new(),
             check_quorum_at,
             begin_epoch_at: Duration::ZERO,
+            skip_epoch_at: None,
             parked: Vec::new(),
             change: None,
             reported: BTreeMap::new(),

@@ -350,6 +350,8 @@ mod tests {
     use klamm_protocol::Request;
     use klamm_protocol::messages::api_versions::ApiVersionsRequest;
     use klamm_protocol::messages::describe_cluster::DescribeClusterRequest;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpStream;
     use tokio::time::Instant;
 
     use super::*;
@@ -370,15 +372,13 @@ mod tests {
             .ok()
     }
 
-    #[tokio::test]
-    #[allow(clippy::await_holding_lock, reason = "the lock stalls the log writer")]
-    async fn api_versions_does_not_wait_for_a_commit() {
-        let dir = tempfile::tempdir().unwrap();
+    /// Starts a sole voter that shares its metadata log, so that a test can lock it.
+    async fn start(dir: &std::path::Path, more: &str) -> ControllerNode {
         let text = format!(
             "node.id=1\nprocess.roles=controller\nlisteners=CONTROLLER://127.0.0.1:0\n\
              controller.listener.names=CONTROLLER\ncontroller.quorum.voters=1@127.0.0.1:1\n\
-             metadata.max.idle.interval.ms=10\nlog.dirs={}\n",
-            dir.path().display()
+             metadata.max.idle.interval.ms=10\nlog.dirs={}\n{more}",
+            dir.display()
         );
         let properties = Properties::parse("server.properties", &text).unwrap();
         let (settings, _) = ControllerSettings::read(&properties).unwrap();
@@ -394,16 +394,56 @@ mod tests {
             .unwrap()
             .carry_out(1)
             .unwrap();
-        let locked = Arc::new(LockedDir::open(dir.path(), settings.node.id).unwrap());
+        let locked = Arc::new(LockedDir::open(dir, settings.node.id).unwrap());
         let settings = NodeSecurity::default().with(settings);
         let broker = LocalBroker {
             signals: Signals::new(),
             listener_registry: ListenerRegistry::default(),
         };
-        let node =
-            ControllerNode::start_in(settings, locked, Some(broker), Network::default().connector)
+        ControllerNode::start_in(settings, locked, Some(broker), Network::default().connector)
+            .await
+            .unwrap()
+    }
+
+    /// Requests `path` until the response has this status and body.
+    async fn wait_for_http(node: &ControllerNode, path: &str, status: u16, body: &str) {
+        let deadline = Instant::now() + Duration::from_secs(60);
+        loop {
+            let mut stream = TcpStream::connect(node.http_address().unwrap())
                 .await
                 .unwrap();
+            let request = format!("GET {path} HTTP/1.0\r\n\r\n");
+            stream.write_all(request.as_bytes()).await.unwrap();
+            let mut response = String::new();
+            stream.read_to_string(&mut response).await.unwrap();
+            if response.starts_with(&format!("HTTP/1.0 {status}")) && response.contains(body) {
+                return;
+            }
+            assert!(Instant::now() < deadline, "{path}: {response}");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    #[tokio::test]
+    #[expect(clippy::await_holding_lock, reason = "the lock stalls the log writer")]
+    async fn health_checks_fail_while_the_disk_is_stalled() {
+        let dir = tempfile::tempdir().unwrap();
+        let more = "klamm.http.listener=127.0.0.1:0\ncontroller.quorum.fetch.timeout.ms=200";
+        let node = start(dir.path(), more).await;
+        wait_for_http(&node, "/healthz", 200, "ok").await;
+        let stalled = node.shared.as_ref().unwrap().store.log();
+        wait_for_http(&node, "/healthz", 503, "disk is stalled").await;
+        wait_for_http(&node, "/readyz", 503, "disk is stalled").await;
+        wait_for_http(&node, "/metrics", 200, "caught_up{voter=\"1\"} 0").await;
+        drop(stalled);
+        wait_for_http(&node, "/healthz", 200, "ok").await;
+    }
+
+    #[tokio::test]
+    #[allow(clippy::await_holding_lock, reason = "the lock stalls the log writer")]
+    async fn api_versions_does_not_wait_for_a_commit() {
+        let dir = tempfile::tempdir().unwrap();
+        let node = start(dir.path(), "").await;
         let (short, long) = (Duration::from_millis(200), Duration::from_secs(60));
         let before = call::<ApiVersionsRequest>(&node, long).await.unwrap();
         assert!(!before.finalized_features.is_empty());

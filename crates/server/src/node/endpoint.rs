@@ -45,9 +45,14 @@ pub(crate) struct Endpoint {
     started_ms: i64,
 }
 
-/// The controller timed out or has stopped.
+/// Why the controller fails its health checks.
 #[derive(Clone, Copy, Debug)]
-struct Unresponsive;
+enum Unhealthy {
+    /// The controller timed out or has stopped.
+    Unresponsive,
+    /// Appends to the metadata log are not being flushed.
+    DiskStalled,
+}
 
 impl Endpoint {
     /// Binds `klamm.http.listener`, if it is set.
@@ -95,26 +100,39 @@ impl Endpoint {
     async fn query<T: Send + 'static>(
         &self,
         read: impl FnOnce(&mut Controller) -> T + Send + 'static,
-    ) -> Result<Option<T>, Unresponsive> {
+    ) -> Result<Option<T>, Unhealthy> {
         let Some(handle) = &self.controller else {
             return Ok(None);
         };
         match timeout(QUERY_TIMEOUT, handle.query(read)).await {
             Ok(Ok(result)) => Ok(Some(result)),
-            _ => Err(Unresponsive),
+            _ => Err(Unhealthy::Unresponsive),
         }
     }
 
+    /// The readiness of a healthy controller. Returns `None` on a broker-only node.
+    async fn readiness(&self) -> Result<Option<Readiness>, Unhealthy> {
+        let readiness =
+            self.query(
+                |controller| match controller.quorum().raft().is_disk_stalled() {
+                    true => Err(Unhealthy::DiskStalled),
+                    false => Ok(controller.readiness()),
+                },
+            );
+        readiness.await?.transpose()
+    }
+
     async fn healthz(&self) -> Response<Full<Bytes>> {
-        match self.query(|_| ()).await {
+        match self.readiness().await {
             Ok(_) => text(StatusCode::OK, PLAIN, "ok\n"),
-            Err(Unresponsive) => unresponsive(),
+            Err(unhealthy) => unhealthy.response(),
         }
     }
 
     async fn readyz(&self) -> Response<Full<Bytes>> {
-        let Ok(readiness) = self.query(|controller| controller.readiness()).await else {
-            return unresponsive();
+        let readiness = match self.readiness().await {
+            Ok(readiness) => readiness,
+            Err(unhealthy) => return unhealthy.response(),
         };
         let serves = self
             .broker
@@ -147,8 +165,9 @@ impl Endpoint {
     async fn metrics(&self) -> Response<Full<Bytes>> {
         // Read first, so that this query is not counted.
         let queued = self.controller.as_ref().map_or(0, Handle::queued);
-        let Ok(metrics) = self.query(Controller::metrics).await else {
-            return unresponsive();
+        let metrics = match self.query(Controller::metrics).await {
+            Ok(metrics) => metrics,
+            Err(unhealthy) => return unhealthy.response(),
         };
         let scrape = NodeScrape {
             controller: metrics.map(|controller| Scrape { controller, queued }),
@@ -185,9 +204,16 @@ impl HttpServer for Endpoint {
     }
 }
 
-fn unresponsive() -> Response<Full<Bytes>> {
-    let what = "the controller is not responding: it is stuck or shutting down\n";
-    text(StatusCode::SERVICE_UNAVAILABLE, PLAIN, what)
+impl Unhealthy {
+    fn response(self) -> Response<Full<Bytes>> {
+        let what = match self {
+            Self::Unresponsive => {
+                "the controller is not responding: it is stuck or shutting down\n"
+            }
+            Self::DiskStalled => "the metadata log disk is stalled\n",
+        };
+        text(StatusCode::SERVICE_UNAVAILABLE, PLAIN, what)
+    }
 }
 
 fn text(

@@ -33,6 +33,8 @@ pub(super) enum Event {
     Crash,
     Partition,
     Resign,
+    /// The disk of one voter, or of every voter, stops completing flushes.
+    Stall,
     ChangeVoters,
     Snapshot,
     /// The admin client sends a request.

@@ -1,9 +1,14 @@
 use std::time::Duration;
 
 use klamm_protocol::{BrokerId, Offset};
+use klamm_raft::Diagnostic;
 
 use super::Cluster;
 use super::events::Event;
+use super::setup::voter_ids;
+
+/// The longest disk stall; several times as long as Raft takes to detect one.
+const MAX_STALL: Duration = Duration::from_secs(12);
 
 impl Cluster {
     pub(super) fn crash_one(&mut self) {
@@ -79,6 +84,45 @@ impl Cluster {
             && !self.healed
         {
             self.with_raft(id, generation, |raft, now| raft.resign(epoch, now));
+        }
+    }
+
+    /// Stalls the disk of the leader, of a random voter, or of every voter.
+    pub(super) fn stall_disks(&mut self) {
+        if self.healed {
+            return;
+        }
+        self.again(self.plan.stall_every(), Event::Stall);
+        let until = self.now + self.up_to(MAX_STALL);
+        let (kind, random) = (self.rng.u8(..4), self.rng.usize(..self.plan.voters));
+        for (index, id) in voter_ids(&self.plan).enumerate() {
+            let node = self.node(id);
+            let stalls = match kind {
+                0 => true,
+                1 => index == random,
+                _ => node.raft.as_ref().is_some_and(|raft| raft.is_leader()),
+            };
+            if stalls {
+                node.stalled_until = node.stalled_until.max(until);
+                self.log(Some(id), &format!("disk stalls until {until:?}"));
+            }
+        }
+    }
+
+    /// Fails if a node blames a disk that works.
+    pub(super) fn check_diagnostic(
+        &self,
+        id: BrokerId,
+        diagnostic: &Diagnostic,
+    ) -> Result<(), String> {
+        match diagnostic {
+            Diagnostic::DiskStalled { waited }
+                if self.now > self.nodes[&id].stalled_until + self.plan.flush
+                    && *waited > self.plan.flush =>
+            {
+                Err(format!("{id} has a working disk: {diagnostic}"))
+            }
+            _ => Ok(()),
         }
     }
 

@@ -19,6 +19,8 @@ pub(super) struct Node {
     /// The node's previous disk, if a simulated failure replaced it. The checker keeps it because
     /// the records that the node acknowledged from that disk still count towards a majority.
     pub(super) lost_disk: Option<Disk>,
+    /// The disk completes no flush before this time.
+    pub(super) stalled_until: Duration,
     pub(super) raft: Option<Box<DurableRaft>>,
     pub(super) runtime: Option<Box<Runtime<Box<PendingResponse>>>>,
     /// How many more disk writes and Raft outputs the node processes before an injected crash.
@@ -52,6 +54,7 @@ impl Node {
             offers,
             disk,
             lost_disk: None,
+            stalled_until: Duration::ZERO,
             raft: None,
             runtime: None,
             crash_after: None,

@@ -103,6 +103,17 @@ fn seeds_exercise_voter_changes_and_one_way_faults() {
     }
 }
 
+#[test]
+fn seeds_exercise_disk_stalls() {
+    for plan in [Plan::new, Plan::controller] {
+        let is_covered = (0..1_000).step_by(3).any(|seed| {
+            let events = trace(plan(seed)).1.concat();
+            events.contains("ResignedForStall") && events.contains("DiskRecovered")
+        });
+        assert!(is_covered);
+    }
+}
+
 /// The checkers verify durability independently of the state machine.
 #[test]
 fn loss_of_flushed_writes_is_detected() {

@@ -1,4 +1,4 @@
-//! A test harness for several Raft nodes, with instant disks and a latency of one millisecond.
+//! A test harness for several Raft nodes, with a network latency of one millisecond.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,11 +18,16 @@ pub(super) struct Network {
     pub(super) frozen: BTreeSet<i32>,
     /// The pairs of sender and receiver whose connections are refused.
     pub(super) refused: BTreeSet<(i32, i32)>,
+    /// The milliseconds that a node's flushes take, including pending ones; 0 by default.
+    pub(super) flush_ms: BTreeMap<i32, u64>,
     pub(super) incidents: Vec<String>,
+    pub(super) diagnostics: Vec<(i32, Diagnostic)>,
     /// The number of requests sent so far.
     pub(super) requests: u64,
     pub(super) now: Now,
     logs: BTreeMap<i32, BTreeMap<Offset, Append>>,
+    /// The node, the id and the time of each append that is not durable yet.
+    unflushed: Vec<(i32, AppendId, Now)>,
     /// The sender, the receiver and the id of each request without a response.
     pending: BTreeMap<AnswerId, (i32, i32, RequestId)>,
     client_response: Option<Response>,
@@ -101,6 +106,17 @@ impl Network {
         (0..millis).for_each(|_| self.step());
     }
 
+    /// Like [`Network::run`], but every leader appends a record each 500 ms, as a controller does.
+    pub(super) fn run_with_appends(&mut self, millis: u64) {
+        for _ in 0..millis / 500 {
+            for raft in self.nodes.values_mut().filter(|raft| raft.is_leader()) {
+                let records = batch(raft.log().end().0, raft.epoch().0);
+                raft.append(raft.epoch(), records, self.now).unwrap();
+            }
+            self.run(500);
+        }
+    }
+
     pub(super) fn submit(&mut self, to: i32, request: Request) {
         self.client_response = None;
         self.send(CLIENT, to, RequestId(0), request);
@@ -131,13 +147,16 @@ impl Network {
                 raft.tick(now);
             }
             outputs.extend(std::iter::from_fn(|| Some((*id, raft.poll_output()?))));
+            let diagnostics = std::iter::from_fn(|| Some((*id, raft.poll_diagnostic()?)));
+            self.diagnostics.extend(diagnostics);
         }
         for (id, output) in outputs {
             let log = self.logs.get_mut(&id).unwrap();
             match output {
                 Output::Append(append) => {
                     log.insert(append.base, append.clone());
-                    self.node(id).flushed(append.id, now);
+                    self.unflushed.push((id, append.id, now));
+                    self.flush();
                 }
                 Output::Truncate(end) => log.retain(|base, _| *base < end),
                 Output::Send(send) => {
@@ -149,6 +168,18 @@ impl Network {
                 _ => {}
             }
         }
+        self.flush();
+    }
+
+    fn flush(&mut self) {
+        self.unflushed.retain(|(id, append, since)| {
+            let takes = Duration::from_millis(self.flush_ms.get(id).copied().unwrap_or(0));
+            let is_durable = self.now.is_past(since.after(takes));
+            if is_durable && let Some(raft) = self.nodes.get_mut(id) {
+                raft.flushed(*append, self.now);
+            }
+            !is_durable
+        });
     }
 
     fn send(&mut self, from: i32, to: i32, request_id: RequestId, request: Request) {

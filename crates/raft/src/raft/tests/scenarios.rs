@@ -74,6 +74,41 @@ fn follower_that_cannot_reach_a_healthy_leader_does_not_depose_it() {
     }
 }
 
+#[test]
+fn elections_back_off_while_leaders_advertise_unreachable_addresses() {
+    let mut network = Network::default();
+    for id in 1..=3 {
+        let mut settings = settings(id);
+        settings.endpoints = Endpoints::one(LISTENER, endpoint(id + 10));
+        settings.seed = id as u64;
+        network.start(id, settings, static_voters(1..=3));
+    }
+    network.run(10_000);
+    let before = network.node(1).epoch().0;
+    network.run(20_000);
+    // One election per fetch timeout.
+    let elections = network.node(1).epoch().0 - before;
+    assert!(elections <= 11, "{elections}");
+    let (_, last) = network.diagnostics.last().unwrap();
+    assert!(last.to_string().contains(" at host-1"), "{last}");
+}
+
+#[test]
+fn successive_failovers_do_not_back_off() {
+    let mut network = Network::dynamic(3);
+    for _ in 0..6 {
+        let (old, now) = (network.leader().unwrap(), network.now);
+        let links = (1..=3).flat_map(|id| [(id, old), (old, id)]);
+        network.refused.extend(links);
+        let old = network.node(old);
+        old.resign(old.epoch(), now);
+        assert!(network.until(has_leader) <= 50);
+        network.refused.clear();
+        network.run(3_000);
+    }
+    assert_eq!(network.diagnostics, []);
+}
+
 /// KAFKA-15489, and KAFKA-19605 for the busy loop.
 #[test]
 fn leader_without_a_majority_resigns_and_retries_back_off() {

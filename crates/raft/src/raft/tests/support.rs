@@ -29,7 +29,7 @@ pub(super) fn endpoint(id: i32) -> Endpoint {
 }
 
 pub(super) fn directory(id: i32) -> Uuid {
-    Uuid::from_bytes((id as u128 + 77).to_be_bytes())
+    Uuid::from_bytes((id as u128).wrapping_add(77).to_be_bytes())
 }
 
 pub(super) fn voter(id: i32) -> Voter {

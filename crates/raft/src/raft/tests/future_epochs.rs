@@ -1,0 +1,62 @@
+//! Replicas whose epoch is later than the leader's.
+
+use klamm_protocol::{BrokerId, LeaderEpoch};
+
+use super::network::Network;
+use super::support::*;
+use crate::*;
+
+#[test]
+fn quorum_moves_past_the_epoch_of_a_stranded_observer() {
+    for count in [1, 3] {
+        let mut network = Network::dynamic(count);
+        let start = Start {
+            election: Some(ElectionState {
+                epoch: LeaderEpoch(15),
+                ..ElectionState::default()
+            }),
+            ..Start::default()
+        };
+        network.start(9, settings(9), start);
+        let elapsed = network.until(|network| network.nodes[&9].is_caught_up());
+        assert!((6_000..6_300).contains(&elapsed), "{elapsed} ms");
+        let message = network.diagnostics[0].1.to_string();
+        assert!(message.starts_with("node 9 cannot fetch: its epoch 15"));
+        network.run(20_000);
+        let mut nodes = network.nodes.values();
+        assert!(nodes.all(|raft| raft.epoch() == LeaderEpoch(1_016)));
+    }
+}
+
+#[test]
+fn leader_keeps_its_epoch_for_unknown_records_and_corrupt_epochs() {
+    for (epoch, tip) in [(15, (1, 4)), (15, (14, 2)), (i32::MAX - 1_001, (1, 3))] {
+        let mut world = World::new([1]);
+        world.elected();
+        for _ in 0..2 {
+            world.request(17, Request::Fetch(fetch(5, epoch, tip)));
+            world.wait(60_000);
+            let expected = Diagnostic::FetchFromFutureEpoch {
+                replica: BrokerId(5),
+                replica_epoch: LeaderEpoch(epoch),
+                epoch: LeaderEpoch(1),
+            };
+            assert_eq!(world.raft.poll_diagnostic(), Some(expected));
+        }
+        assert_eq!(world.raft.epoch(), LeaderEpoch(1), "{epoch} {tip:?}");
+    }
+}
+
+#[test]
+fn replaced_leader_does_not_disturb_its_successor() {
+    let mut network = Network::dynamic(3);
+    let old = network.leader().unwrap();
+    let epoch = network.node(old).epoch().0;
+    let links = (1..=3).flat_map(|id| [(id, old), (old, id)]);
+    network.refused.extend(links);
+    for _ in 0..100 {
+        network.submit(old, Request::Fetch(fetch(9, epoch + 1, (0, 0))));
+        network.run(100);
+    }
+    assert!(network.node(old).epoch().0 <= epoch + 1);
+}
