@@ -12,6 +12,14 @@ pub enum ApplyError {
     /// The level of `metadata.version` is unknown to this release.
     #[error("metadata.version level {0} is not supported by this release; upgrade first")]
     UnknownMetadataVersion(i16),
+    /// A feature or its level is unknown to this release.
+    #[error("{name} level {level} is not supported by this release; upgrade first")]
+    UnsupportedFeature {
+        /// The feature name.
+        name: String,
+        /// The finalized level.
+        level: i16,
+    },
     /// There is no topic with this id.
     #[error("unknown topic id {0}")]
     UnknownTopic(Uuid),

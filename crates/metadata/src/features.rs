@@ -122,6 +122,20 @@ impl Features {
         self.levels.iter().map(|(name, level)| (&**name, *level))
     }
 
+    /// Checks that this release supports the level that a record finalizes. A controller must not
+    /// apply any other level. An image accepts them, so that tools can read a newer cluster's log.
+    pub fn check_supported(record: &FeatureLevelRecord) -> Result<(), ApplyError> {
+        let (name, level) = (&*record.name, record.feature_level);
+        if name == MetadataVersion::FEATURE {
+            return Self::default().set(record);
+        }
+        if !(0..=Feature::from_name(name).map_or(0, Feature::max_level)).contains(&level) {
+            let name = name.to_owned();
+            return Err(ApplyError::UnsupportedFeature { name, level });
+        }
+        Ok(())
+    }
+
     pub(crate) fn set(&mut self, record: &FeatureLevelRecord) -> Result<(), ApplyError> {
         let level = record.feature_level;
         match &*record.name {

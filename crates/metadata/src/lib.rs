@@ -6,7 +6,8 @@
 //!   [`Feature`] describes the other cluster features.
 //! - [`Image`] is the state. [`Image::apply`] applies a record and updates the indexes.
 //!   [`Image::snapshot`] returns records that recreate it, and [`Image::freeze`] lets another
-//!   thread do so. [`Loader`] replays a log that contains transactions.
+//!   thread do so. [`Loader`] replays a log that contains transactions, and [`SnapshotLoader`]
+//!   loads a snapshot.
 //! - [`Authorizer`] evaluates ACLs, and [`placement`] assigns new replicas to brokers.
 //!
 //! Property tests check on random record histories that snapshots round-trip and that the indexes
@@ -48,6 +49,7 @@ pub mod placement;
 mod quotas;
 mod record;
 mod replicas;
+mod snapshot_loader;
 mod topics;
 mod version;
 
@@ -70,6 +72,7 @@ pub use partition::{
 pub use quotas::{ClientQuotas, QuotaEntity};
 pub use record::{Record, RecordError};
 pub use replicas::Replicas;
+pub use snapshot_loader::SnapshotLoader;
 pub use topics::{Topic, Topics, is_internal_topic};
 pub use version::{MetadataVersion, ParseMetadataVersionError};
 

@@ -1,5 +1,5 @@
 use klamm_explain::log::Cutter;
-use klamm_metadata::{Image, Loader, Record};
+use klamm_metadata::{Image, Record};
 use klamm_protocol::records::{ControlKey, ControlType, DecompressLimit, RecordBatch};
 
 use super::replay::ReplayError;
@@ -8,7 +8,7 @@ use super::replay::ReplayError;
 #[derive(Default)]
 pub(super) struct SnapshotLoader {
     cutter: Cutter,
-    loader: Loader,
+    loader: klamm_metadata::SnapshotLoader,
     has_footer: bool,
 }
 
@@ -34,7 +34,7 @@ impl SnapshotLoader {
 
     pub(super) fn finish(self) -> Result<Image, ReplayError> {
         if self.has_footer && self.cutter.finish().is_none() {
-            Ok(self.loader.into_image())
+            Ok(self.loader.finish()?)
         } else {
             Err(ReplayError::IncompleteSnapshot)
         }
