@@ -43,7 +43,7 @@ pub enum LogError {
     #[error(
         "{}: the log is empty, but its leader-epoch-checkpoint shows that leader epoch {} began at \
          offset {}: records have been lost. Nothing was changed. {}",
-        dir.display(), lost.epoch, lost.start, recovery_advice(dir)
+        dir.join("*.log").display(), lost.epoch, lost.start, recovery_advice(dir)
     )]
     Emptied {
         /// The log's directory.

@@ -1,6 +1,7 @@
 //! Metadata snapshot files.
 
 use std::io::{self, IoSlice};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -96,10 +97,11 @@ impl Snapshots {
         Ok(ids)
     }
 
-    /// Starts writing a snapshot. It becomes visible only when finished.
+    /// Starts writing a snapshot. It becomes visible only when finished. As in Apache Kafka, the
+    /// file has mode 0400, because it can hold SCRAM keys and passwords.
     pub fn create(&self, id: SnapshotId) -> Result<SnapshotWriter, LogError> {
         let name = id.file_name() + PART;
-        let file = self.dir.open(&name, OpenMode::Empty);
+        let file = self.dir.create_private(&name);
         Ok(SnapshotWriter {
             file: file.map_err(LogError::io("create", self.dir.file(&name)))?,
             dir: Arc::clone(&self.dir),
@@ -165,14 +167,19 @@ impl SnapshotWriter {
         Ok(())
     }
 
-    /// Verifies all batches, fsyncs the file and renames it into place.
-    pub fn finish(mut self) -> Result<Snapshot, LogError> {
-        let snapshot = Snapshot {
+    /// A reader for the bytes written so far, to inspect them before [`SnapshotWriter::finish`].
+    pub fn written(&self) -> Snapshot {
+        Snapshot {
             path: self.dir.file(&self.part()),
             id: self.id,
             file: Arc::clone(&self.file),
             len: self.len,
-        };
+        }
+    }
+
+    /// Verifies all batches, fsyncs the file and renames it into place.
+    pub fn finish(mut self) -> Result<Snapshot, LogError> {
+        let snapshot = self.written();
         snapshot.verify()?;
         let name = self.id.file_name();
         let done = self.file.sync().and_then(|()| {
@@ -202,7 +209,7 @@ impl Drop for SnapshotWriter {
 /// A complete snapshot, open for reading.
 #[derive(Clone, Debug)]
 pub struct Snapshot {
-    path: std::path::PathBuf,
+    path: PathBuf,
     id: SnapshotId,
     file: Arc<dyn File>,
     len: u64,
@@ -212,6 +219,11 @@ impl Snapshot {
     /// The snapshot's id.
     pub fn id(&self) -> SnapshotId {
         self.id
+    }
+
+    /// The file's path.
+    pub fn path(&self) -> &Path {
+        &self.path
     }
 
     /// The snapshot's size in bytes.

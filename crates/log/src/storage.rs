@@ -21,6 +21,12 @@ pub trait Dir: fmt::Debug + Send + Sync {
     /// Opens a file for reading and writing.
     fn open(&self, name: &str, mode: OpenMode) -> io::Result<Arc<dyn File>>;
 
+    /// Creates or replaces a file that holds secrets. Only the returned handle can write to it, and
+    /// only its owner can open it for reading.
+    fn create_private(&self, name: &str) -> io::Result<Arc<dyn File>> {
+        self.open(name, OpenMode::Empty)
+    }
+
     /// Lists the file names in arbitrary order.
     fn names(&self) -> io::Result<Vec<String>>;
 

@@ -107,6 +107,28 @@ impl Log {
         recover: Recover,
         start: Offset,
     ) -> Result<(Self, Recovery), LogError> {
+        Self::recover(dir, open_files, options, recover, recover.flushed(), start)
+    }
+
+    /// Like [`Log::open`] with [`Recover::All`], for a log that is known to have been flushed up to
+    /// `flushed`. Damage before that offset is never truncated as a torn write.
+    pub fn open_verified(
+        dir: Arc<dyn Dir>,
+        open_files: Arc<OpenFiles>,
+        options: LogOptions,
+        flushed: Option<Offset>,
+    ) -> Result<(Self, Recovery), LogError> {
+        Self::recover(dir, open_files, options, Recover::All, flushed, Offset(0))
+    }
+
+    fn recover(
+        dir: Arc<dyn Dir>,
+        open_files: Arc<OpenFiles>,
+        options: LogOptions,
+        recover: Recover,
+        known_to: Option<Offset>,
+        start: Offset,
+    ) -> Result<(Self, Recovery), LogError> {
         let files = LogFiles::new(dir, open_files);
         let mut recovery = Recovery::default();
         let Discovered {
@@ -114,7 +136,6 @@ impl Log {
             pending,
             transactions,
         } = find_segments(&files)?;
-        let known_to = recover.flushed();
         let (epochs, recover) = match read_epochs(&*files.dir) {
             Ok(Some(epochs)) => (epochs, recover),
             missing => {
@@ -128,7 +149,7 @@ impl Log {
         };
         if options.refuse_emptied
             && segments.iter().all(|segment| segment.len == 0)
-            && let Some(lost) = lost(&epochs, known_to)
+            && let Some(lost) = lost(&epochs, &segments, known_to)
         {
             let dir = files.dir.path().to_owned();
             return Err(LogError::Emptied { dir, lost });
@@ -222,15 +243,21 @@ fn read_epochs(dir: &dyn Dir) -> Result<Option<LeaderEpochs>, LogError> {
 /// Checks whether an empty log has lost records. If so, returns the evidence: the last entry of the
 /// leader epoch checkpoint.
 ///
-/// An entry that starts at or before the recovery point `known_to` is not evidence of loss. Such an
-/// entry also remains when a snapshot replaces the records.
+/// Entries also remain when a snapshot replaces the records. The log then has a single segment,
+/// which starts at the recovery point `known_to`, and no entry starts after that offset.
 ///
 /// A false alarm is possible, because Apache Kafka checkpoints an epoch before writing its first
 /// batch. If a new Apache Kafka controller is killed between those writes, its log appears lost and
 /// the node must be reformatted.
-fn lost(epochs: &LeaderEpochs, known_to: Option<Offset>) -> Option<EpochEntry> {
+fn lost(
+    epochs: &LeaderEpochs,
+    segments: &[Segment],
+    known_to: Option<Offset>,
+) -> Option<EpochEntry> {
     let last = epochs.entries().last().copied()?;
-    known_to.is_none_or(|to| last.start > to).then_some(last)
+    let is_replaced =
+        matches!(segments, [only] if Some(only.base) == known_to && last.start <= only.base);
+    (!is_replaced).then_some(last)
 }
 
 struct Opening {

@@ -47,7 +47,6 @@ impl Log {
         self.complete_rolls(self.end)?;
         // Producer snapshots must not outlive the records they cover.
         self.retain_producer_snapshots(|at| at <= offset)?;
-        // Delete the newest segments first, so that a crash leaves no gap.
         while self.active.segment.base >= offset
             && let Some(before) = self.closed.pop()
         {
@@ -56,7 +55,7 @@ impl Log {
                 base: removed.base,
                 position: 0,
             });
-            self.remove(removed)?;
+            self.remove_last(removed)?;
             self.active = self.reopen(before)?;
         }
         let segment = self.active.segment;
@@ -109,11 +108,10 @@ impl Log {
         self.epochs.truncate(Offset(i64::MIN));
         self.write_epochs()?;
         self.retain_producer_snapshots(|_| false)?;
-        self.remove(self.active.segment)?;
+        self.remove_last(self.active.segment)?;
         while let Some(segment) = self.closed.pop() {
-            self.remove(segment)?;
+            self.remove_last(segment)?;
         }
-        self.files.sync_dir()?;
         self.active = Active::create(
             &self.files,
             offset,
@@ -172,6 +170,13 @@ impl Log {
     /// The base offset of the second-oldest segment.
     fn second_base(&self) -> Offset {
         self.closed.get(1).unwrap_or(&self.active.segment).base
+    }
+
+    /// Removes the newest segment durably. If it reappeared in a crash after an earlier segment was
+    /// truncated or removed, the log would have a gap.
+    fn remove_last(&mut self, segment: Segment) -> Result<(), LogError> {
+        self.remove(segment)?;
+        self.files.sync_dir()
     }
 
     fn remove(&mut self, segment: Segment) -> Result<(), LogError> {

@@ -4,6 +4,7 @@ use std::fs;
 use std::io::{self, IoSlice};
 #[cfg(target_os = "linux")]
 use std::os::fd::BorrowedFd;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
@@ -60,12 +61,20 @@ impl Dir for OsDir {
             .create(mode != OpenMode::Existing)
             .truncate(mode == OpenMode::Empty);
         let file = match with_descriptor(|| options.open(&path)) {
-            // Apache Kafka makes complete snapshots read-only.
+            // Snapshots are read-only.
             Err(e) if e.kind() == io::ErrorKind::PermissionDenied && mode == OpenMode::Existing => {
                 with_descriptor(|| fs::File::open(&path))?
             }
             opened => opened?,
         };
+        Ok(Arc::new(OsFile { file }))
+    }
+
+    fn create_private(&self, name: &str) -> io::Result<Arc<dyn File>> {
+        <dyn Dir>::remove_if_there(self, name)?;
+        let mut options = fs::File::options();
+        options.read(true).write(true).create_new(true).mode(0o400);
+        let file = with_descriptor(|| options.open(self.path.join(name)))?;
         Ok(Arc::new(OsFile { file }))
     }
 

@@ -103,10 +103,18 @@ fn a_log_that_lost_all_its_batches_is_refused() {
             let refused = told(&dir, Recover::All);
             assert!(refused.contains(text), "{refused}");
         }
-        // A snapshot has a part of it, or the whole.
-        told(&dir, Recover::From(Offset(1)));
-        open(&dir, VOTER, Recover::From(Offset(2))).unwrap();
+        // Records may have followed the snapshot, in its own epoch too.
+        for snapshot_end in 1..=3 {
+            told(&dir, Recover::From(Offset(snapshot_end)));
+        }
     }
+    // Retention has deleted every record.
+    let dir = MemDir::default();
+    log_of_epochs(&dir);
+    let (mut log, _) = open(&dir, VOTER, Recover::All).unwrap();
+    log.delete_before(Offset(3)).unwrap();
+    drop(log);
+    open(&dir, VOTER, Recover::From(Offset(3))).unwrap();
     // Other replicas have what such a log lost.
     let dir = MemDir::default();
     log_of_epochs(&dir);

@@ -262,6 +262,19 @@ fn a_snapshot_is_there_when_it_is_finished() {
 }
 
 #[test]
+fn only_the_owner_can_read_a_snapshot() {
+    use std::os::unix::fs::PermissionsExt;
+
+    let dir = tempfile::tempdir().unwrap();
+    let snapshots = Snapshots::open(klamm_log::OsDir::open(dir.path()).unwrap()).unwrap();
+    let mode = |path: &std::path::Path| path.metadata().unwrap().permissions().mode() & 0o777;
+    let mut writer = snapshots.create(snapshot_id(3)).unwrap();
+    assert_eq!(mode(writer.written().path()), 0o400);
+    writer.append(batch(0, 1, 3, 50, 0).bytes()).unwrap();
+    assert_eq!(mode(writer.finish().unwrap().path()), 0o400);
+}
+
+#[test]
 fn a_snapshot_that_is_damaged_is_none() {
     let dir = MemDir::default();
     let snapshots = Snapshots::open(Arc::new(dir.clone())).unwrap();
