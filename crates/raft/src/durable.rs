@@ -3,7 +3,7 @@
 use std::ops::Deref;
 
 use bytes::Bytes;
-use klamm_protocol::{LeaderEpoch, Offset};
+use klamm_protocol::{BrokerId, LeaderEpoch, Offset};
 
 use crate::{
     Answer, Append, AppendError, AppendId, ControlRecord, Diagnostic, ElectionState, Inbound,
@@ -36,6 +36,12 @@ pub trait Storage {
 
     /// Writes a part of a fetched snapshot. Position 0 discards any incomplete snapshot.
     fn write_snapshot(&mut self, part: &SnapshotPart) -> Result<(), Self::Error>;
+
+    /// Checks the snapshot that was fetched from `leader`, before it is installed. If it is
+    /// invalid, discards it and returns false; the node then fetches a snapshot again.
+    fn validate_snapshot(&mut self, _leader: Option<BrokerId>) -> Result<bool, Self::Error> {
+        Ok(true)
+    }
 
     /// Durably replaces the log with the fetched snapshot. Returns its size and control records.
     fn install_snapshot(
@@ -135,6 +141,9 @@ impl DurableRaft {
             Output::Append(append) => storage.append(append, now)?,
             Output::Truncate(end) => storage.truncate(end)?,
             Output::WriteSnapshot(part) => storage.write_snapshot(&part)?,
+            Output::InstallSnapshot(_) if !storage.validate_snapshot(self.leader())? => {
+                self.raft.snapshot_rejected(now);
+            }
             Output::InstallSnapshot(id) => {
                 let (len, control) = storage.install_snapshot(id)?;
                 self.raft.snapshot_installed(id, len, &control, now);

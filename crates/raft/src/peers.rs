@@ -13,6 +13,8 @@ use crate::{Node, RequestId};
 pub(crate) struct Peers {
     states: BTreeMap<BrokerId, Peer>,
     next_id: u64,
+    /// The end of a backoff that applies to every node.
+    paused_until: Option<Duration>,
 }
 
 #[derive(Debug)]
@@ -24,7 +26,12 @@ enum Peer {
 impl Peers {
     /// Whether a request may be sent to the node: none is in flight and no backoff is pending.
     pub(crate) fn is_ready(&self, node: BrokerId) -> bool {
-        !self.states.contains_key(&node)
+        self.paused_until.is_none() && !self.states.contains_key(&node)
+    }
+
+    /// Holds back new requests to every node until `until`, or until the role changes.
+    pub(crate) fn pause(&mut self, until: Duration) {
+        self.paused_until = Some(until);
     }
 
     /// Whether a node is in retry backoff.
@@ -69,6 +76,7 @@ impl Peers {
     /// Processes the expired per-node timers. A node whose retry backoff has ended can be contacted
     /// again. A node whose request has timed out enters retry backoff.
     pub(crate) fn expire(&mut self, now: Now, backoff: Duration) {
+        self.paused_until.take_if(|until| now.is_past(*until));
         self.states.retain(|_, peer| match peer {
             Peer::BackingOff { until } => !now.is_past(*until),
             Peer::Waiting { .. } => true,
@@ -84,6 +92,7 @@ impl Peers {
     /// Drops all in-flight requests after a role change, so that their responses are ignored.
     pub(crate) fn reset(&mut self) {
         self.states.clear();
+        self.paused_until = None;
     }
 
     /// When to call [`Peers::expire`] next.
@@ -93,6 +102,7 @@ impl Peers {
             .map(|peer| match peer {
                 Peer::Waiting { until, .. } | Peer::BackingOff { until } => *until,
             })
+            .chain(self.paused_until)
             .min()
     }
 }

@@ -74,6 +74,14 @@ impl Raft {
         self.advance(now);
     }
 
+    /// Reports that the fetched snapshot was invalid and did not replace the log. The node pauses
+    /// while the leader replaces its snapshot, but not long enough to start an election.
+    pub(crate) fn snapshot_rejected(&mut self, now: Now) {
+        self.installing = None;
+        self.peers.pause(now.after(self.settings.fetch_timeout / 4));
+        self.advance(now);
+    }
+
     pub(super) fn fetch_snapshot_request(
         &mut self,
         inbound: &Inbound,
