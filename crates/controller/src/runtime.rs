@@ -77,6 +77,13 @@ pub enum Error<E> {
     /// The metadata log is empty, and there are no bootstrap records to initialise it with.
     #[error("the metadata log is empty and there are no bootstrap records")]
     NoBootstrap,
+    /// The latest snapshot and the log after it have no `metadata.version`. Bootstrapping would
+    /// replace an existing cluster's metadata.
+    #[error(
+        "the metadata snapshot at offset {0} has no metadata.version; follow \"Replacing a disk\" \
+         in docs/quorum.md"
+    )]
+    NoMetadataVersion(Offset),
     /// The records that a controller appends on becoming active could not be written.
     #[error(transparent)]
     Activation(WriteError),
@@ -168,7 +175,8 @@ impl<T> Runtime<T> {
         };
         let bytes = replay.advance(raft.log().end(), raft, storage)?;
         self.snapshots.add_bytes(bytes, now.elapsed);
-        let records = activation::records(&replay.loader, &self.config, storage)?;
+        let records =
+            activation::records(&replay.loader, snapshot_end(raft), &self.config, storage)?;
         let image = replay.loader.into_image();
         self.outbox
             .defer(replay.end, Deferred::Features(image.features().clone()));
@@ -228,11 +236,11 @@ impl<T> Runtime<T> {
     }
 
     fn can_snapshot(&self, raft: &Raft) -> bool {
-        let latest = raft.log().latest_snapshot();
-        // A controller that steps down before its first commit is back at offset 0. An empty follower
-        // would fetch a snapshot at that offset again and again, and never reach the log.
-        let is_new = latest.map_or(Offset(0), |id| id.offset) < self.end(raft);
-        is_new && (self.is_active() || !self.committed.loader.in_transaction())
+        // A snapshot without `metadata.version` is invalid. This also rules out offset 0, where a
+        // controller is after it steps down before its first commit.
+        self.image().features().metadata_version().is_some()
+            && snapshot_end(raft) < self.end(raft)
+            && (self.is_active() || !self.committed.loader.in_transaction())
     }
 
     fn release(&mut self, raft: &Raft) {
@@ -368,6 +376,12 @@ impl<T> Runtime<T> {
         self.snapshots.finished();
     }
 
+    /// Makes a snapshot due, because the latest one is damaged. It is taken as soon as the log has
+    /// a newer record.
+    pub fn request_snapshot(&mut self, now: Now) {
+        self.snapshots.make_due(now.elapsed);
+    }
+
     /// Whether this node is the active controller.
     pub fn is_active(&self) -> bool {
         self.active.is_some()
@@ -419,6 +433,13 @@ impl<T> Runtime<T> {
 
 fn high_watermark(raft: &Raft) -> Offset {
     raft.high_watermark().unwrap_or(Offset(0))
+}
+
+/// The end offset of the latest snapshot, or 0 if there is at most the bootstrap snapshot.
+fn snapshot_end(raft: &Raft) -> Offset {
+    raft.log()
+        .latest_snapshot()
+        .map_or(Offset(0), |id| id.offset)
 }
 
 fn needs_checkpoints(raft: &Raft) -> bool {

@@ -3,6 +3,7 @@
 use klamm_metadata::{
     ConfigResource, ConfigResourceKind, Controller, Feature, Image, Loader, Record,
 };
+use klamm_protocol::Offset;
 use klamm_protocol::data::metadata::{
     AbortTransactionRecord, BeginTransactionRecord, ConfigRecord, EndTransactionRecord,
 };
@@ -11,9 +12,10 @@ use super::{Config, Error, MetadataStorage};
 
 /// Returns the records that a newly active controller must append. If the previous controller left
 /// a metadata transaction open, they abort it. If the log has no `metadata.version`, they include
-/// the bootstrap records.
+/// the bootstrap records, unless a snapshot shows that the cluster already exists.
 pub(super) fn records<S: MetadataStorage>(
     log: &Loader,
+    snapshot_end: Offset,
     config: &Config,
     storage: &mut S,
 ) -> Result<Vec<Record>, Error<S::Error>> {
@@ -25,6 +27,9 @@ pub(super) fn records<S: MetadataStorage>(
         }));
     }
     if log.image().features().metadata_version().is_none() {
+        if snapshot_end > Offset(0) {
+            return Err(Error::NoMetadataVersion(snapshot_end));
+        }
         let bootstrap = storage.bootstrap_records()?;
         if bootstrap.is_empty() {
             return Err(Error::NoBootstrap);

@@ -64,9 +64,15 @@ impl SnapshotPolicy {
     /// Counts log bytes that were applied to the image.
     pub fn add_bytes(&mut self, bytes: u64, now: Duration) {
         if bytes > 0 {
-            self.bytes += bytes;
+            self.bytes = self.bytes.saturating_add(bytes);
             self.since.get_or_insert(now);
         }
+    }
+
+    /// Makes a snapshot due regardless of the limits.
+    pub(super) fn make_due(&mut self, now: Duration) {
+        self.bytes = self.bytes.max(self.max_bytes);
+        self.since.get_or_insert(now);
     }
 
     /// Marks a snapshot as in progress if one is due. Returns true if the caller must now take it.

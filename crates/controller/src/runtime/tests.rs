@@ -422,3 +422,25 @@ fn bootstrap_is_one_transaction_at_any_batch_size() {
         assert_eq!(records.filter(batches::is_transaction_marker).count(), 2);
     }
 }
+
+#[test]
+fn cluster_with_a_snapshot_is_not_bootstrapped_again() {
+    let Node {
+        runtime,
+        mut storage,
+        ..
+    } = Node::new(1, &Fixture::new(2));
+    let mut records = |end| {
+        activation::records(
+            &Loader::default(),
+            Offset(end),
+            &runtime.config,
+            &mut storage,
+        )
+    };
+    assert!(!records(0).unwrap().is_empty());
+    assert!(matches!(
+        records(7),
+        Err(Error::NoMetadataVersion(Offset(7)))
+    ));
+}
