@@ -221,6 +221,10 @@ impl Controller {
         if let DiskEvent::SnapshotWritten { len, .. } = &event {
             self.metrics.record_snapshot(*len, now.elapsed);
         }
+        self.metrics.metadata_errors += u64::from(event.is_metadata_error());
+        if self.quorum.needs_snapshot(&event) {
+            self.runtime.request_snapshot(now.into());
+        }
         if event.finishes_snapshot() {
             self.runtime.snapshot_finished();
         }

@@ -23,6 +23,7 @@ use klamm_raft::VoterSet;
 use crate::os::random_uuid;
 use crate::settings::NodeSettings;
 
+pub(crate) use directories::check_no_log;
 pub use klamm_raft::Voter;
 pub(crate) use snapshot::SnapshotBatches;
 pub(crate) use write::METADATA_DIR;

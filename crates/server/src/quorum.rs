@@ -9,6 +9,7 @@ mod disk;
 mod identity;
 mod last_errors;
 mod replay;
+mod retention;
 pub(crate) mod shared;
 mod snapshots;
 mod storage;
@@ -133,6 +134,12 @@ impl Quorum {
         self.raft.handle_response(outcome.id, outcome.response, now);
     }
 
+    /// Whether the event shows that this node needs a new snapshot to restart or to serve others.
+    pub(crate) fn needs_snapshot(&self, event: &DiskEvent) -> bool {
+        let latest = self.raft.log().latest_snapshot();
+        matches!(event, DiskEvent::SnapshotDamaged(id, _) if latest == Some(offset_and_epoch(*id)))
+    }
+
     pub(crate) fn handle_disk_event(
         &mut self,
         event: DiskEvent,
@@ -153,7 +160,18 @@ impl Quorum {
                 }
             }
             DiskEvent::SnapshotFailed(error) => {
-                tracing::error!(%error, "failed to write a metadata snapshot; keeping the log");
+                tracing::error!(%error, "failed to write a metadata snapshot");
+            }
+            DiskEvent::SnapshotDamaged(id, defect) => {
+                let file = self.store().path().join(id.file_name());
+                tracing::error!(
+                    file = %file.display(), %defect,
+                    "damaged metadata snapshot; check the disk. A newer snapshot replaces it"
+                );
+            }
+            DiskEvent::Expired(id) => self.trim(id),
+            DiskEvent::RetentionFailed(error) => {
+                tracing::error!(%error, "failed to check metadata retention");
             }
             DiskEvent::Failed => return Err(self.storage.disk.failure()),
         }

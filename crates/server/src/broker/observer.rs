@@ -158,10 +158,12 @@ impl Observer {
     }
 
     /// Whether the observer may write a metadata snapshot now. The whole log must be committed and
-    /// replayed, and no metadata transaction may be open.
+    /// replayed, the cluster must be bootstrapped, and no metadata transaction may be open.
     fn may_make_snapshot(&self) -> bool {
-        let follower = &self.follower;
-        !follower.loader().in_transaction() && follower.end() == self.quorum.raft().log().end()
+        let loader = self.follower.loader();
+        loader.image().features().metadata_version().is_some()
+            && !loader.in_transaction()
+            && self.follower.end() == self.quorum.raft().log().end()
     }
 
     fn deadline(&self) -> Option<Duration> {

@@ -182,7 +182,7 @@ fn check_writable(path: &Path) -> Result<(), FormatError> {
 
 /// Fails if an unformatted directory contains a metadata log. Its `meta.properties` was lost, and
 /// formatting could assign the log to the wrong cluster or node.
-fn check_no_log(path: &Path) -> Result<(), FormatError> {
+pub(crate) fn check_no_log(path: &Path) -> Result<(), FormatError> {
     let path = path.join(METADATA_DIR);
     let dir = match OsDir::open(&path) {
         Ok(dir) => dir,

@@ -86,7 +86,7 @@ pub(super) const METRICS: &[Metric<Scrape>] = &[
     ),
     gauge(
         "kafka_controller_kafkacontroller_metadataerrorcount",
-        "Metadata records that failed to apply since startup. Each one indicates a bug.",
+        "Metadata records that failed to apply, and snapshot or retention errors, since startup.",
         |scrape, out| out.value(scrape.controller.metadata_errors),
     ),
     gauge(

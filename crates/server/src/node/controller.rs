@@ -114,6 +114,7 @@ impl ControllerNode {
             .name
             .clone();
         start.static_voters = static_voters(&settings.node, &raft.listener);
+        store.start_voter(&raft, &start)?;
         if let Err(error) = check_identity(&raft, &start, &transport).await {
             let (path, source) = (locked.path.clone(), std::io::Error::other(error));
             return Err(StoreError::Io { path, source }.into());

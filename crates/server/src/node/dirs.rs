@@ -4,10 +4,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use klamm_log::{DirLock, MetaProperties, OsDir};
+use klamm_log::{DirLock, LogError, MetaProperties, OsDir};
 use klamm_protocol::{BrokerId, Uuid};
 
 use super::StartError;
+use crate::format::{FormatError, check_no_log};
 use crate::os::random_uuid;
 use crate::settings::NodeSettings;
 
@@ -45,6 +46,13 @@ impl LockedDir {
         };
         let lock = DirLock::acquire(&path)?;
         let Some(mut meta) = MetaProperties::read(&*dir)? else {
+            if let Err(FormatError::StrayLog { .. }) = check_no_log(&path) {
+                let file = path.join(MetaProperties::FILE_NAME);
+                let problem = "the file is missing, but the directory has a metadata log; restore \
+                               the file, or follow \"Replacing a disk\" in docs/quorum.md";
+                let problem = problem.to_owned();
+                return Err(LogError::Unreadable { file, problem }.into());
+            }
             return Err(StartError::NotFormatted(path));
         };
         if meta.node_id != node_id {

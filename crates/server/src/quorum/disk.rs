@@ -12,7 +12,7 @@ use klamm_raft::{Append, AppendId};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::snapshots::SnapshotError;
-use super::store::{Store, StoreError};
+use super::store::{Defect, Store, StoreError};
 use crate::format::METADATA_DIR;
 
 /// The completion of background disk work.
@@ -29,6 +29,13 @@ pub(crate) enum DiskEvent {
     },
     /// Writing a snapshot failed.
     SnapshotFailed(SnapshotError),
+    /// A snapshot on this node's disk is invalid.
+    SnapshotDamaged(SnapshotId, Defect),
+    /// No snapshot was written, but the log records and snapshots older than this one can be
+    /// deleted.
+    Expired(SnapshotId),
+    /// The retention check could not read a file.
+    RetentionFailed(StoreError),
     /// A write failed, so the contents of the log are unknown. [`Disk::failure`] returns the cause.
     Failed,
 }
@@ -36,6 +43,14 @@ pub(crate) enum DiskEvent {
 impl DiskEvent {
     pub(crate) fn finishes_snapshot(&self) -> bool {
         matches!(self, Self::SnapshotWritten { .. } | Self::SnapshotFailed(_))
+    }
+
+    /// Whether the event is an error that the node survives.
+    pub(crate) fn is_metadata_error(&self) -> bool {
+        matches!(
+            self,
+            Self::SnapshotFailed(_) | Self::SnapshotDamaged(..) | Self::RetentionFailed(_)
+        )
     }
 }
 
@@ -193,7 +208,7 @@ fn flush(
 
 fn trim(store: &Store, id: SnapshotId) -> Result<(), StoreError> {
     let from = store.log().start().0;
-    store.log_mut().delete_before(id.end)?;
+    store.delete_before(id.end)?;
     let to = store.log().start().0;
     if from < to {
         let (partition, reason) = (METADATA_DIR, "metadata retention");

@@ -6,7 +6,7 @@ use klamm_protocol::messages::vote::{
     RequestPartitionData, RequestTopicData, ResponsePartitionData, VoteRequest,
 };
 use klamm_protocol::{BrokerId, Offset};
-use klamm_raft::{ControlRecord, Endpoint, METADATA_TOPIC, ReplicaKey, Settings, Start};
+use klamm_raft::{ControlRecord, Endpoint, METADATA_TOPIC, ReplicaKey, Settings, Start, VoterSet};
 use thiserror::Error;
 
 use super::Transport;
@@ -30,15 +30,7 @@ pub(crate) async fn check_identity(
     start: &Start,
     transport: &Transport,
 ) -> Result<(), IdentityError> {
-    let dynamic = start
-        .control
-        .iter()
-        .rev()
-        .find_map(|(_, record)| match record {
-            ControlRecord::Voters(voters) => Some(voters),
-            _ => None,
-        });
-    let voters = dynamic.unwrap_or(&start.static_voters);
+    let voters = voters(start);
     let Some(voter) = voters
         .iter()
         .find(|voter| voter.key.stands_for(settings.replica()))
@@ -56,7 +48,7 @@ pub(crate) async fn check_identity(
         {
             return Err(IdentityError::DuplicateVoter(settings.id, own.clone()));
         }
-    } else if dynamic.is_some() && start.log.end() == Offset(0) {
+    } else if dynamic_voters(start).is_some() && start.log.end() == Offset(0) {
         for server in &settings.bootstrap {
             // Controllers that are waiting to join this node are still in epoch 0.
             if Some(server) != own
@@ -68,6 +60,22 @@ pub(crate) async fn check_identity(
         }
     }
     Ok(())
+}
+
+/// The voter set with which Raft starts.
+pub(super) fn voters(start: &Start) -> &VoterSet {
+    dynamic_voters(start).unwrap_or(&start.static_voters)
+}
+
+fn dynamic_voters(start: &Start) -> Option<&VoterSet> {
+    start
+        .control
+        .iter()
+        .rev()
+        .find_map(|(_, record)| match record {
+            ControlRecord::Voters(voters) => Some(voters),
+            _ => None,
+        })
 }
 
 /// Sends a pre-vote, which changes no persistent state. Returns `None` unless a controller of this

@@ -1,7 +1,7 @@
-//! Decodes metadata batches and applies their records.
+//! Decodes metadata batches.
 
 use bytes::Bytes;
-use klamm_metadata::{ApplyError, Loader, Record, RecordError};
+use klamm_metadata::{ApplyError, Record, RecordError};
 use klamm_protocol::Offset;
 use klamm_protocol::records::{Batch, Batches, DecompressLimit, RecordBatch, RecordsError};
 use thiserror::Error;
@@ -73,13 +73,4 @@ pub(crate) fn records(batch: &RecordBatch) -> Result<Vec<(Offset, Record)>, Repl
         found.push((offset, record));
     }
     Ok(found)
-}
-
-/// Applies a batch's records.
-pub(crate) fn apply(loader: &mut Loader, batch: &RecordBatch) -> Result<(), ReplayError> {
-    for (offset, record) in records(batch)? {
-        let applied = loader.apply(record);
-        applied.map_err(|source| ReplayError::Apply { offset, source })?;
-    }
-    Ok(())
 }

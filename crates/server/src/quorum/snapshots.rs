@@ -1,4 +1,4 @@
-//! Writes metadata snapshots (KIP-630) and applies metadata retention.
+//! Writes metadata snapshots (KIP-630).
 
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
@@ -8,13 +8,14 @@ use bytes::Bytes;
 use klamm_controller::runtime::SnapshotPolicy;
 use klamm_log::{LogError, Snapshot, SnapshotId};
 use klamm_metadata::{Frozen, MetadataVersion};
+use klamm_protocol::EncodeError;
 use klamm_protocol::records::BuildError;
-use klamm_protocol::{EncodeError, Offset};
 use klamm_raft::ControlRecord;
 use thiserror::Error;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::disk::DiskEvent;
+use super::retention;
 use super::store::{Store, StoreError};
 use crate::format::SnapshotBatches;
 use crate::settings::MetadataLogSettings;
@@ -35,8 +36,7 @@ pub(crate) enum SnapshotError {
     /// An operation on the snapshot file failed.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// The metadata log could not be flushed, or the retention check could not read the log or its
-    /// snapshots.
+    /// The metadata log could not be flushed.
     #[error(transparent)]
     Store(#[from] StoreError),
     /// A record cannot be encoded.
@@ -75,19 +75,32 @@ impl SnapshotJob {
         let events = self.events.clone();
         let thread = thread::Builder::new().name("klamm-snapshot".into());
         let spawned = thread.spawn(move || {
-            let event = match self.run() {
-                Ok(event) => event,
-                Err(error) => DiskEvent::SnapshotFailed(error),
-            };
-            // The node may have stopped.
-            let _ = self.events.send(event);
+            let written = self.run();
+            // Retention also runs after a failure, which may be for lack of disk space.
+            let (trim_to, mut events) =
+                retention::check(&self.store, &self.settings, self.timestamp_ms);
+            match written {
+                Ok(snapshot) => events.push(DiskEvent::SnapshotWritten {
+                    id: self.id,
+                    len: snapshot.len(),
+                    trim_to,
+                }),
+                Err(error) => {
+                    events.extend(trim_to.map(DiskEvent::Expired));
+                    events.push(DiskEvent::SnapshotFailed(error));
+                }
+            }
+            for event in events {
+                // The node may have stopped.
+                let _ = self.events.send(event);
+            }
         });
         if let Err(error) = spawned {
             let _ = events.send(DiskEvent::SnapshotFailed(SnapshotError::Thread(error)));
         }
     }
 
-    fn run(&self) -> Result<DiskEvent, SnapshotError> {
+    fn run(&self) -> Result<Snapshot, SnapshotError> {
         self.log_written
             .recv()
             .map_err(|_| SnapshotError::WriterStopped)?;
@@ -95,13 +108,7 @@ impl SnapshotJob {
         if self.store.log().flushed() < self.id.end {
             self.store.flush()?;
         }
-        let snapshot = self.write()?;
-        let trim_to = self.store.trim_to(&self.settings, self.timestamp_ms)?;
-        Ok(DiskEvent::SnapshotWritten {
-            id: self.id,
-            len: snapshot.len(),
-            trim_to,
-        })
+        self.write()
     }
 
     fn write(&self) -> Result<Snapshot, SnapshotError> {
@@ -127,60 +134,5 @@ impl SnapshotJob {
         }
         file.append(&batches.end())?;
         Ok(file.finish()?)
-    }
-}
-
-impl Store {
-    /// Decides how much metadata to delete under the retention size and time limits. Returns the
-    /// oldest snapshot to keep, or `None` if nothing should be deleted. Older snapshots and log
-    /// records can then be deleted. The latest snapshot and the log after it are always kept.
-    fn trim_to(
-        &self,
-        settings: &MetadataLogSettings,
-        now_ms: i64,
-    ) -> Result<Option<SnapshotId>, StoreError> {
-        let ids = self.snapshots().list()?;
-        let mut snapshots = Vec::new();
-        for id in ids.into_iter().filter(|id| *id != SnapshotId::BOOTSTRAP) {
-            if let Some(snapshot) = self.snapshots().read(id)? {
-                let created_ms = self.created_ms(&snapshot)?;
-                snapshots.push((id, snapshot.len(), created_ms));
-            }
-        }
-        let snapshot_bytes: u64 = snapshots.iter().map(|(_, len, _)| len).sum();
-        let mut kept = self.log().len() + snapshot_bytes;
-        let mut trim_to = None;
-        let mut log_before = self.log().start();
-        let mut previous_len = 0;
-        for (id, len, created_ms) in snapshots {
-            let is_too_much = settings.max_retention_bytes.is_some_and(|max| kept > max);
-            let is_too_old = settings.max_retention.is_some_and(|max| {
-                let age = now_ms.saturating_sub(created_ms);
-                u128::try_from(age).is_ok_and(|age| age > max.as_millis())
-            });
-            if !is_too_much && !is_too_old {
-                break;
-            }
-            trim_to = Some(id);
-            // Trimming to a snapshot keeps that snapshot and deletes the previous one.
-            kept = kept.saturating_sub(self.log_len(log_before, id.end)? + previous_len);
-            previous_len = len;
-            log_before = id.end;
-        }
-        Ok(trim_to)
-    }
-
-    /// The size in bytes of the log between two offsets, which must be batch boundaries.
-    fn log_len(&self, from: Offset, to: Offset) -> Result<u64, StoreError> {
-        let log = self.log();
-        let mut len = 0;
-        let mut begin = from;
-        let inner = log.segments().filter(|base| from < *base && *base < to);
-        for end in inner.chain([to]) {
-            // A read stays within a segment.
-            len += log.read(begin, end, usize::MAX)?.len() as u64;
-            begin = end;
-        }
-        Ok(len)
     }
 }

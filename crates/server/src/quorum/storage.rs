@@ -3,12 +3,13 @@
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::thread::{self, JoinHandle};
 
 use klamm_controller::runtime::{MetadataStorage, Snapshot};
-use klamm_log::SnapshotWriter;
+use klamm_log::{LogError, SnapshotId, SnapshotWriter};
 use klamm_metadata::{Loader, Record};
-use klamm_protocol::Offset;
 use klamm_protocol::records::RecordBatch;
+use klamm_protocol::{BrokerId, Offset};
 use klamm_raft::{
     Append, ControlRecords, ElectionState, KRaftVersion, Now, OffsetAndEpoch, Read, SnapshotPart,
     Storage, VoterSet,
@@ -17,7 +18,7 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use super::disk::{Disk, DiskEvent, Durability};
 use super::snapshots::SnapshotJob;
-use super::store::{Store, StoreError, log_truncation, snapshot_id};
+use super::store::{Defect, Store, StoreError, snapshot_id, validate};
 use super::tail::Tail;
 use super::{Records, replay};
 use crate::settings::MetadataLogSettings;
@@ -33,6 +34,8 @@ pub(crate) struct LogStorage {
     pub(super) tail: Tail,
     /// The snapshot that is being fetched from the leader.
     download: Option<SnapshotWriter>,
+    /// The thread that validates a snapshot that another node is fetching.
+    validation: Option<JoinHandle<()>>,
     events: UnboundedSender<DiskEvent>,
 }
 
@@ -47,19 +50,55 @@ impl LogStorage {
             store,
             tail: Tail::default(),
             download: None,
+            validation: None,
             events,
         })
     }
 
     /// Finds the records for a Fetch or FetchSnapshot response. Cached records are returned
     /// directly. Otherwise the result describes a file read that the caller must perform.
-    pub(super) fn locate(&self, read: Read) -> Records {
+    pub(super) fn locate(&mut self, read: Read) -> Records {
         if let Read::Log { from, max_bytes } = read
             && let Some(records) = self.tail.read(from, max_bytes as usize)
         {
             return Records::Memory(records);
         }
+        if let Read::Snapshot {
+            id, position: 0, ..
+        } = read
+        {
+            self.start_validation(snapshot_id(id));
+        }
         Records::Files(Arc::clone(&self.store), read)
+    }
+
+    /// Validates a snapshot in the background, because FetchSnapshot serves unchecked bytes and a
+    /// follower cannot report that they are invalid.
+    fn start_validation(&mut self, id: SnapshotId) {
+        if self
+            .validation
+            .as_ref()
+            .is_some_and(|thread| !thread.is_finished())
+        {
+            return;
+        }
+        let (store, events) = (Arc::clone(&self.store), self.events.clone());
+        let run = move || {
+            let snapshot = store.snapshots().read(id).map_err(StoreError::from);
+            let defect = match snapshot {
+                Ok(Some(snapshot)) => validate(&snapshot).err(),
+                // Retention may have deleted it.
+                Ok(None) => (store.log().start() <= id.end).then_some(Defect::Missing),
+                Err(error) => Some(error.into()),
+            };
+            if let Some(defect) = defect {
+                // The node may have stopped.
+                let _ = events.send(DiskEvent::SnapshotDamaged(id, defect));
+            }
+        };
+        // If the thread cannot start, the follower's next attempt triggers another validation.
+        let thread = thread::Builder::new().name("klamm-validate".into());
+        self.validation = thread.spawn(run).ok();
     }
 
     /// Visits the batches between two offsets, including those that are not written yet.
@@ -132,10 +171,7 @@ impl Storage for LogStorage {
     fn truncate(&mut self, end: Offset) -> Result<(), StoreError> {
         self.disk.barrier()?;
         self.tail.clear();
-        let mut log = self.store.log_mut();
-        log_truncation(log.end(), end, "diverged from the leader");
-        log.truncate_to(end)?;
-        Ok(())
+        self.store.truncate(end)
     }
 
     fn write_snapshot(&mut self, part: &SnapshotPart) -> Result<(), StoreError> {
@@ -156,6 +192,26 @@ impl Storage for LogStorage {
         Ok(writer.append(&part.bytes)?)
     }
 
+    fn validate_snapshot(&mut self, leader: Option<BrokerId>) -> Result<bool, StoreError> {
+        let snapshot = self.download.as_ref().map(SnapshotWriter::written);
+        let snapshot = snapshot.expect("a snapshot is downloaded before it is validated");
+        match validate(&snapshot) {
+            Ok(()) => Ok(true),
+            Err(Defect::Unreadable(error @ StoreError::Log(LogError::Io { .. }))) => Err(error),
+            Err(defect) => {
+                tracing::warn!(
+                    leader = leader.unwrap_or(BrokerId::NONE).0,
+                    snapshot = snapshot.id().file_name(),
+                    %defect,
+                    "discarding an invalid snapshot from the metadata quorum leader; if this \
+                     persists, check the leader's disk and stop the leader"
+                );
+                self.download = None;
+                Ok(false)
+            }
+        }
+    }
+
     fn install_snapshot(
         &mut self,
         id: OffsetAndEpoch,
@@ -165,12 +221,8 @@ impl Storage for LogStorage {
             .download
             .take()
             .expect("a snapshot is downloaded before it is installed");
-        let bytes = writer.finish()?.len();
         self.tail.clear();
-        let mut log = self.store.log_mut();
-        log_truncation(log.end(), id.offset, "replaced by a snapshot");
-        log.reset_to(id.offset)?;
-        drop(log);
+        let bytes = self.store.install(writer)?;
         let control = self.store.control(snapshot_id(id))?;
         let (end, epoch) = (id.offset.0, id.epoch.0);
         tracing::info!(end, epoch, bytes, "fetched metadata snapshot");
@@ -181,7 +233,7 @@ impl Storage for LogStorage {
 
 impl MetadataStorage for LogStorage {
     fn load_snapshot(&mut self, id: OffsetAndEpoch) -> Result<Loader, StoreError> {
-        Ok(self.store.load(id.offset)?.loader)
+        self.store.load_snapshot(snapshot_id(id))
     }
 
     fn replay(&mut self, range: Range<Offset>, loader: &mut Loader) -> Result<u64, StoreError> {

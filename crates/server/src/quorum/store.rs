@@ -1,34 +1,40 @@
 //! The files of the metadata log.
 
+mod recovery;
+mod snapshot_file;
+#[cfg(test)]
+mod tests;
+mod voter_checkpoint;
+
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
-use klamm_log::{
-    Cut, Dir, Log, LogError, LogOptions, OpenFiles, OsDir, QuorumState, Recover, Snapshot,
-    SnapshotId, Snapshots, Vote,
-};
-use klamm_metadata::Loader;
+use klamm_log::{Dir, Log, LogError, QuorumState, SnapshotId, SnapshotWriter, Snapshots, Vote};
+use klamm_metadata::{ApplyError, Features, Loader, Record, SnapshotLoader};
+use klamm_protocol::Offset;
 use klamm_protocol::records::RecordBatch;
-use klamm_protocol::{LeaderEpoch, Offset};
 use klamm_raft::{
-    ControlError, ControlRecord, ElectionState, KRaftVersion, LogShape, OffsetAndEpoch, Read,
-    ReplicaKey, Start, VoterSet,
+    ControlError, ControlRecord, ElectionState, KRaftVersion, OffsetAndEpoch, Read, VoterSet,
 };
 use thiserror::Error;
 
 use super::replay::{self, ReplayError};
 use crate::format::METADATA_DIR;
+use voter_checkpoint::VoterCheckpoint;
+
+pub(crate) use recovery::Opened;
+pub(crate) use snapshot_file::Defect;
+pub(super) use snapshot_file::validate;
 
 /// The name of the file in which Apache Kafka up to 4.0 stored the bootstrap records.
 const OLD_BOOTSTRAP: &str = "bootstrap.checkpoint";
-/// The maximum number of metadata log files that are kept open.
-const OPEN_FILES: usize = 16;
 /// How many bytes a replay reads at once.
 const REPLAY_BYTES: usize = 4 << 20;
-/// The maximum size of a legacy bootstrap file.
-const MAX_BOOTSTRAP_BYTES: usize = 64 << 20;
+/// The next step for a node whose files have lost state.
+const ADVICE: &str =
+    "Follow \"Replacing a disk\" in docs/quorum.md, or \"Backups\" if this node is the only voter";
 
 /// The files of the metadata log cannot be used.
 #[derive(Debug, Error)]
@@ -62,8 +68,8 @@ pub enum StoreError {
     },
     /// The start of the log was deleted, and no snapshot covers it.
     #[error(
-        "{}: the log starts at offset {start}, but no snapshot covers earlier records. Follow \
-         \"Replacing a disk\" in docs/quorum.md. Restore a backup only if this node is the only voter",
+        "{}: the log starts at offset {start}, but no snapshot covers earlier records: a \
+         *.checkpoint file or an earlier *.log file is missing. {ADVICE}",
         path.display()
     )]
     NoSnapshot {
@@ -93,15 +99,10 @@ pub(crate) struct Store {
     dir: Arc<dyn Dir>,
     log: RwLock<Log>,
     snapshots: Snapshots,
-}
-
-/// The result of [`Store::open`].
-#[derive(Debug)]
-pub(crate) struct Opened {
-    pub(crate) store: Store,
-    pub(crate) start: Start,
-    /// The incomplete write that recovery truncated from the end of the log, if any.
-    pub(crate) cut: Option<Cut>,
+    /// Whether the files are a controller's, and not a broker's copy of the log.
+    is_controller: bool,
+    /// Its flushed offset changes only while the log's write lock is held.
+    checkpoint: VoterCheckpoint,
 }
 
 /// The result of [`Store::load`].
@@ -113,63 +114,6 @@ pub(crate) struct Loaded {
 }
 
 impl Store {
-    /// Opens and recovers the files in an existing directory.
-    pub(crate) fn open(dir: Arc<dyn Dir>, options: LogOptions) -> Result<Opened, StoreError> {
-        let snapshots = Snapshots::open(Arc::clone(&dir))?;
-        let ids = snapshots.list()?;
-        let latest = ids.last().copied().unwrap_or(SnapshotId::BOOTSTRAP);
-        // The log is flushed before a snapshot is written.
-        let recover = match latest {
-            SnapshotId::BOOTSTRAP => Recover::All,
-            SnapshotId { end, .. } => Recover::From(end),
-        };
-        let files = OpenFiles::new(OPEN_FILES);
-        let (mut log, recovery) = Log::open(Arc::clone(&dir), files, options, recover, Offset(0))?;
-        let last = Offset(latest.end.0 - 1);
-        let is_in_log = log.start() >= latest.end || log.epochs().of(last) == Some(latest.epoch);
-        if log.end() < latest.end || !is_in_log {
-            // The node crashed while it was installing a fetched snapshot.
-            log_truncation(log.end(), latest.end, "replaced by a snapshot");
-            log.reset_to(latest.end)?;
-        }
-        if log.start() > Offset(0) && latest.end < log.start() {
-            let path = dir.path().to_owned();
-            let start = log.start();
-            return Err(StoreError::NoSnapshot { path, start });
-        }
-        let mut shape = LogShape::new(log.start());
-        let entries = log.epochs().entries();
-        let ends = entries.iter().skip(1).map(|entry| entry.start);
-        for (entry, end) in entries.iter().zip(ends.chain([log.end()])) {
-            shape.append(entry.epoch, end);
-        }
-        let store = Self {
-            dir,
-            log: RwLock::new(log),
-            snapshots,
-        };
-        // A snapshot before the log start is useless, because the records after it are deleted.
-        let start = shape.start();
-        for id in ids.into_iter().filter(|id| id.end >= start) {
-            if let Some(snapshot) = store.snapshots.read(id)? {
-                shape.add_snapshot(offset_and_epoch(id), snapshot.len());
-            }
-        }
-        let election = QuorumState::read(&*store.dir)?.map(election_state);
-        let control = store.control(latest)?;
-        let start = Start {
-            election,
-            log: shape,
-            control,
-            static_voters: VoterSet::default(),
-        };
-        Ok(Opened {
-            store,
-            start,
-            cut: recovery.cut,
-        })
-    }
-
     /// The log's directory.
     pub(crate) fn path(&self) -> &Path {
         self.dir.path()
@@ -191,7 +135,42 @@ impl Store {
     pub(super) fn flush(&self) -> Result<(), StoreError> {
         let to_flush = self.log().unflushed()?;
         let flushed = to_flush.flush();
-        self.log_mut().note_flushed(flushed)?;
+        let mut log = self.log_mut();
+        let flushed = log.note_flushed(flushed)?;
+        Ok(self.checkpoint.set_flushed(flushed)?)
+    }
+
+    /// Removes the records at or after `end`.
+    pub(super) fn truncate(&self, end: Offset) -> Result<(), StoreError> {
+        let mut log = self.log_mut();
+        log_truncation(log.end(), end, "diverged from the leader");
+        self.checkpoint.lower_flushed(end)?;
+        log.truncate_to(end)?;
+        Ok(())
+    }
+
+    /// Replaces the log with a fetched snapshot, and returns the snapshot's size.
+    pub(super) fn install(&self, download: SnapshotWriter) -> Result<u64, StoreError> {
+        let end = download.written().id().end;
+        let mut log = self.log_mut();
+        // Recovery assumes that the log before a snapshot was flushed.
+        log.flush()?;
+        self.checkpoint.lower_flushed(end)?;
+        let len = download.finish()?.len();
+        log_truncation(log.end(), end, "replaced by a snapshot");
+        log.reset_to(end)?;
+        Ok(len)
+    }
+
+    /// Deletes the records before `offset`, which a snapshot must cover.
+    pub(super) fn delete_before(&self, offset: Offset) -> Result<(), StoreError> {
+        let mut log = self.log_mut();
+        if log.start() < offset && offset == log.end() {
+            // This also clears the leader epochs, which recovery could take for lost records.
+            log.reset_to(offset)?;
+        } else {
+            log.delete_before(offset)?;
+        }
         Ok(())
     }
 
@@ -203,7 +182,7 @@ impl Store {
         voters: &VoterSet,
     ) -> Result<(), StoreError> {
         let ids = || voters.iter().map(|voter| voter.key.id).collect();
-        let state = QuorumState {
+        let stored = QuorumState {
             leader_id: state.leader,
             leader_epoch: state.epoch,
             voted: state.voted.map(|key| Vote {
@@ -212,7 +191,8 @@ impl Store {
             }),
             static_voters: (!version.has_dynamic_voters()).then(ids),
         };
-        Ok(state.write(&*self.dir)?)
+        stored.write(&*self.dir)?;
+        Ok(self.checkpoint.set_election(state)?)
     }
 
     /// Reads the records of a Fetch or FetchSnapshot response.
@@ -245,26 +225,18 @@ impl Store {
     ) -> Result<Vec<(Offset, ControlRecord)>, StoreError> {
         let mut found = Vec::new();
         let of_snapshot = Offset(from.end.0 - 1);
-        self.visit_snapshot(from, &mut |batch| {
-            let control = self.control_of(batch)?;
+        self.visit_snapshot(from, |batch, path| {
+            let control = control_of(batch, path)?;
             found.extend(control.into_iter().map(|(_, record)| (of_snapshot, record)));
             Ok(())
         })?;
         // Release the read lock first: taking it twice deadlocks behind a waiting writer.
         let end = self.log().end();
         self.visit_log(from.end, end, &mut |batch| {
-            found.extend(self.control_of(batch)?);
+            found.extend(control_of(batch, self.path())?);
             Ok(())
         })?;
         Ok(found)
-    }
-
-    fn control_of(&self, batch: &RecordBatch) -> Result<Vec<(Offset, ControlRecord)>, StoreError> {
-        if !batch.header().attributes.is_control() {
-            return Ok(Vec::new());
-        }
-        let path = self.path().to_owned();
-        ControlRecord::read(batch).map_err(|source| StoreError::Control { path, source })
     }
 
     /// Rebuilds the metadata as of offset `up_to`: loads the latest snapshot that ends at or before
@@ -272,14 +244,10 @@ impl Store {
     pub(crate) fn load(&self, up_to: Offset) -> Result<Loaded, StoreError> {
         let ids = self.snapshots.list()?;
         let latest = ids.into_iter().rev().find(|id| id.end <= up_to);
-        let mut loader = Loader::default();
-        let from = match latest {
+        let (mut loader, from) = match latest {
             // The first active controller copies the bootstrap snapshot's records into the log.
-            None | Some(SnapshotId::BOOTSTRAP) => Offset(0),
-            Some(id) => {
-                self.visit_snapshot(id, &mut |batch| self.apply(&mut loader, batch))?;
-                id.end
-            }
+            None | Some(SnapshotId::BOOTSTRAP) => (Loader::default(), Offset(0)),
+            Some(id) => (self.load_snapshot(id)?, id.end),
         };
         let mut log_bytes = 0;
         self.visit_log(from, up_to, &mut |batch| {
@@ -289,95 +257,90 @@ impl Store {
         Ok(Loaded { loader, log_bytes })
     }
 
+    /// Builds the metadata image from a snapshot.
+    pub(super) fn load_snapshot(&self, id: SnapshotId) -> Result<Loader, StoreError> {
+        let mut loader = SnapshotLoader::default();
+        self.visit_snapshot(id, |batch, path| {
+            self.visit_records(batch, path, |record| loader.apply(record))
+        })?;
+        let image = loader.finish().map_err(|source| StoreError::Replay {
+            path: self.dir.file(&id.file_name()),
+            source: ReplayError::Apply {
+                offset: id.end,
+                source,
+            },
+        })?;
+        Ok(Loader::new(image))
+    }
+
     /// Reads a new cluster's initial metadata records, which were written when the storage was
     /// formatted. They come from the bootstrap snapshot or else the legacy `bootstrap.checkpoint`.
-    pub(crate) fn bootstrap(&self) -> Result<Vec<klamm_metadata::Record>, StoreError> {
+    pub(crate) fn bootstrap(&self) -> Result<Vec<Record>, StoreError> {
         let mut found = Vec::new();
-        let mut take = |batch: &RecordBatch| {
-            let records = replay::records(batch).map_err(self.replay_error())?;
-            found.extend(records.into_iter().map(|(_, record)| record));
-            Ok(())
+        let take = |found: &mut Vec<Record>, batch: &RecordBatch, path: &Path| {
+            self.visit_records(batch, path, |record| {
+                found.push(record);
+                Ok(())
+            })
         };
-        self.visit_snapshot(SnapshotId::BOOTSTRAP, &mut take)?;
+        self.visit_snapshot(SnapshotId::BOOTSTRAP, |batch, path| {
+            take(&mut found, batch, path)
+        })?;
         if found.is_empty() {
-            return self.old_bootstrap();
+            let root = self.path().parent().unwrap_or(self.path());
+            for batch in snapshot_file::read_old_bootstrap(root)? {
+                take(&mut found, &batch, &root.join(OLD_BOOTSTRAP))?;
+            }
         }
         Ok(found)
     }
 
-    /// Reads `bootstrap.checkpoint` in the parent directory. A missing file has no records.
-    fn old_bootstrap(&self) -> Result<Vec<klamm_metadata::Record>, StoreError> {
-        let root = self.path().parent().unwrap_or(self.path());
-        let path = root.join(OLD_BOOTSTRAP);
-        let io_error = |source| StoreError::Io {
-            path: path.clone(),
-            source,
-        };
-        let root = OsDir::open(root).map_err(io_error)?;
-        let root: &dyn Dir = &*root;
-        let bytes = root.read_small(OLD_BOOTSTRAP, MAX_BOOTSTRAP_BYTES);
-        let bytes = Bytes::from(bytes.map_err(io_error)?.unwrap_or_default());
-        let replay_error = |source| StoreError::Replay {
-            path: path.clone(),
-            source,
-        };
-        let mut found = Vec::new();
-        let mut read = 0;
-        for batch in replay::batches(bytes.clone()) {
-            let batch = batch.map_err(replay_error)?;
-            let verified = batch.verify_crc().map_err(|source| ReplayError::Batch {
-                offset: batch.header().base_offset,
-                source,
-            });
-            verified.map_err(replay_error)?;
-            read += batch.bytes().len();
-            let records = replay::records(&batch).map_err(replay_error)?;
-            found.extend(records.into_iter().map(|(_, record)| record));
-        }
-        if read < bytes.len() {
-            let text = "the last batch is truncated; format the directory again";
-            return Err(io_error(io::Error::new(io::ErrorKind::UnexpectedEof, text)));
-        }
-        Ok(found)
-    }
-
+    /// Applies the records of a log batch.
     pub(super) fn apply(&self, loader: &mut Loader, batch: &RecordBatch) -> Result<(), StoreError> {
-        replay::apply(loader, batch).map_err(self.replay_error())
+        self.visit_records(batch, self.path(), |record| loader.apply(record))
     }
 
-    pub(crate) fn replay_error(&self) -> impl FnOnce(ReplayError) -> StoreError + use<> {
-        let path = self.path().to_owned();
-        move |source| StoreError::Replay { path, source }
-    }
-
-    /// A snapshot's creation time, in milliseconds since the Unix epoch.
-    pub(super) fn created_ms(&self, snapshot: &Snapshot) -> Result<i64, StoreError> {
-        let first = snapshot.batches(0, 1)?;
-        match replay::batches(first).next() {
-            Some(batch) => Ok(batch.map_err(self.replay_error())?.header().max_timestamp),
-            None => Ok(0),
+    /// Visits the metadata records of a batch that was read from `path`.
+    ///
+    /// As in Apache Kafka, an unsupported feature level stops only a controller. A broker that
+    /// lacks a finalized level cannot register.
+    fn visit_records(
+        &self,
+        batch: &RecordBatch,
+        path: &Path,
+        mut apply: impl FnMut(Record) -> Result<(), ApplyError>,
+    ) -> Result<(), StoreError> {
+        for (offset, record) in replay::records(batch).map_err(replay_error(path))? {
+            let supported = match &record {
+                Record::FeatureLevel(level) if self.is_controller => {
+                    Features::check_supported(level)
+                }
+                _ => Ok(()),
+            };
+            let applied = supported.and_then(|()| apply(record));
+            applied.map_err(|source| replay_error(path)(ReplayError::Apply { offset, source }))?;
         }
+        Ok(())
     }
 
+    /// Visits the batches of a snapshot, which must be valid. Only the bootstrap snapshot is
+    /// optional.
     fn visit_snapshot(
         &self,
         id: SnapshotId,
-        visit: &mut dyn FnMut(&RecordBatch) -> Result<(), StoreError>,
+        mut visit: impl FnMut(&RecordBatch, &Path) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        let Some(snapshot) = self.snapshots.read(id)? else {
-            return Ok(());
+        let path = self.dir.file(&id.file_name());
+        let visited = match self.snapshots.read(id)? {
+            Some(snapshot) => snapshot_file::visit(&snapshot, |batch| visit(batch, &path)),
+            None if id == SnapshotId::BOOTSTRAP => Ok(()),
+            None => Err(Defect::Missing),
         };
-        let mut position = 0;
-        loop {
-            let bytes = snapshot.batches(position, REPLAY_BYTES)?;
-            if bytes.is_empty() {
-                return Ok(());
-            }
-            position += bytes.len() as u64;
-            for batch in replay::batches(bytes) {
-                visit(&batch.map_err(self.replay_error())?)?;
-            }
-        }
+        visited.map_err(|defect| defect.into_error(path))
+    }
+
+    pub(crate) fn replay_error(&self) -> impl FnOnce(ReplayError) -> StoreError {
+        replay_error(self.path())
     }
 
     /// Visits the batches between two offsets.
@@ -404,15 +367,28 @@ impl Store {
     }
 }
 
-fn election_state(state: QuorumState) -> ElectionState {
-    ElectionState {
-        epoch: LeaderEpoch(state.leader_epoch.0),
-        leader: state.leader_id,
-        voted: state.voted.map(|vote| ReplicaKey {
-            id: vote.id,
-            directory: vote.directory_id,
-        }),
+fn control_of(
+    batch: &RecordBatch,
+    path: &Path,
+) -> Result<Vec<(Offset, ControlRecord)>, StoreError> {
+    if !batch.header().attributes.is_control() {
+        return Ok(Vec::new());
     }
+    let path = path.to_owned();
+    ControlRecord::read(batch).map_err(|source| StoreError::Control { path, source })
+}
+
+fn replay_error(path: &Path) -> impl FnOnce(ReplayError) -> StoreError {
+    move |source| StoreError::Replay {
+        path: path.to_owned(),
+        source,
+    }
+}
+
+/// The error for a file that has lost state.
+fn damaged(file: PathBuf, problem: impl std::fmt::Display) -> StoreError {
+    let problem = format!("{problem}. {ADVICE}");
+    LogError::Unreadable { file, problem }.into()
 }
 
 pub(super) fn snapshot_id(OffsetAndEpoch { epoch, offset }: OffsetAndEpoch) -> SnapshotId {
@@ -425,7 +401,7 @@ pub(super) fn offset_and_epoch(SnapshotId { end, epoch }: SnapshotId) -> OffsetA
 
 /// Logs a warning that the metadata log is being truncated or reset. `from` and `to` are the old
 /// and new log end offsets.
-pub(super) fn log_truncation(from: Offset, to: Offset, reason: &str) {
+fn log_truncation(from: Offset, to: Offset, reason: &str) {
     let partition = METADATA_DIR;
     tracing::warn!(%partition, %from, %to, reason, "truncating the metadata log");
 }

@@ -64,6 +64,30 @@ async fn kafka(controller: &Controller, name: &str) -> f64 {
 }
 
 #[tokio::test]
+async fn damaged_snapshot_is_counted_and_does_not_stop_retention() {
+    let mut home = home();
+    home.set("metadata.max.idle.interval.ms", "10");
+    home.set("metadata.log.max.snapshot.interval.ms", "10");
+    home.set("metadata.max.retention.bytes", "0");
+    let controller = home.start().await;
+    let damaged = home
+        .log_dir()
+        .join("09000000000000000000-0000000001.checkpoint");
+    std::fs::write(&damaged, "").expect("written");
+    let errors = async || kafka(&controller, "metadataerrorcount").await;
+    until("the error is counted", async || errors().await > 0.0).await;
+    let first = home
+        .files()
+        .into_iter()
+        .find(|name| name.ends_with("1.checkpoint"));
+    let first = first.expect("a snapshot");
+    until("retention continues", async || {
+        !home.files().contains(&first)
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn nothing_listens_unless_it_is_configured() {
     let home = NodeDir::new();
     let controller = home.start().await;

@@ -4,7 +4,7 @@ use std::net::TcpListener;
 
 use expect_test::expect;
 
-use crate::support::{Broker, Follower, NodeDir};
+use crate::support::{Broker, Follower, NodeDir, until};
 
 async fn problem(home: &NodeDir) -> String {
     let Err(error) = home.try_start().await else {
@@ -86,7 +86,7 @@ async fn torn_tail_is_truncated_but_earlier_corruption_is_not() {
     home.start().await.stop().await;
     let file = home.log_dir().join("00000000000000000000.log");
     let whole = std::fs::read(&file).expect("the log");
-    std::fs::write(&file, &whole[..whole.len() - 1]).expect("written");
+    std::fs::write(&file, [&whole[..], &whole[..70]].concat()).expect("written");
     home.start().await.stop().await;
 
     let mut damaged = std::fs::read(&file).expect("the log");
@@ -109,6 +109,7 @@ async fn corrupt_metadata_files_advise_disk_replacement() {
         let file = home.log_dir().join(name);
         let mut damaged = std::fs::read(&file).expect("the file");
         damaged[byte] ^= 1;
+        std::fs::remove_file(&file).expect("removed, because a snapshot is read-only");
         std::fs::write(&file, damaged).expect("written");
         let problem = problem(&home).await;
         assert!(problem.contains("Replacing a disk"), "{problem}");
@@ -124,11 +125,26 @@ async fn log_that_lost_its_records_is_rejected() {
     let file = home.log_dir().join("00000000000000000000.log");
     std::fs::write(&file, "").expect("written");
     for _ in 0..2 {
-        expect![[r#"DIR/__cluster_metadata-0: the log is empty, but its leader-epoch-checkpoint shows that leader epoch 1 began at offset 0: records have been lost. Nothing was changed. Follow "Replacing a disk" in docs/quorum.md. Restore a backup only if this node is the only voter: on one of several voters, restoring, truncating or deleting files can lose committed metadata"#]]
+        expect![[r#"DIR/__cluster_metadata-0/*.log: the log is empty, but its leader-epoch-checkpoint shows that leader epoch 1 began at offset 0: records have been lost. Nothing was changed. Follow "Replacing a disk" in docs/quorum.md. Restore a backup only if this node is the only voter: on one of several voters, restoring, truncating or deleting files can lose committed metadata"#]]
             .assert_eq(&problem(&home).await);
     }
     std::fs::remove_file(&file).expect("removed");
     problem(&home).await;
+}
+
+#[tokio::test]
+async fn log_that_lost_its_records_is_rejected_after_a_snapshot() {
+    let mut home = NodeDir::new();
+    home.set("metadata.log.max.snapshot.interval.ms", "1");
+    let controller = home.start().await;
+    let is_snapshot = |name: &String| name.ends_with("-0000000001.checkpoint");
+    until("a snapshot", async || home.files().iter().any(is_snapshot)).await;
+    controller.stop().await;
+    // Apache Kafka and earlier releases do not write this file.
+    std::fs::remove_file(home.log_dir().join("voter-checkpoint")).expect("removed");
+    std::fs::write(home.log_dir().join("00000000000000000000.log"), "").expect("written");
+    let problem = problem(&home).await;
+    assert!(problem.contains("the log is empty"), "{problem}");
 }
 
 #[tokio::test]
@@ -164,7 +180,10 @@ async fn legacy_bootstrap_file_is_loaded() {
     let name = b"metadata.version";
     let at = whole.windows(name.len()).position(|window| window == name);
     damaged[at.expect("the first record")] ^= 1;
-    for broken in [&damaged[..], &whole[..whole.len() - 1]] {
+    // The first batch is the header. Its length field excludes 12 bytes.
+    let header = &whole[..12 + usize::from(whole[11])];
+    std::fs::remove_file(&old).expect("removed, because a snapshot is read-only");
+    for broken in [&damaged[..], &whole[..whole.len() - 1], header, &[]] {
         std::fs::write(&old, broken).expect("written");
         let controller = home.start().await;
         let problem = controller.failed().await;

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "it is a test")]
 
 mod controllers;
+mod damage;
 mod parted;
 mod quorum;
 mod released;

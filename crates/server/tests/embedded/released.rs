@@ -257,7 +257,7 @@ pub(crate) fn copy_fixture_to(name: &str, to: &Path) {
     copy_tree(&fixtures.join(name), to);
 }
 
-fn copy_tree(from: &Path, to: &Path) {
+pub(crate) fn copy_tree(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();

@@ -2,7 +2,7 @@ use bytes::Bytes;
 use klamm_controller::runtime::testing::encode;
 use klamm_log::{LogOptions, OsDir, SnapshotId};
 use klamm_metadata::{MetadataVersion, Record};
-use klamm_protocol::data::metadata::TopicRecord;
+use klamm_protocol::data::metadata::{FeatureLevelRecord, TopicRecord};
 use klamm_protocol::{LeaderEpoch, Uuid};
 use tempfile::TempDir;
 use tokio::sync::watch;
@@ -64,8 +64,13 @@ impl Controller {
         };
         let mut file = self.store.snapshots().create(id).unwrap();
         let (mut batches, begin) = SnapshotBatches::begin(EPOCH, &[], 1, 1);
-        let values: Vec<Bytes> = topics
-            .map(record)
+        let version = FeatureLevelRecord {
+            name: MetadataVersion::FEATURE.into(),
+            feature_level: VERSION.level(),
+            ..FeatureLevelRecord::default()
+        };
+        let values: Vec<Bytes> = std::iter::once(version.into())
+            .chain(topics.map(record))
             .map(|record| record.encode(record.version(VERSION)).unwrap())
             .collect();
         file.append(&begin).unwrap();
