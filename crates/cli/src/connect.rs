@@ -1,8 +1,8 @@
 //! Turns the connection flags, the environment and the client properties file into a client.
 
 mod args;
-pub(crate) mod cluster;
-pub(crate) mod metadata;
+#[cfg(test)]
+pub(crate) mod testing;
 
 use std::path::Path;
 use std::time::Duration;

@@ -10,6 +10,7 @@ mod explain_flags;
 mod explain_inputs;
 mod explain_logs;
 mod explain_serve;
+mod forecast;
 mod full_disk;
 mod history;
 mod inputs;

@@ -1,9 +1,10 @@
 use expect_test::expect;
-use klamm_net::testing::Reply;
-use klamm_protocol::ErrorCode;
+use klamm_net::ServerAddress;
+use klamm_net::testing::{FakeServer, Reply};
 use klamm_protocol::messages::metadata::{
     MetadataRequest, MetadataResponse, MetadataResponseBroker, MetadataResponseTopic,
 };
+use klamm_protocol::{ApiKey, ErrorCode};
 
 use crate::support::{FakeCluster, Part, file, klamm, klamm_with_input, part};
 
@@ -64,8 +65,6 @@ async fn all_partitions() {
 /// Every request is waited for by a person: no more of them than the command needs.
 #[tokio::test]
 async fn single_partition_needs_minimal_requests() {
-    use klamm_protocol::ApiKey;
-
     let cluster = cluster().await;
     let line = format!(
         "elect {} --election-type preferred --topic payments --partition 0",
@@ -358,17 +357,17 @@ async fn controllers_elect_without_metadata() {
     .assert_eq(&refused.shown(cluster.port()));
 }
 
-#[tokio::test]
-async fn waves_and_dry_runs_do_not_misreport_hidden_topics() {
-    let cluster = cluster().await;
-    let address = cluster.address.clone();
+/// Denies DESCRIBE on every topic, and advertises these brokers with ids from 1.
+fn hide_topics(cluster: &FakeCluster, addresses: Vec<ServerAddress>) {
     cluster.server.on(move |_, request: MetadataRequest| {
-        let broker = MetadataResponseBroker {
-            node_id: 1,
-            host: address.host().to_owned().into(),
-            port: address.port().into(),
-            ..Default::default()
-        };
+        let brokers = (1..)
+            .zip(&addresses)
+            .map(|(node_id, address)| MetadataResponseBroker {
+                node_id,
+                host: address.host().to_owned().into(),
+                port: address.port().into(),
+                ..Default::default()
+            });
         let denied = request
             .topics
             .iter()
@@ -379,11 +378,99 @@ async fn waves_and_dry_runs_do_not_misreport_hidden_topics() {
                 ..Default::default()
             });
         Reply::Answer(MetadataResponse {
-            brokers: vec![broker],
+            brokers: brokers.collect(),
             topics: denied.collect(),
             ..Default::default()
         })
     });
+}
+
+/// Apache Kafka's tool needs ALTER on the cluster and one reachable broker.
+#[tokio::test]
+async fn plain_election_needs_one_broker_and_no_describe_permission() {
+    for (scope, elections) in [
+        ("--all-topic-partitions", 1),
+        ("--topic a --partition 0,1", 1),
+        ("--topic a --partition 0,1 --batch-size 1", 2),
+    ] {
+        let moved = vec![part(2, &[1, 2], &[1, 2]); 2];
+        let cluster = FakeCluster::start(&[1, 2], &[("a", moved)]).await;
+        let other = FakeServer::new();
+        hide_topics(
+            &cluster,
+            vec![cluster.address.clone(), other.listen().await],
+        );
+        let line = format!("elect {} --election-type preferred {scope}", cluster.flag());
+        let run = klamm(&line).await;
+        assert!(
+            run.code == Some(0) && run.stdout.contains("2 elected"),
+            "{run}"
+        );
+        let mut expected = vec![ApiKey::API_VERSIONS, ApiKey::METADATA];
+        expected.extend(vec![ApiKey::ELECT_LEADERS; elections]);
+        expected.push(ApiKey::METADATA);
+        let requests = cluster.server.requests().into_iter();
+        assert_eq!(Vec::from_iter(requests.map(|r| r.key)), expected, "{scope}");
+        assert_eq!(other.connections(), 0, "{scope}");
+    }
+}
+
+#[tokio::test]
+async fn waves_stop_on_degradation_only_with_the_flag() {
+    let run = async |flag: &str, failing: Option<i32>| {
+        let moved = vec![part(2, &[1, 2], &[1, 2]); 2];
+        let cluster = FakeCluster::start(&[1, 2, 3], &[("a", moved)]).await;
+        if let Some(broker) = failing {
+            cluster.fail_during_election(broker);
+        }
+        let flags = "--election-type preferred --all-topic-partitions --batch-size 1";
+        let run = klamm(&format!(
+            "elect {} {flags} --output plain {flag}",
+            cluster.flag()
+        ))
+        .await;
+        (run, cluster.elections().len())
+    };
+    for (flag, failing) in [("", Some(3)), ("--stop-if-degraded", None)] {
+        let (finished, waves) = run(flag, failing).await;
+        assert_eq!((finished.code, waves), (Some(0), 2), "{finished}");
+    }
+    let (stopped, waves) = run("--stop-if-degraded", Some(3)).await;
+    assert_eq!(waves, 1);
+    expect![[r#"
+        topic=a partition=0 result=elected error_code=0 error_name=NONE leader_before=2 leader_after=1
+        topic=a partition=1 result=failed error_code=- error_name=NOT_ASKED leader_before=2 leader_after=2
+        --- stderr
+        wave 1 of 2: 1 partition, 0 failed
+        NOT_ASKED: 1 partition
+          a-1
+          What to do: The command stopped before requesting these elections. Run it again; completed
+          elections are not repeated.
+        preferred election: 1 elected, 0 not needed, 1 failed (of these 1 not requested)
+        Waves and dry runs cover only the topics that this user may describe.
+        error: the election ended early
+          cause: the cluster got worse: broker 3 is down
+          next step: run 'klamm check', then repeat this command to finish
+        --- exit 1
+    "#]].assert_eq(&stopped.to_string());
+}
+
+#[tokio::test]
+async fn dry_run_forecasts_unknown_partitions() {
+    let cluster = cluster().await;
+    let flags = "--election-type preferred --topic payments --topic none --partition 1 --dry-run";
+    let run = klamm(&format!("elect {} {flags}", cluster.flag())).await;
+    assert!(
+        run.stdout
+            .contains("UNKNOWN_TOPIC_OR_PARTITION (3): 2 partitions"),
+        "{run}"
+    );
+}
+
+#[tokio::test]
+async fn waves_and_dry_runs_do_not_misreport_hidden_topics() {
+    let cluster = cluster().await;
+    hide_topics(&cluster, vec![cluster.address.clone()]);
     let elect = format!("elect {} --election-type preferred", cluster.flag());
     for mode in ["--dry-run", "--batch-size 1"] {
         let run = klamm(&format!("{elect} --all-topic-partitions {mode}")).await;

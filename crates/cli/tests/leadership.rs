@@ -6,7 +6,7 @@ use std::fs;
 use std::time::Duration;
 
 use expect_test::expect;
-use klamm_client::leadership::{Poller, read_cluster};
+use klamm_client::leadership::{Election, Executor, Poller, read_cluster};
 use klamm_client::{
     Admin, Bootstrap, BrokerId, ClientConfig, NewTopic, Placement, Producer, ProducerRecord,
     ServerAddress, TopicPartition,
@@ -220,6 +220,13 @@ impl Fixture {
         )
         .await;
     }
+}
+
+/// Compiles only if applications can spawn the runs.
+fn _runs_are_send(executor: &mut Executor<'_>, election: &mut Election<'_>) {
+    fn is_send(_: impl Send) {}
+    is_send(executor.run(Default::default(), |_| {}));
+    is_send(election.run(&[], Default::default(), |_| {}));
 }
 
 #[tokio::test(flavor = "multi_thread")]

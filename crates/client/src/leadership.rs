@@ -1,4 +1,5 @@
-//! Executes the plans of [`klamm_plan`] against a cluster. Requires the `leadership` feature.
+//! Reads a cluster, and executes elections and the plans of [`klamm_plan`] against it. Requires the
+//! `leadership` feature.
 //!
 //! ```no_run
 //! use klamm_client::leadership::{self, ExecuteOptions, Executor, PlanFile, plan};
@@ -21,9 +22,11 @@
 //! # }
 //! ```
 
+mod election;
+mod execute;
 mod executor;
 mod file;
-mod state;
+mod observe;
 mod waves;
 mod weights;
 
@@ -32,10 +35,12 @@ use std::time::Duration;
 use klamm_plan::{Finding, PlanError};
 use thiserror::Error;
 
-pub use executor::{ExecuteOptions, Execution, Executor, Outcome};
+pub use election::Election;
+pub use execute::{Outcome, WaveOptions};
+pub use executor::{ExecuteOptions, Execution, Executor};
 pub use file::{PlanFile, PlanFileError};
 pub use klamm_plan as plan;
-pub use state::{read_cluster, read_min_isr, read_quorum};
+pub use observe::{observe, observe_with_elr, read_cluster, read_min_isr, read_quorum};
 pub use waves::{Event, Poller, Waves};
 pub use weights::{weigh_by_rate, weigh_by_size};
 

@@ -1,13 +1,16 @@
 //! The cluster snapshot that plans and checks are computed from.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_protocol::{BrokerId, SmallString, Uuid};
+use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch, SmallString, Uuid};
 
 use crate::PlanError;
 
 /// A snapshot of a cluster's metadata.
-#[derive(Clone, Debug, PartialEq, Eq)]
+///
+/// Equality ignores the fields that only record what a broker reported, such as addresses and
+/// leader epochs, so that a restored cluster equals the original.
+#[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Cluster {
     /// The cluster id.
@@ -16,6 +19,10 @@ pub struct Cluster {
     pub brokers: BTreeMap<BrokerId, Option<SmallString>>,
     /// The topics by name.
     pub topics: BTreeMap<SmallString, Topic>,
+    /// The advertised `host:port` of each live broker.
+    pub addresses: BTreeMap<BrokerId, String>,
+    /// The topics that could not be described, such as those without the DESCRIBE permission.
+    pub topic_errors: BTreeMap<SmallString, ErrorCode>,
 }
 
 /// A topic in a [`Cluster`].
@@ -30,8 +37,8 @@ pub struct Topic {
     pub partitions: Vec<Partition>,
 }
 
-/// A partition of a [`Topic`].
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// A partition of a [`Topic`]. Equality is that of [`Cluster`].
+#[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Partition {
     /// The partition index.
@@ -47,6 +54,16 @@ pub struct Partition {
     /// The load that this partition puts on its leader, in any unit.
     /// [`Goal::Weight`](crate::Goal::Weight) balances this load.
     pub weight: u64,
+    /// The leader epoch, if the broker reported it.
+    pub leader_epoch: Option<LeaderEpoch>,
+    /// The ISR as the broker reported it. Unlike [`Self::isr`], it can include offline replicas.
+    pub reported_isr: Vec<BrokerId>,
+    /// The replicas that the broker reported as offline.
+    pub offline: Vec<BrokerId>,
+    /// The eligible leader replicas (KIP-966), if they were read.
+    pub elr: Option<Vec<BrokerId>>,
+    /// The last known eligible leader replicas (KIP-966), if they were read.
+    pub last_known_elr: Option<Vec<BrokerId>>,
 }
 
 impl Cluster {
@@ -56,6 +73,8 @@ impl Cluster {
             id: id.into(),
             brokers: BTreeMap::new(),
             topics: BTreeMap::new(),
+            addresses: BTreeMap::new(),
+            topic_errors: BTreeMap::new(),
         }
     }
 
@@ -92,6 +111,20 @@ impl Cluster {
             *counts.entry(leader).or_default() += 1;
         }
         counts
+    }
+
+    /// Returns the ids of the live brokers and of all brokers with an assigned replica.
+    pub fn broker_ids(&self) -> BTreeSet<BrokerId> {
+        let mut ids: BTreeSet<_> = self.brokers.keys().copied().collect();
+        for (_, _, partition) in self.partitions() {
+            ids.extend(partition.replicas.iter().chain(&partition.leader));
+        }
+        ids
+    }
+
+    /// Whether a replica's broker is live and its log directory is online.
+    pub fn is_online(&self, partition: &Partition, replica: BrokerId) -> bool {
+        self.brokers.contains_key(&replica) && !partition.offline.contains(&replica)
     }
 
     /// Fails if a broker id is unknown: it is neither a live broker nor in any replica list.
@@ -143,10 +176,25 @@ impl Partition {
             index,
             leader: replicas.first().copied(),
             isr: replicas.clone(),
+            reported_isr: replicas.clone(),
             replicas,
             reassigning: false,
             weight: 1,
+            leader_epoch: None,
+            offline: Vec::new(),
+            elr: None,
+            last_known_elr: None,
         }
+    }
+
+    /// Returns the first replica of the assignment.
+    pub fn preferred_leader(&self) -> Option<BrokerId> {
+        self.replicas.first().copied()
+    }
+
+    /// Whether the preferred replica is the leader.
+    pub fn is_led_by_preferred(&self) -> bool {
+        self.leader.is_some() && self.leader == self.preferred_leader()
     }
 
     /// Iterates over the electable replicas in assignment order.
@@ -157,6 +205,23 @@ impl Partition {
             .filter(|id| self.isr.contains(id))
     }
 }
+
+impl PartialEq for Cluster {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.id, &self.brokers, &self.topics) == (&other.id, &other.brokers, &other.topics)
+    }
+}
+
+impl Eq for Cluster {}
+
+impl PartialEq for Partition {
+    fn eq(&self, other: &Self) -> bool {
+        let scalars = |p: &Self| (p.index, p.leader, p.reassigning, p.weight);
+        scalars(self) == scalars(other) && self.replicas == other.replicas && self.isr == other.isr
+    }
+}
+
+impl Eq for Partition {}
 
 /// Formats ids as `1,2,3`.
 pub(crate) fn id_list<'a>(ids: impl IntoIterator<Item = &'a BrokerId>) -> String {

@@ -1,13 +1,12 @@
 //! `klamm elect`: runs preferred or unclean leader elections.
 //!
 //! [`request`] validates the arguments, [`plan`] selects the partitions from metadata, [`report`]
-//! collects the results and [`render`] formats them. [`run()`] and [`election`] do the I/O.
+//! collects the results and [`render`] formats them. [`run()`] calls the client's executor.
 
 mod advice;
 mod args;
-mod election;
+mod failure;
 mod file;
-mod outcome;
 mod plan;
 mod render;
 mod report;

@@ -57,6 +57,8 @@ struct State {
     /// How many Metadata answers after an election still show what was before.
     lag: usize,
     before: Option<BTreeMap<String, Vec<Part>>>,
+    /// A broker that fails during the next election.
+    failing: Option<i32>,
 }
 
 impl State {
@@ -204,6 +206,11 @@ impl FakeCluster {
         self.state().lag = answers;
     }
 
+    /// Stops a broker during the next election.
+    pub(crate) fn fail_during_election(&self, broker: i32) {
+        self.state().failing = Some(broker);
+    }
+
     fn metadata(&self, request: &MetadataRequest) -> MetadataResponse {
         let mut state = self.state();
         let asks_for_none = request.topics.as_ref().is_some_and(Vec::is_empty);
@@ -327,6 +334,8 @@ impl FakeCluster {
                 ..Default::default()
             });
         }
+        let failing = state.failing.take();
+        state.up.retain(|&id| Some(id) != failing);
         ElectLeadersResponse {
             replica_election_results: results,
             ..Default::default()

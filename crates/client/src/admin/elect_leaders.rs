@@ -183,6 +183,13 @@ impl ElectLeadersResult {
         self.outcome().await?.0.clone()
     }
 
+    /// Waits for all partitions, without copying their results.
+    #[cfg(feature = "leadership")]
+    pub(crate) async fn finished(&self) -> Result<(), ElectLeadersError> {
+        let outcome = self.outcome().await?;
+        outcome.0.as_ref().map(drop).map_err(Clone::clone)
+    }
+
     /// Cancels the remaining ElectLeaders requests, and returns the results received so far.
     ///
     /// The request in flight may still take effect. An explicit partition list is sent in order,

@@ -7,15 +7,16 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_plan::{Cluster, Move, Obstacle, Plan, Step, regression};
+use klamm_plan::{Cluster, Move, Obstacle, Plan, Step};
 use tokio::task::JoinSet;
 
-use super::state::{read_cluster, read_metadata};
-use super::{Event, LeadershipError, Poller, Waves};
+use super::execute::{Outcome, WaveOptions, Work, elect, run_waves};
+use super::observe::{read_cluster, read_metadata};
+use super::{Event, LeadershipError, Poller};
 use crate::client::Route;
 use crate::{
-    Admin, AlterReassignmentsOptions, ClientError, ElectLeadersResult, ElectionScope, ElectionType,
-    MAX_ELECTIONS_PER_REQUEST, PartitionError, TopicPartition, TopicSelection,
+    Admin, AlterReassignmentsOptions, ClientError, ElectionType, MAX_ELECTIONS_PER_REQUEST,
+    TopicPartition, TopicSelection,
 };
 
 /// How long the executor waits, after its last change, for every broker's metadata to show the
@@ -44,23 +45,6 @@ impl Default for ExecuteOptions {
     }
 }
 
-/// The result of the planned change to one partition.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome {
-    /// The partition reached the planned state.
-    Changed,
-    /// The partition was already in the planned state.
-    NotNeeded,
-    /// The partition cannot reach the planned state.
-    Skipped(Obstacle),
-    /// The controller rejected the change.
-    Failed(PartitionError),
-    /// A request was sent, but its effect was not observed.
-    Unknown,
-    /// No request was sent for this partition.
-    Pending,
-}
-
 /// The result of executing a plan, completely or in part.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -86,9 +70,8 @@ pub struct Executor<'a> {
     /// Whether the cluster state in `current` has passed [`Self::verify`]. The plan's progress is
     /// updated only from a verified state.
     is_verified: bool,
-    /// The partitions for which the executor has requested a change. The value is the controller's
-    /// error, if it rejected the change.
-    requested: BTreeMap<TopicPartition, Option<PartitionError>>,
+    /// The controller's response for each partition whose change has been requested.
+    requested: BTreeMap<TopicPartition, Outcome>,
 }
 
 impl<'a> Executor<'a> {
@@ -125,28 +108,17 @@ impl<'a> Executor<'a> {
         let mut open: Vec<_> = plan.moves().iter().collect();
         open.retain(|change| matches!(self.step(change), Step::Change { .. }));
 
-        let mut baseline = self.current.clone();
-        let mut waves = Waves::new(&open, options.batch_size, options.pause, notify);
-        while let Some(wave) = waves.next().await {
-            self.refresh().await?;
-            if let Some(finding) = regression(&baseline, &self.current) {
-                return Err(LeadershipError::Degraded(finding));
-            }
-            baseline.clone_from(&self.current);
-            // The controller's limit on records per operation applies to reassignments as well.
-            for batch in wave.chunks(MAX_ELECTIONS_PER_REQUEST) {
-                self.execute(batch).await?;
-            }
-            waves.finish(
-                wave.iter()
-                    .filter(|change| self.step(change) != Step::Done)
-                    .count(),
-            );
-        }
+        let mut waves = WaveOptions {
+            batch_size: options.batch_size,
+            pause: options.pause,
+            baseline: Some(self.current.clone()),
+        };
+        run_waves(self, &open, &mut waves, notify).await?;
         // Elections are the last records of a wave, so prefer one as the marker.
+        let baseline = waves.baseline.as_ref().unwrap_or(&self.current);
         let is_election = |change| {
             matches!(
-                plan.step(change, &baseline),
+                plan.step(change, baseline),
                 Step::Change { elect: true, .. }
             )
         };
@@ -177,8 +149,8 @@ impl<'a> Executor<'a> {
             }
             (Step::Done, _) => Outcome::Changed,
             (Step::Blocked(obstacle), _) => Outcome::Skipped(obstacle),
-            (Step::Change { .. }, Some(Some(error))) => Outcome::Failed(error.clone()),
-            (Step::Change { .. }, Some(None)) => Outcome::Unknown,
+            (Step::Change { .. }, Some(Outcome::Failed(error))) => Outcome::Failed(error.clone()),
+            (Step::Change { .. }, Some(_)) => Outcome::Unknown,
             (Step::Change { .. }, None) => Outcome::Pending,
         };
         let outcomes = self.plan.moves().iter().map(outcome).collect();
@@ -199,7 +171,7 @@ impl<'a> Executor<'a> {
     }
 
     fn was_accepted(&self, id: &TopicPartition) -> bool {
-        self.requested.get(id) == Some(&None)
+        !matches!(self.requested.get(id), None | Some(Outcome::Failed(_)))
     }
 
     /// Checks that the plan was made for `cluster`. If a topic in the plan is missing from
@@ -260,7 +232,7 @@ impl<'a> Executor<'a> {
         let (mut orders, mut elections) = (BTreeMap::new(), BTreeSet::new());
         for change in batch {
             if let Step::Change { reorder, elect } = self.step(change) {
-                self.requested.insert(id(change), None);
+                self.requested.insert(id(change), Outcome::Unknown);
                 orders.extend(reorder.then(|| (id(change), Some(self.plan.goal(change).to_vec()))));
                 elections.extend(elect.then(|| id(change)));
             }
@@ -283,29 +255,25 @@ impl<'a> Executor<'a> {
                 }
                 result => result?,
             };
-            self.record_errors(results);
+            let outcomes = results
+                .into_iter()
+                .map(|(id, result)| (id, Outcome::of(result)));
+            self.requested.extend(outcomes);
         }
         // After a failed reorder, an election would choose the old preferred replica.
         elections.retain(|id| self.was_accepted(id));
         if !elections.is_empty() {
-            let scope = ElectionScope::Partitions(elections.iter().cloned().collect());
-            let election = StopOnDrop(self.admin.elect_leaders(
+            let partitions = Vec::from_iter(elections.iter().cloned());
+            elect(
+                self.admin,
                 ElectionType::Preferred,
-                scope,
-                Default::default(),
-            ));
-            self.record_errors(election.0.partitions().await?);
+                &partitions,
+                false,
+                &mut self.requested,
+            )
+            .await?;
         }
         self.confirm(batch, &elections).await
-    }
-
-    fn record_errors(&mut self, results: BTreeMap<TopicPartition, Result<(), PartitionError>>) {
-        for (id, result) in results {
-            self.requested.insert(
-                id,
-                result.err().filter(|error| !error.is_election_not_needed()),
-            );
-        }
     }
 
     /// Waits until a broker's metadata shows the accepted changes.
@@ -365,16 +333,26 @@ impl<'a> Executor<'a> {
     }
 }
 
-fn id(change: &Move) -> TopicPartition {
-    TopicPartition::new(change.topic.clone(), change.partition)
+impl Work for Executor<'_> {
+    type Change = Move;
+
+    async fn observe(&mut self) -> Result<Cluster, LeadershipError> {
+        self.refresh().await?;
+        Ok(self.current.clone())
+    }
+
+    async fn apply(&mut self, wave: &[&Move]) -> Result<usize, LeadershipError> {
+        // The controller's limit on records per operation applies to reassignments as well.
+        for batch in wave.chunks(MAX_ELECTIONS_PER_REQUEST) {
+            self.execute(batch).await?;
+        }
+        Ok(wave
+            .iter()
+            .filter(|change| self.step(change) != Step::Done)
+            .count())
+    }
 }
 
-/// A guard that stops an ElectLeaders call when dropped, so that the call does not keep retrying in
-/// the background after the executor's run is cancelled.
-struct StopOnDrop(ElectLeadersResult);
-
-impl Drop for StopOnDrop {
-    fn drop(&mut self) {
-        self.0.stop();
-    }
+fn id(change: &Move) -> TopicPartition {
+    TopicPartition::new(change.topic.clone(), change.partition)
 }

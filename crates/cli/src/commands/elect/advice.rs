@@ -1,13 +1,15 @@
-use klamm_client::{BrokerId, PartitionDescription};
-
-use crate::connect::cluster::Cluster;
+use klamm_client::leadership::LeadershipError;
+use klamm_client::{ClientError, ElectLeadersError};
+use klamm_plan::{BrokerId, Cluster, Partition};
 
 use super::args::ElectionType;
-use super::outcome::{Failure, NOT_ASKED, OUTCOME_UNKNOWN};
+use super::failure::{Failure, NOT_ASKED, OUTCOME_UNKNOWN};
+use crate::connect::client_problem;
+use crate::ui::errors::Problem;
 
 /// The advice printed when ElectLeaders times out. The controller quorum is the likely cause: the
 /// command's earlier requests succeeded, and ElectLeaders is the first that needs the quorum.
-pub(crate) const CHECK_CONTROLLER: &str = "elections need the active \
+const CHECK_CONTROLLER: &str = "elections need the active \
     controller, which may be down or unreachable: check the controller quorum, or raise \
     --timeout if it is only slow";
 
@@ -91,8 +93,42 @@ const ADVICE: &[(i16, &str)] = &[
     ),
 ];
 
+/// Explains why an election stopped. `what` is the headline, unless results are missing.
+pub(crate) fn election_problem(error: &LeadershipError, what: &str) -> Problem {
+    let problem = Problem::failure(what).because(error.to_string());
+    match error {
+        LeadershipError::Election(call @ ElectLeadersError::Call { cause, .. })
+            if call.may_have_taken_effect() =>
+        {
+            // The advice for an error code is printed with the failed partitions.
+            let problem = client_problem("the election results are incomplete", cause);
+            match cause {
+                ClientError::GaveUp {
+                    out_of_retries: false,
+                    ..
+                } => problem.next(CHECK_CONTROLLER),
+                _ => problem,
+            }
+        }
+        LeadershipError::Election(ElectLeadersError::Call { cause, .. }) => match cause {
+            ClientError::Server { code, .. } => {
+                client_problem(what, cause).next(advice_for_code(code.0))
+            }
+            _ => client_problem(what, cause),
+        },
+        LeadershipError::Election(ElectLeadersError::NotAuthorized { code, .. }) => {
+            problem.next(advice_for_code(code.0))
+        }
+        LeadershipError::Client(cause) => client_problem(what, cause),
+        LeadershipError::Degraded(_) => {
+            problem.next("run 'klamm check', then repeat this command to finish")
+        }
+        _ => problem,
+    }
+}
+
 /// Returns advice for the operator about a Kafka error code.
-pub(crate) fn advice_for_code(code: i16) -> &'static str {
+fn advice_for_code(code: i16) -> &'static str {
     match ADVICE.binary_search_by_key(&code, |(code, _)| *code) {
         Ok(index) => ADVICE[index].1,
         Err(_) => "This error is unexpected for an election. Check the controller's log.",
@@ -101,7 +137,7 @@ pub(crate) fn advice_for_code(code: i16) -> &'static str {
 
 /// Returns advice for the operator about a partition's failed election. Covers Kafka error codes,
 /// requests that got no response, and requests that were never sent.
-pub(crate) fn advice(failure: &Failure) -> &'static str {
+pub(crate) fn advice(failure: Failure<'_>) -> &'static str {
     match failure.code {
         Some(code) => advice_for_code(code),
         None if failure.name == OUTCOME_UNKNOWN => {
@@ -121,21 +157,21 @@ pub(crate) fn advice(failure: &Failure) -> &'static str {
 /// if the metadata shows no reason.
 pub(crate) fn detail(
     election: ElectionType,
-    failure: &Failure,
+    failure: Failure<'_>,
     cluster: &Cluster,
-    partition: &PartitionDescription,
+    partition: &Partition,
 ) -> Option<String> {
     match (election, failure.code?) {
         (ElectionType::Preferred, 80) => {
             let preferred = partition.preferred_leader()?;
-            let isr = ids(&partition.isr);
-            if !cluster.is_up(preferred) {
+            let isr = ids(&partition.reported_isr);
+            if !cluster.brokers.contains_key(&preferred) {
                 Some(format!("preferred broker {preferred} is down"))
             } else if partition.offline.contains(&preferred) {
                 Some(format!(
                     "the log directory of preferred broker {preferred} is offline"
                 ))
-            } else if !partition.isr.contains(&preferred) {
+            } else if !partition.reported_isr.contains(&preferred) {
                 Some(format!(
                     "preferred broker {preferred} is not in the ISR [{isr}]"
                 ))
@@ -144,7 +180,7 @@ pub(crate) fn detail(
             }
         }
         (_, 80 | 83) => {
-            let down = |id: &BrokerId| !cluster.is_online(*id, partition);
+            let down = |id: &BrokerId| !cluster.is_online(partition, *id);
             let down: Vec<_> = partition.replicas.iter().copied().filter(down).collect();
             (!down.is_empty()).then(|| format!("not running: {}", ids(&down)))
         }
@@ -161,8 +197,18 @@ fn ids(ids: &[BrokerId]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use klamm_client::leadership::Outcome;
+
     use super::*;
-    use crate::connect::cluster::testing::cluster;
+    use crate::connect::testing::cluster;
+
+    fn failure(code: i16) -> Failure<'static> {
+        Failure {
+            code: Some(code),
+            name: "X",
+            message: None,
+        }
+    }
 
     /// The top-level and partition errors of ElectLeaders, including client-side ones.
     const CAN_HAPPEN: [i16; 16] = [-1, 3, 7, 13, 17, 29, 31, 35, 41, 42, 44, 56, 80, 83, 84, 89];
@@ -174,9 +220,9 @@ mod tests {
         for (code, text) in ADVICE {
             assert!(text.ends_with('.'), "{code}");
         }
-        assert!(advice(&Failure::of_kafka(120, "X")).contains("controller's log"));
-        assert!(advice(&Failure::unknown()).contains("klamm leaders"));
-        assert!(advice(&Failure::not_requested()).contains("Run it again"));
+        assert!(advice(failure(120)).contains("controller's log"));
+        assert!(advice(Failure::of(&Outcome::Unknown).unwrap()).contains("klamm leaders"));
+        assert!(advice(Failure::of(&Outcome::Pending).unwrap()).contains("Run it again"));
     }
 
     #[test]
@@ -186,11 +232,10 @@ mod tests {
             &[("a", 0, 1, &[3, 1], &[1]), ("a", 1, 1, &[2, 1], &[1])],
         );
         let details: Vec<_> = cluster
-            .partitions
-            .values()
-            .map(|p| {
-                let failure = Failure::of_kafka(80, "X");
-                detail(ElectionType::Preferred, &failure, &cluster, p).unwrap_or_default()
+            .partitions()
+            .map(|(_, _, p)| {
+                let failure = failure(80);
+                detail(ElectionType::Preferred, failure, &cluster, p).unwrap_or_default()
             })
             .collect();
         let down = "preferred broker 3 is down";
@@ -200,9 +245,9 @@ mod tests {
     #[test]
     fn details_of_unclean_elections_name_who_is_down() {
         let cluster = cluster(&[1], &[("a", 0, -1, &[2, 3], &[2])]);
-        let partition = cluster.partitions.values().next().expect("one");
-        let failure = Failure::of_kafka(83, "X");
-        let detail = detail(ElectionType::Unclean, &failure, &cluster, partition);
+        let partition = cluster.partition("a", 0).expect("one");
+        let failure = failure(83);
+        let detail = detail(ElectionType::Unclean, failure, &cluster, partition);
         assert_eq!(detail.as_deref(), Some("not running: 2,3"));
     }
 }

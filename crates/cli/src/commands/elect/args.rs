@@ -73,6 +73,10 @@ pub(crate) struct ElectArgs {
     #[command(flatten)]
     pub(crate) execution: ExecutionArgs,
 
+    /// Stop between waves if a broker is lost, a partition goes offline or an ISR shrinks.
+    #[arg(long, requires = "batch_size", help_heading = "Execution")]
+    pub(crate) stop_if_degraded: bool,
+
     #[command(flatten)]
     pub(crate) connection: ConnectionArgs,
 }
@@ -92,6 +96,15 @@ impl ElectionType {
         match self {
             Self::Preferred => "preferred",
             Self::Unclean => "unclean",
+        }
+    }
+}
+
+impl From<ElectionType> for klamm_client::ElectionType {
+    fn from(election: ElectionType) -> Self {
+        match election {
+            ElectionType::Preferred => Self::Preferred,
+            ElectionType::Unclean => Self::Unclean,
         }
     }
 }

@@ -1,6 +1,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use klamm_client::leadership::Outcome;
 use serde::Serialize;
 
 use crate::ui::chart::{BrokerRow, chart};
@@ -9,7 +10,7 @@ use crate::ui::output::Format;
 use crate::ui::table::{Align, Cell, Look, Style, Table, closing, plural, printable, wrapped};
 
 use super::advice::advice;
-use super::outcome::{Failure, NOT_ASKED, OUTCOME_UNKNOWN, Outcome};
+use super::failure::{Failure, NOT_ASKED, OUTCOME_UNKNOWN};
 use super::report::{Counts, Report, Row};
 
 /// The maximum number of partitions printed for each error, and in the preview before the
@@ -63,7 +64,7 @@ pub(crate) fn preview(mut forecast: Report, look: Look) -> String {
     let omitted = forecast.rows.len().saturating_sub(MAX_NAMED);
     forecast
         .rows
-        .sort_by_key(|row| row.outcome != Outcome::Elected);
+        .sort_by_key(|row| row.outcome != Outcome::Changed);
     forecast.rows.truncate(MAX_NAMED);
     let mut out = String::new();
     if !forecast.rows.is_empty() {
@@ -81,10 +82,7 @@ fn partitions(report: &Report, look: Look) -> String {
     } else {
         "LEADER AFTER"
     };
-    let failed = report
-        .rows
-        .iter()
-        .any(|row| row.outcome.failure().is_some());
+    let failed = report.rows.iter().any(|row| row.failure().is_some());
     let mut columns = vec![
         ("PARTITION", Align::Text),
         ("RESULT", Align::Left),
@@ -97,14 +95,17 @@ fn partitions(report: &Report, look: Look) -> String {
     let mut table = Table::new(&columns);
     for row in &report.rows {
         let (result, style) = match (&row.outcome, report.dry_run) {
-            (Outcome::Elected, false) => ("elected", Style::Good),
-            (Outcome::Elected, true) => ("would elect", Style::Good),
+            (Outcome::Changed, false) => ("elected", Style::Good),
+            (Outcome::Changed, true) => ("would elect", Style::Good),
             (Outcome::NotNeeded, _) => ("not needed", Style::Dim),
-            (Outcome::Failed(_), false) => ("failed", Style::Bad),
-            (Outcome::Failed(failure), true) if failure.prevents_forecast() => {
+            (_, false) => ("failed", Style::Bad),
+            _ if row
+                .failure()
+                .is_some_and(|failure| failure.prevents_forecast()) =>
+            {
                 ("unknown", Style::Warn)
             }
-            (Outcome::Failed(_), true) => ("would fail", Style::Bad),
+            (_, true) => ("would fail", Style::Bad),
         };
         let mut cells = vec![
             (&row.partition).into(),
@@ -114,9 +115,8 @@ fn partitions(report: &Report, look: Look) -> String {
         ];
         if failed {
             cells.push(
-                row.outcome
-                    .failure()
-                    .map(ToString::to_string)
+                row.failure()
+                    .map(|failure| failure.to_string())
                     .unwrap_or_default()
                     .into(),
             );
@@ -128,13 +128,13 @@ fn partitions(report: &Report, look: Look) -> String {
 
 /// Renders the failures, grouped by error and with advice.
 pub(crate) fn failures(report: &Report, look: Look) -> String {
-    let mut groups: BTreeMap<Reason<'_>, Vec<(&Row, &Failure)>> = BTreeMap::new();
+    let mut groups: BTreeMap<Reason<'_>, Vec<(&Row, Failure<'_>)>> = BTreeMap::new();
     for row in &report.rows {
-        if let Some(failure) = row.outcome.failure() {
+        if let Some(failure) = row.failure() {
             let reason = Reason {
                 no_response: failure.code.is_none(),
                 code: failure.code,
-                name: &failure.name,
+                name: failure.name,
             };
             groups.entry(reason).or_default().push((row, failure));
         }
@@ -153,8 +153,8 @@ struct Reason<'a> {
     name: &'a str,
 }
 
-fn group(rows: &[(&Row, &Failure)], look: Look) -> String {
-    let Some((_, failure)) = rows.first() else {
+fn group(rows: &[(&Row, Failure<'_>)], look: Look) -> String {
+    let Some(&(_, failure)) = rows.first() else {
         return String::new();
     };
     let heading = format!("{failure}: {}", plural(rows.len(), "partition"));
@@ -164,10 +164,10 @@ fn group(rows: &[(&Row, &Failure)], look: Look) -> String {
         .iter()
         .all(|(_, other)| other.message == failure.message);
     for (row, failure) in rows.iter().take(MAX_NAMED) {
-        let message = failure.message.as_ref().filter(|_| !same_message);
+        let message = failure.message.filter(|_| !same_message);
         let detail = row
             .detail
-            .as_ref()
+            .as_deref()
             .or(message)
             .map(|detail| format!(": {detail}"));
         let line = format!("{}{}", row.partition, detail.unwrap_or_default());
@@ -176,7 +176,7 @@ fn group(rows: &[(&Row, &Failure)], look: Look) -> String {
     if rows.len() > MAX_NAMED {
         let _ = writeln!(out, "  and {} more", rows.len() - MAX_NAMED);
     }
-    if let Some(message) = failure.message.as_ref().filter(|_| same_message) {
+    if let Some(message) = failure.message.filter(|_| same_message) {
         out.push_str(&wrapped(
             &format!("Server message: {}", printable(message)),
             "  ",
@@ -196,7 +196,7 @@ fn group(rows: &[(&Row, &Failure)], look: Look) -> String {
 /// empty string if there are none.
 fn without_response(report: &Report) -> String {
     let count = |name: &str| {
-        let failures = report.rows.iter().filter_map(|row| row.outcome.failure());
+        let failures = report.rows.iter().filter_map(Row::failure);
         failures
             .filter(|failure| failure.code.is_none() && failure.name == name)
             .count()
@@ -235,7 +235,7 @@ pub(crate) fn summary(report: &Report, look: Look) -> String {
         };
         format!("{election} election: {reason}")
     } else if report.dry_run {
-        let failures = report.rows.iter().filter_map(|row| row.outcome.failure());
+        let failures = report.rows.iter().filter_map(Row::failure);
         let unknown = failures
             .filter(|failure| failure.prevents_forecast())
             .count();
@@ -266,13 +266,12 @@ pub(crate) fn summary(report: &Report, look: Look) -> String {
 }
 
 fn plain(row: &Row) -> String {
-    let (code, name) = code_and_name(&row.outcome);
+    let (result, code, name) = result_code_and_name(row);
     let line = format!(
-        "topic={} partition={} result={} error_code={} error_name={name} leader_before={} \
+        "topic={} partition={} result={result} error_code={} error_name={name} leader_before={} \
          leader_after={}",
         row.partition.topic,
         row.partition.partition,
-        row.outcome.name(),
         code.map_or("-".to_owned(), |code| code.to_string()),
         row.before.word(),
         row.after.word(),
@@ -280,11 +279,11 @@ fn plain(row: &Row) -> String {
     format!("{}\n", printable(&line))
 }
 
-fn code_and_name(outcome: &Outcome) -> (Option<i16>, &str) {
-    match outcome {
-        Outcome::Elected => (Some(0), "NONE"),
-        Outcome::NotNeeded => (Some(84), "ELECTION_NOT_NEEDED"),
-        Outcome::Failed(failure) => (failure.code, &failure.name),
+fn result_code_and_name(row: &Row) -> (&'static str, Option<i16>, &'static str) {
+    match row.failure() {
+        Some(failure) => ("failed", failure.code, failure.name),
+        None if row.outcome == Outcome::Changed => ("elected", Some(0), "NONE"),
+        None => ("not_needed", Some(84), "ELECTION_NOT_NEEDED"),
     }
 }
 
@@ -315,15 +314,15 @@ struct PartitionDocument<'a> {
 
 fn json(report: &Report) -> String {
     let partitions = report.rows.iter().map(|row| {
-        let (error_code, error_name) = code_and_name(&row.outcome);
-        let failure = row.outcome.failure();
+        let (result, error_code, error_name) = result_code_and_name(row);
+        let failure = row.failure();
         PartitionDocument {
             topic: &row.partition.topic,
             partition: row.partition.partition.0,
-            result: row.outcome.name(),
+            result,
             error_code,
             error_name,
-            error_message: failure.and_then(|failure| failure.message.as_deref()),
+            error_message: failure.and_then(|failure| failure.message),
             detail: row.detail.as_deref(),
             advice: failure.map(advice),
             leader_before: row.before.id(),

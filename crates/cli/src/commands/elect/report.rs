@@ -1,16 +1,15 @@
 use std::collections::BTreeMap;
 
+use klamm_client::leadership::Outcome;
+use klamm_client::{ErrorCode, PartitionError, TopicPartition};
+use klamm_plan::{Cluster, forecast_preferred, forecast_unclean};
 use serde::Serialize;
-
-use crate::connect::cluster::Cluster;
-use crate::ui::chart::BrokerRow;
-use klamm_client::{BrokerId, ErrorCode, TopicPartition};
 
 use super::advice::detail;
 use super::args::ElectionType;
-use super::outcome::{Failure, Outcome};
-use super::plan::{Forecast, forecast};
+use super::failure::Failure;
 use super::request::{Request, Scope};
+use crate::ui::chart::BrokerRow;
 
 /// The results of an election, independent of the output format.
 #[derive(Clone, Debug)]
@@ -76,18 +75,17 @@ impl Leader {
         }
     }
 
-    /// Looks up a partition's leader.
-    pub(crate) fn of(cluster: Option<&Cluster>, partition: &TopicPartition) -> Self {
-        match cluster.and_then(|cluster| cluster.partitions.get(partition)) {
+    fn of(cluster: Option<&Cluster>, tp: &TopicPartition) -> Self {
+        match cluster.and_then(|cluster| cluster.partition(&tp.topic, tp.partition.0)) {
             None => Self::Unknown,
-            Some(state) => state.leader.into(),
+            Some(partition) => partition.leader.map_or(Self::None, |id| Self::Broker(id.0)),
         }
     }
 }
 
-impl From<Option<BrokerId>> for Leader {
-    fn from(leader: Option<BrokerId>) -> Self {
-        leader.map_or(Self::None, |id| Self::Broker(id.0))
+impl Row {
+    pub(crate) fn failure(&self) -> Option<Failure<'_>> {
+        Failure::of(&self.outcome)
     }
 }
 
@@ -96,9 +94,9 @@ impl Report {
         let mut counts = Counts::default();
         for row in &self.rows {
             match row.outcome {
-                Outcome::Elected => counts.elected += 1,
+                Outcome::Changed => counts.elected += 1,
                 Outcome::NotNeeded => counts.not_needed += 1,
-                Outcome::Failed(_) => counts.failed += 1,
+                _ => counts.failed += 1,
             }
         }
         counts
@@ -116,13 +114,13 @@ pub(crate) fn report(
     let row = |(partition, outcome): (TopicPartition, Outcome)| Row {
         before: Leader::of(before, &partition),
         after: Leader::of(after, &partition),
-        detail: outcome.failure().and_then(|failure| {
+        detail: Failure::of(&outcome).and_then(|failure| {
             let cluster = after.or(before)?;
             detail(
                 request.election,
                 failure,
                 cluster,
-                cluster.partitions.get(&partition)?,
+                cluster.partition(&partition.topic, partition.partition.0)?,
             )
         }),
         partition,
@@ -147,46 +145,40 @@ pub(crate) fn dry_run(
     partitions: &[TopicPartition],
     before: &Cluster,
 ) -> Report {
+    let forecast = match request.election {
+        ElectionType::Preferred => forecast_preferred,
+        ElectionType::Unclean => forecast_unclean,
+    };
+    let denied = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
     let mut after = before.clone();
-    let mut rows = Vec::new();
-    for tp in partitions {
-        let state = before.partitions.get(tp);
-        let Forecast { outcome, leader } = if before.unauthorized.contains(&*tp.topic) {
-            Forecast {
-                outcome: Outcome::Failed(Failure::new(ErrorCode::TOPIC_AUTHORIZATION_FAILED, None)),
-                leader: None,
-            }
-        } else {
-            forecast(request.election, before, state)
+    let outcomes = partitions.iter().map(|tp| {
+        let result = match after.partition_mut(&tp.topic, tp.partition.0) {
+            Some(partition) => forecast(before, partition).map(|id| partition.leader = Some(id)),
+            None if before.topic_errors.get(&tp.topic) == Some(&denied) => Err(denied),
+            None => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
         };
-        if let Some(partition) = after.partitions.get_mut(tp) {
-            partition.leader = leader;
-        }
-        rows.push(Row {
-            before: Leader::of(Some(before), tp),
-            after: Leader::of(Some(&after), tp),
-            detail: outcome
-                .failure()
-                .and_then(|failure| detail(request.election, failure, before, state?)),
-            partition: tp.clone(),
-            outcome,
-        });
-    }
+        let outcome = match result {
+            Ok(()) => Outcome::Changed,
+            Err(ErrorCode::ELECTION_NOT_NEEDED) => Outcome::NotNeeded,
+            Err(code) => Outcome::Failed(PartitionError {
+                code,
+                message: None,
+            }),
+        };
+        (tp.clone(), outcome)
+    });
+    let outcomes = outcomes.collect();
     Report {
-        election: request.election,
         dry_run: true,
-        interrupted: false,
-        is_all: request.scope == Scope::All,
         visible_only: request.scope == Scope::All,
-        rows,
-        brokers: Some(broker_rows(before, &after)),
+        ..report(request, outcomes, Some(before), Some(&after), false)
     }
 }
 
 /// Compares leader counts. Both snapshots must cover the same topics.
 fn broker_rows(before: &Cluster, after: &Cluster) -> Vec<BrokerRow> {
     let counts = |cluster: &Cluster| {
-        let mut counts = cluster.leads();
+        let mut counts = cluster.leader_counts();
         for id in cluster.broker_ids() {
             counts.entry(id).or_default();
         }

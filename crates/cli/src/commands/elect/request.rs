@@ -1,12 +1,14 @@
+use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::connect::cluster::Cluster;
+use klamm_client::{TopicPartition, TopicSelection};
+use klamm_plan::Cluster;
+
 use crate::ui::errors::Problem;
 use crate::ui::partitions::PartitionSet;
 use crate::ui::patterns::TopicArg;
-use klamm_client::TopicPartition;
 
 use super::args::{ElectArgs, ElectionType};
 
@@ -18,6 +20,7 @@ pub(crate) struct Request {
     pub(crate) dry_run: bool,
     pub(crate) batch_size: Option<NonZeroUsize>,
     pub(crate) pause: Duration,
+    pub(crate) stop_if_degraded: bool,
     pub(crate) wait: Option<Duration>,
     pub(crate) plan_file: Option<PathBuf>,
 }
@@ -53,6 +56,7 @@ impl Request {
             dry_run: args.execution.dry_run,
             batch_size: args.execution.batch_size,
             pause: args.execution.pause.unwrap_or_default(),
+            stop_if_degraded: args.stop_if_degraded,
             wait: args.execution.wait,
             plan_file: args.plan.clone(),
         };
@@ -77,6 +81,7 @@ impl Request {
         let (what, next) = match &self.scope {
             _ if self.dry_run => ("--dry-run", broker.to_owned()),
             _ if self.wait.is_some() => ("--wait", broker.to_owned()),
+            _ if self.stop_if_degraded => ("--stop-if-degraded", broker.to_owned()),
             _ if self.plan_file.is_some() => ("--plan", broker.to_owned()),
             Scope::Selected(_) => (
                 "a topic pattern, or --topic without partition numbers,",
@@ -93,6 +98,27 @@ impl Request {
                 .because("controllers do not serve topic metadata")
                 .next(next),
         )
+    }
+}
+
+impl Scope {
+    /// The topics whose metadata is fetched.
+    pub(crate) fn topics(&self) -> TopicSelection {
+        match self {
+            Self::Listed(partitions) => {
+                let names: BTreeSet<_> = partitions.iter().map(|tp| tp.topic.clone()).collect();
+                TopicSelection::named(names)
+            }
+            Self::All | Self::Selected(_) | Self::File(_) => TopicSelection::All,
+        }
+    }
+
+    /// Removes the topics that were fetched only to match them against patterns.
+    pub(crate) fn narrow(&self, mut cluster: Cluster) -> Cluster {
+        if let Self::Selected(selection) = self {
+            cluster.topics.retain(|name, _| selection.names(name));
+        }
+        cluster
     }
 }
 
@@ -165,10 +191,10 @@ impl Selection {
     /// existing partitions. A partition given by exact topic name and number is included even if it
     /// does not exist, so that the server returns an error for it.
     pub(crate) fn select(&self, cluster: &Cluster) -> Vec<TopicPartition> {
-        let meant = |tp: &&TopicPartition| {
-            self.names(&tp.topic) && self.partitions.contains(tp.partition.0)
-        };
-        let found = cluster.partitions.keys().filter(meant).cloned();
+        let found = cluster
+            .partitions()
+            .filter(|(name, _, p)| self.partitions.contains(p.index) && self.names(name))
+            .map(|(name, _, p)| TopicPartition::new(name.clone(), p.index));
         let names: Vec<_> = self.topics.iter().filter_map(TopicArg::name).collect();
         let mut selected: Vec<_> = found.chain(self.partitions.of(&names)).collect();
         selected.sort();
@@ -177,14 +203,13 @@ impl Selection {
     }
 
     /// Whether the selection includes `topic`.
-    pub(crate) fn names(&self, topic: &str) -> bool {
+    fn names(&self, topic: &str) -> bool {
         self.topics.iter().any(|arg| arg.matches(topic))
     }
 
     /// The names and patterns that match no topic.
     pub(crate) fn unmatched<'a>(&'a self, cluster: &Cluster) -> Vec<&'a TopicArg> {
-        let matched =
-            |topic: &TopicArg| cluster.partitions.keys().any(|tp| topic.matches(&tp.topic));
+        let matched = |topic: &TopicArg| cluster.topics.keys().any(|name| topic.matches(name));
         self.topics.iter().filter(|topic| !matched(topic)).collect()
     }
 }

@@ -1,12 +1,13 @@
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use klamm_client::leadership::{Event, Poller, read_cluster};
+use klamm_client::leadership::{
+    Election, Event, LeadershipError, Poller, WaveOptions, observe, observe_with_elr, read_cluster,
+};
 use klamm_client::{Admin, ClientError, TopicPartition, TopicSelection};
+use klamm_plan::Cluster;
+use tokio::time::timeout;
 
-use crate::connect::cluster::Cluster;
-use crate::connect::metadata::{Elr, cluster};
 use crate::connect::{Target, client_problem, read_problem};
 use crate::engines::leadership::Journal;
 use crate::ui::errors::{Problem, plan_problem};
@@ -16,13 +17,16 @@ use crate::ui::interrupt::{Interrupt, Interrupted};
 use crate::ui::output::{Format, Output, WriteError};
 use crate::ui::progress::Progress;
 
+use super::advice::election_problem;
 use super::args::{ElectArgs, ElectionType};
-use super::election::Election;
 use super::file;
 use super::plan::{count_lagging, resolve};
 use super::render;
 use super::report::{Report, dry_run, report};
 use super::request::{Request, Scope};
+
+/// The timeout for fetching the resulting leaders after a signal has interrupted the election.
+const FINAL_METADATA_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs `klamm elect`.
 pub(crate) fn run(args: &ElectArgs, out: &Output) -> Result<Exit, Problem> {
@@ -112,24 +116,11 @@ async fn elect(
         .race(target.connect())
         .await
         .map_err(interrupted)??;
-    if let Some(timeout) = request.wait.filter(|_| !request.dry_run) {
-        interrupt
-            .race(wait_for_preferred(&admin, request, timeout, out))
-            .await
-            .map_err(interrupted)??;
-    }
     let before = if target.is_controllers() {
         None
     } else {
-        let described = interrupt
-            .race(describe_before(
-                &admin,
-                &request.scope,
-                request.dry_run || prompts,
-            ))
-            .await
-            .map_err(interrupted)?;
-        Some(described.map_err(|error| client_problem("failed to fetch metadata", &error))?)
+        let observed = observe_before(&admin, request, request.dry_run || prompts, out);
+        Some(interrupt.race(observed).await.map_err(interrupted)??)
     };
     let planned = resolve(request, before.as_ref())?;
     if let Some(path) = &request.plan_file {
@@ -154,61 +145,119 @@ async fn elect(
             .map(|before| dry_run(request, &planned, before));
         confirm(request, forecast, &mut interrupt, out).await?;
     }
-    let mut election = Election::new(target, &admin, request, out);
-    election.execute(&planned, &mut interrupt).await;
-    election.mark_unrequested(&planned);
-    if election.results.is_empty() {
-        if let Some(by) = election.interrupted {
+    let mut election = Election::new(&admin, request.election.into());
+    let executed = execute(&mut election, request, &planned, before.as_ref(), out);
+    let (problem, signal) = match interrupt.race(executed).await {
+        Ok(Ok(())) => (None, None),
+        Ok(Err(error)) if election.has_results() => (
+            Some(election_problem(&error, "the election ended early")),
+            None,
+        ),
+        Ok(Err(error)) => return Err(election_problem(&error, "no leader was elected")),
+        Err(by) if election.has_results() => (None, Some(by)),
+        // The health check precedes the first request.
+        Err(by) if request.stop_if_degraded && !planned.is_empty() => return Err(interrupted(by)),
+        Err(by) => {
             return Err(Problem::interrupted(
                 by,
                 "the election request got no response: leaders may have changed",
             ));
         }
-        if let Some(problem) = election.problem {
-            return Err(problem);
-        }
-    }
-    let after = match &before {
-        Some(before) => election.describe_after(before, &mut interrupt).await,
-        None => None,
     };
+    let topics = request.scope.topics();
+    let after = match &before {
+        None => None,
+        Some(_) if signal.is_some() => observe_after_signal(target, &topics).await,
+        Some(before) => {
+            let observed = interrupt
+                .race(election.observe_result(&topics, before))
+                .await;
+            let what = "failed to fetch metadata after the election";
+            let warn = |error| out.problem(&client_problem(what, &error));
+            observed.ok().and_then(|result| result.map_err(warn).ok())
+        }
+    };
+    let after = after.map(|cluster| request.scope.narrow(cluster));
     let report = report(
         request,
-        election.results,
+        election.finish(),
         before.as_ref(),
         after.as_ref(),
-        election.interrupted.is_some(),
+        signal.is_some(),
     );
     let shown = show(&report, format, out);
-    if let Some(problem) = &election.problem {
+    if let Some(problem) = &problem {
         out.problem(problem);
     }
     shown?;
-    Ok(match election.interrupted {
+    Ok(match signal {
         Some(Interrupted(signal)) => Exit::Interrupted(signal),
-        None if election.problem.is_some() || report.counts().failed > 0 => Exit::Failed,
+        None if problem.is_some() || report.counts().failed > 0 => Exit::Failed,
         None => Exit::Done,
     })
 }
 
-/// Polls until the preferred replicas are in sync or the timeout expires.
-async fn wait_for_preferred(
+async fn execute(
+    election: &mut Election<'_>,
+    request: &Request,
+    planned: &[TopicPartition],
+    before: Option<&Cluster>,
+    out: &Output,
+) -> Result<(), LeadershipError> {
+    if request.uses_null_list() {
+        return election.run_all(planned).await;
+    }
+    let mut waves = WaveOptions::default();
+    waves.batch_size = request.batch_size.unwrap_or(waves.batch_size);
+    waves.pause = request.pause;
+    waves.baseline = before.filter(|_| request.stop_if_degraded).cloned();
+    let mut progress = Progress::new(out);
+    election
+        .run(planned, waves, |event| progress.update(event))
+        .await
+}
+
+/// Fetches the metadata from before the election. With `--wait`, polls until the preferred replicas
+/// are in sync. The eligible leader replicas are slower to fetch, and matter only for a `forecast`
+/// of a partition with an empty ISR.
+async fn observe_before(
     admin: &Admin,
     request: &Request,
-    timeout: Duration,
+    forecast: bool,
     out: &Output,
-) -> Result<(), Problem> {
-    let (mut poller, mut progress) = (Poller::new(timeout), Progress::new(out));
-    loop {
-        let cluster = describe(admin, &request.scope, Elr::NotWanted)
-            .await
-            .map_err(|error| client_problem("failed to fetch metadata", &error))?;
-        let lagging = count_lagging(&resolve(request, Some(&cluster))?, &cluster);
-        if lagging == 0 || !poller.tick().await {
-            return Ok(());
+) -> Result<Cluster, Problem> {
+    let topics = request.scope.topics();
+    let narrow = |observed: Result<Cluster, ClientError>| match observed {
+        Ok(cluster) => Ok(request.scope.narrow(cluster)),
+        Err(error) => Err(client_problem("failed to fetch metadata", &error)),
+    };
+    let mut cluster = narrow(observe(admin, &topics).await)?;
+    if let Some(wait) = request.wait.filter(|_| !request.dry_run) {
+        let (mut poller, mut progress) = (Poller::new(wait), Progress::new(out));
+        loop {
+            let lagging = count_lagging(&resolve(request, Some(&cluster))?, &cluster);
+            if lagging == 0 || !poller.tick().await {
+                break;
+            }
+            progress.update(Event::Waiting(lagging));
+            cluster = narrow(observe(admin, &topics).await)?;
         }
-        progress.update(Event::Waiting(lagging));
     }
+    if forecast
+        && cluster
+            .partitions()
+            .any(|(_, _, p)| p.reported_isr.is_empty())
+    {
+        return narrow(observe_with_elr(admin, &topics).await);
+    }
+    Ok(cluster)
+}
+
+/// Fetches metadata on a new connection. Responses are ordered, so the old one is blocked behind
+/// the cancelled election.
+async fn observe_after_signal(target: &Target, topics: &TopicSelection) -> Option<Cluster> {
+    let observed = async { observe(&target.connect().await.ok()?, topics).await.ok() };
+    timeout(FINAL_METADATA_TIMEOUT, observed).await.ok()?
 }
 
 /// Saves the election as a plan file for `klamm apply`. The election's progress is not recorded in
@@ -223,48 +272,6 @@ async fn save_plan(admin: &Admin, planned: &[TopicPartition], path: &Path) -> Re
     .map_err(plan_problem)?;
     journal.admit(&mut plan, &cluster)?;
     journal.save(&plan)
-}
-
-/// Fetches cluster metadata before the election. Eligible leader replicas (ELR) need the slower,
-/// paginated DescribeTopicPartitions API. They are fetched only if `forecast` is true and some
-/// partition has an empty ISR. `forecast` means that the caller will predict the election's result.
-async fn describe_before(
-    admin: &Admin,
-    scope: &Scope,
-    forecast: bool,
-) -> Result<Cluster, ClientError> {
-    let cluster = describe(admin, scope, Elr::NotWanted).await?;
-    if forecast
-        && cluster
-            .partitions
-            .values()
-            .any(|partition| partition.isr.is_empty())
-    {
-        return describe(admin, scope, Elr::Wanted).await;
-    }
-    Ok(cluster)
-}
-
-/// Fetches the metadata of the topics in `scope`.
-pub(super) async fn describe(
-    admin: &Admin,
-    scope: &Scope,
-    elr: Elr,
-) -> Result<Cluster, ClientError> {
-    let topics = match scope {
-        Scope::Listed(partitions) => {
-            let names: BTreeSet<_> = partitions.iter().map(|tp| tp.topic.clone()).collect();
-            TopicSelection::named(names)
-        }
-        Scope::All | Scope::Selected(_) | Scope::File(_) => TopicSelection::All,
-    };
-    let mut cluster = cluster(admin, &topics, elr).await?;
-    if let Scope::Selected(selection) = scope {
-        cluster
-            .partitions
-            .retain(|tp, _| selection.names(&tp.topic));
-    }
-    Ok(cluster)
 }
 
 /// Prints the report. For machine-readable formats, advice and the summary go to standard error.

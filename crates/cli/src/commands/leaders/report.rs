@@ -1,11 +1,12 @@
+use klamm_client::{BrokerId, TopicPartition};
+use klamm_plan::Partition;
 use serde::Serialize;
 
 use crate::ui::escape::json_line;
 use crate::ui::output::Format;
 use crate::ui::table::{Align, Cell, Look, Style, Table, closing, plural, printable, word};
-use klamm_client::{BrokerId, PartitionDescription, TopicPartition};
 
-use super::snapshot::{BrokerRow, Snapshot, Totals};
+use super::snapshot::{BrokerRow, Snapshot, Totals, is_under_replicated};
 
 /// Renders the broker view, or the partition view if `partitions` is set.
 pub(crate) fn render(snapshot: &Snapshot, partitions: bool, format: Format, look: Look) -> String {
@@ -81,7 +82,7 @@ fn partitions_table(snapshot: &Snapshot, look: Look) -> String {
                 Some(id) if partition.is_led_by_preferred() => id.into(),
                 Some(id) => Cell::new(id, Style::Warn),
             };
-            let isr = if partition.is_under_replicated() {
+            let isr = if is_under_replicated(partition) {
                 Style::Bad
             } else {
                 Style::Plain
@@ -91,7 +92,7 @@ fn partitions_table(snapshot: &Snapshot, look: Look) -> String {
                 leader,
                 id_or_none(partition.preferred_leader()).into(),
                 ids(&partition.replicas).into(),
-                Cell::new(ids(&partition.isr), isr),
+                Cell::new(ids(&partition.reported_isr), isr),
                 partition.elr.as_deref().map_or("-".to_owned(), ids).into(),
             ]);
         }
@@ -133,7 +134,7 @@ fn plain_broker(row: &BrokerRow) -> String {
     format!("{}\n", printable(&line))
 }
 
-fn plain_partition(tp: &TopicPartition, partition: &PartitionDescription) -> String {
+fn plain_partition(tp: &TopicPartition, partition: &Partition) -> String {
     let line = format!(
         "topic={} partition={} leader={} preferred={} replicas={} isr={} elr={}",
         tp.topic,
@@ -141,7 +142,7 @@ fn plain_partition(tp: &TopicPartition, partition: &PartitionDescription) -> Str
         id_or_none(partition.leader),
         id_or_none(partition.preferred_leader()),
         ids(&partition.replicas),
-        ids(&partition.isr),
+        ids(&partition.reported_isr),
         partition.elr.as_deref().map_or("-".to_owned(), ids),
     );
     format!("{}\n", printable(&line))
@@ -196,7 +197,7 @@ fn json(snapshot: &Snapshot, partitions: bool) -> String {
                 leader: partition.leader.map_or(-1, |id| id.0),
                 preferred: partition.preferred_leader().map_or(-1, |id| id.0),
                 replicas: numbers(&partition.replicas),
-                isr: numbers(&partition.isr),
+                isr: numbers(&partition.reported_isr),
                 elr: partition.elr.as_deref().map(numbers),
             })
     };

@@ -2,10 +2,10 @@ use std::cell::Cell;
 use std::pin::pin;
 use std::time::Duration;
 
+use klamm_client::leadership::{observe, observe_with_elr};
 use klamm_client::{Admin, TopicSelection};
 use tokio::time::{sleep, timeout};
 
-use crate::connect::metadata::{Elr, cluster};
 use crate::connect::{Target, client_problem};
 use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
@@ -89,14 +89,13 @@ impl View<'_> {
             }
             _ => TopicSelection::All,
         };
-        let elr = if self.partitions {
-            Elr::Wanted
+        let cluster = if self.partitions {
+            observe_with_elr(self.admin, &topics).await
         } else {
-            Elr::NotWanted
+            observe(self.admin, &topics).await
         };
-        let cluster = cluster(self.admin, &topics, elr)
-            .await
-            .map_err(|error| client_problem("failed to fetch metadata", &error))?;
+        let cluster =
+            cluster.map_err(|error| client_problem("failed to fetch metadata", &error))?;
         if !self.warned.replace(true) {
             for warning in self.filter.unmatched(&cluster) {
                 self.out.warn(&warning);

@@ -1,10 +1,10 @@
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
+use klamm_client::{BrokerId, TopicPartition};
+use klamm_plan::{Cluster, Partition};
 use serde::Serialize;
 
-use crate::connect::cluster::Cluster;
 use crate::ui::patterns::{TopicArg, any_matches};
-use klamm_client::{BrokerId, PartitionDescription, TopicPartition};
 
 use super::args::Filter;
 
@@ -12,7 +12,7 @@ use super::args::Filter;
 #[derive(Clone, Debug)]
 pub(crate) struct Snapshot {
     pub(crate) brokers: Vec<BrokerRow>,
-    pub(crate) partitions: Vec<(TopicPartition, PartitionDescription)>,
+    pub(crate) partitions: Vec<(TopicPartition, Partition)>,
     pub(crate) totals: Totals,
 }
 
@@ -45,20 +45,18 @@ pub(crate) struct Totals {
 }
 
 impl Filter {
-    fn admits(&self, tp: &TopicPartition, partition: &PartitionDescription) -> bool {
+    fn admits(&self, partition: &Partition) -> bool {
         let on_broker =
             |id: &BrokerId| partition.replicas.contains(id) || partition.leader == Some(*id);
-        any_matches(&self.topics, &tp.topic)
-            && (self.brokers.is_empty() || self.brokers.iter().any(on_broker))
+        (self.brokers.is_empty() || self.brokers.iter().any(on_broker))
             && (!self.not_preferred || !partition.is_led_by_preferred())
             && (!self.leaderless || partition.leader.is_none())
-            && (!self.under_replicated || partition.is_under_replicated())
+            && (!self.under_replicated || is_under_replicated(partition))
     }
 
     /// Returns a warning for each topic, pattern or broker that matches nothing.
     pub(crate) fn unmatched(&self, cluster: &Cluster) -> Vec<String> {
-        let has_topic =
-            |arg: &&TopicArg| cluster.partitions.keys().any(|tp| arg.matches(&tp.topic));
+        let has_topic = |arg: &&TopicArg| cluster.topics.keys().any(|name| arg.matches(name));
         let topics = self.topics.iter().filter(|arg| !has_topic(arg));
         let ids = cluster.broker_ids();
         let brokers = self.brokers.iter().filter(|id| !ids.contains(id));
@@ -74,31 +72,24 @@ impl Filter {
 
 impl Snapshot {
     pub(crate) fn new(cluster: Cluster, filter: &Filter) -> Self {
-        let ids = cluster.broker_ids();
-        let Cluster {
-            brokers,
-            mut partitions,
-            ..
-        } = cluster;
-        partitions.retain(|tp, partition| filter.admits(tp, partition));
-
-        let mut rows: BTreeMap<BrokerId, BrokerRow> = ids
-            .into_iter()
-            .map(|broker| {
-                (
-                    broker,
-                    BrokerRow {
-                        broker: broker.0,
-                        ..BrokerRow::default()
-                    },
-                )
-            })
-            .collect();
-        for (id, broker) in brokers {
-            if let Some(row) = rows.get_mut(&id) {
-                row.up = true;
-                row.address = Some(broker.address);
-                row.rack = broker.rack;
+        let row = |id: BrokerId| BrokerRow {
+            broker: id.0,
+            address: cluster.addresses.get(&id).cloned(),
+            rack: cluster
+                .brokers
+                .get(&id)
+                .and_then(|rack| rack.as_deref().map(str::to_owned)),
+            up: cluster.brokers.contains_key(&id),
+            ..BrokerRow::default()
+        };
+        let ids = cluster.broker_ids().into_iter();
+        let mut rows: BTreeMap<_, _> = ids.map(|id| (id, row(id))).collect();
+        let mut partitions = Vec::new();
+        for (name, topic) in cluster.topics {
+            if any_matches(&filter.topics, &name) {
+                let admitted = topic.partitions.into_iter().filter(|p| filter.admits(p));
+                partitions
+                    .extend(admitted.map(|p| (TopicPartition::new(name.clone(), p.index), p)));
             }
         }
         let mut count = |id: BrokerId, field: fn(&mut BrokerRow) -> &mut usize| {
@@ -106,14 +97,14 @@ impl Snapshot {
                 *field(row) += 1;
             }
         };
-        for partition in partitions.values() {
+        for (_, partition) in &partitions {
             if let Some(leader) = partition.leader {
                 count(leader, |row| &mut row.leads);
             }
             if let Some(preferred) = partition.preferred_leader() {
                 count(preferred, |row| &mut row.preferred);
             }
-            for replica in partition.out_of_sync() {
+            for replica in out_of_sync(partition) {
                 count(replica, |row| &mut row.out_of_sync);
             }
         }
@@ -127,7 +118,7 @@ impl Snapshot {
         let totals = totals(&partitions);
         Self {
             brokers,
-            partitions: partitions.into_iter().collect(),
+            partitions,
             totals,
         }
     }
@@ -137,15 +128,22 @@ fn signed(count: usize) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
 }
 
-fn totals(partitions: &BTreeMap<TopicPartition, PartitionDescription>) -> Totals {
-    let topics: BTreeSet<_> = partitions.keys().map(|tp| &tp.topic).collect();
-    let count =
-        |test: fn(&PartitionDescription) -> bool| partitions.values().filter(|p| test(p)).count();
+fn out_of_sync(partition: &Partition) -> impl Iterator<Item = BrokerId> {
+    let replicas = partition.replicas.iter().copied();
+    replicas.filter(|id| !partition.reported_isr.contains(id))
+}
+
+pub(super) fn is_under_replicated(partition: &Partition) -> bool {
+    out_of_sync(partition).next().is_some()
+}
+
+fn totals(partitions: &[(TopicPartition, Partition)]) -> Totals {
+    let count = |test: fn(&Partition) -> bool| partitions.iter().filter(|(_, p)| test(p)).count();
     Totals {
-        topics: topics.len(),
+        topics: partitions.chunk_by(|a, b| a.0.topic == b.0.topic).count(),
         partitions: partitions.len(),
         not_preferred: count(|p| !p.is_led_by_preferred()),
         leaderless: count(|p| p.leader.is_none()),
-        under_replicated: count(PartitionDescription::is_under_replicated),
+        under_replicated: count(is_under_replicated),
     }
 }

@@ -3,7 +3,14 @@ use expect_test::{Expect, expect};
 use super::*;
 use crate::commands::elect::args::ElectionType;
 use crate::commands::elect::report::Leader;
-use klamm_client::TopicPartition;
+use klamm_client::{ErrorCode, PartitionError, TopicPartition};
+
+fn failed(code: i16, message: Option<&'static str>) -> Outcome {
+    Outcome::Failed(PartitionError {
+        code: ErrorCode(code),
+        message: message.map(Into::into),
+    })
+}
 
 fn row(topic: &str, partition: i32, outcome: Outcome, before: i32, after: i32) -> Row {
     let leader = |id: i32| {
@@ -40,26 +47,16 @@ fn report(rows: Vec<Row>) -> Report {
 }
 
 fn mixed() -> Report {
-    let unavailable = Outcome::Failed(Failure::of_kafka(80, "PREFERRED_LEADER_NOT_AVAILABLE"));
-    let denied = Failure {
-        code: Some(31),
-        name: "CLUSTER_AUTHORIZATION_FAILED".to_owned(),
-        message: Some("no ALTER for User:alice".to_owned()),
-    };
+    let unavailable = failed(80, None);
+    let denied = failed(31, Some("no ALTER for User:alice"));
     let mut rows = vec![
-        row("orders.eu", 0, Outcome::Elected, 2, 1),
+        row("orders.eu", 0, Outcome::Changed, 2, 1),
         row("orders.eu", 1, Outcome::NotNeeded, 1, 1),
         row("orders.eu", 2, unavailable.clone(), 2, 2),
         row("orders.us", 0, unavailable, -1, -1),
-        row("payments", 7, Outcome::Failed(denied), 2, 2),
-        row("payments", 8, Outcome::Failed(Failure::unknown()), 2, 1),
-        row(
-            "payments",
-            9,
-            Outcome::Failed(Failure::not_requested()),
-            2,
-            2,
-        ),
+        row("payments", 7, denied, 2, 2),
+        row("payments", 8, Outcome::Unknown, 2, 1),
+        row("payments", 9, Outcome::Pending, 2, 2),
     ];
     rows[2].detail = Some("preferred broker 3 is down".to_owned());
     report(rows)
@@ -120,7 +117,7 @@ fn tables() {
 
 #[test]
 fn tables_of_successes_have_no_error_column() {
-    let report = report(vec![row("orders.eu", 0, Outcome::Elected, 2, 1)]);
+    let report = report(vec![row("orders.eu", 0, Outcome::Changed, 2, 1)]);
     check(
         &report,
         Format::Table,
@@ -299,7 +296,7 @@ fn json_is_one_object_on_one_line() {
 
 #[test]
 fn long_groups_are_cut() {
-    let failure = Outcome::Failed(Failure::of_kafka(7, "REQUEST_TIMED_OUT"));
+    let failure = failed(7, None);
     let report = report(
         (0..13)
             .map(|n| row("a", n, failure.clone(), 1, 1))

@@ -3,7 +3,7 @@ use expect_test::{Expect, expect};
 
 use super::*;
 use crate::args::{Cli, Command};
-use crate::connect::cluster::testing::cluster;
+use crate::connect::testing::cluster;
 
 fn args(line: &str) -> Result<ElectArgs, String> {
     let words = ["klamm", "elect"]
@@ -240,6 +240,7 @@ fn controllers_refuse_what_needs_metadata() {
         "--topic a --topic b",
         "--topic a* --partition 0",
         "--all-topic-partitions --batch-size 5",
+        "--topic a --partition 0 --batch-size 5 --stop-if-degraded",
     ]
     .map(|line| {
         let args = args(&format!("--election-type preferred {line}")).expect("arguments");
@@ -279,6 +280,10 @@ fn controllers_refuse_what_needs_metadata() {
           error: --batch-size with --all-topic-partitions does not work with --bootstrap-controller
           cause: controllers do not serve topic metadata
           next step: use --bootstrap-server with a broker, or leave --batch-size out
+        --topic a --partition 0 --batch-size 5 --stop-if-degraded
+          error: --stop-if-degraded does not work with --bootstrap-controller
+          cause: controllers do not serve topic metadata
+          next step: use --bootstrap-server with a broker
     "#]].assert_eq(&shown);
 }
 

@@ -2,8 +2,8 @@ use expect_test::{Expect, expect};
 
 use super::*;
 use crate::commands::leaders::args::Filter;
-use crate::connect::cluster::Cluster;
-use crate::connect::cluster::testing::cluster;
+use crate::connect::testing::cluster;
+use klamm_plan::Cluster;
 
 /// Broker 3 is down; broker 1 has a rack in some tests.
 fn example() -> Cluster {
@@ -17,9 +17,9 @@ fn example() -> Cluster {
             ("payments", 0, 2, &[2, 1], &[2, 1]),
         ],
     );
-    for partition in cluster.partitions.values_mut() {
+    for partition in cluster.topics.values_mut().flat_map(|t| &mut t.partitions) {
         partition.elr = Some(Vec::new());
-        if partition.isr.is_empty() {
+        if partition.reported_isr.is_empty() {
             partition.elr = Some(vec![BrokerId(3)]);
         }
     }
@@ -74,9 +74,7 @@ fn brokers() {
 #[test]
 fn racks_are_shown_where_there_are_any() {
     let mut cluster = example();
-    if let Some(broker) = cluster.brokers.get_mut(&BrokerId(1)) {
-        broker.rack = Some("zone-a".to_owned());
-    }
+    cluster.brokers.insert(BrokerId(1), Some("zone-a".into()));
     let snapshot = Snapshot::new(cluster, &Filter::default());
     let text = render(&snapshot, false, Format::Table, Look::default());
     expect![[r#"
@@ -93,9 +91,9 @@ fn racks_are_shown_where_there_are_any() {
 #[test]
 fn blanks_in_a_rack_do_not_end_its_field() {
     let mut cluster = example();
-    if let Some(broker) = cluster.brokers.get_mut(&BrokerId(1)) {
-        broker.rack = Some("row 1\u{a0}a\tb".to_owned());
-    }
+    cluster
+        .brokers
+        .insert(BrokerId(1), Some("row 1\u{a0}a\tb".into()));
     let filter = Filter {
         brokers: vec![BrokerId(1)],
         ..Filter::default()
@@ -192,8 +190,8 @@ fn colours() {
 #[test]
 fn the_elr_is_a_dash_where_nobody_tells() {
     let mut cluster = example();
-    cluster.partitions.retain(|tp, _| &*tp.topic == "payments");
-    for partition in cluster.partitions.values_mut() {
+    cluster.topics.retain(|name, _| &**name == "payments");
+    for partition in cluster.topics.values_mut().flat_map(|t| &mut t.partitions) {
         partition.elr = None;
     }
     let snapshot = Snapshot::new(cluster, &Filter::default());

@@ -1,0 +1,57 @@
+use std::fmt;
+
+use klamm_client::ErrorCode;
+use klamm_client::leadership::Outcome;
+
+/// The error name for a request that got no response. The leader may have changed or may still
+/// change.
+pub(crate) const OUTCOME_UNKNOWN: &str = "OUTCOME_UNKNOWN";
+
+/// The error name for an election that was never requested because the command stopped early.
+pub(crate) const NOT_ASKED: &str = "NOT_ASKED";
+
+/// How reports show an election that failed, was not requested, or has an unknown outcome.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Failure<'a> {
+    /// Kafka's error code, or `None` without a response.
+    pub(crate) code: Option<i16>,
+    /// The name of the error code, [`OUTCOME_UNKNOWN`] or [`NOT_ASKED`].
+    pub(crate) name: &'static str,
+    /// The server's error message.
+    pub(crate) message: Option<&'a str>,
+}
+
+impl<'a> Failure<'a> {
+    pub(crate) fn of(outcome: &'a Outcome) -> Option<Self> {
+        let (code, name, message) = match outcome {
+            Outcome::Changed | Outcome::NotNeeded => return None,
+            Outcome::Failed(error) => (
+                Some(error.code.0),
+                error.code.name().unwrap_or("UNNAMED_ERROR"),
+                error.message.as_deref().filter(|text| !text.is_empty()),
+            ),
+            Outcome::Unknown => (None, OUTCOME_UNKNOWN, None),
+            Outcome::Pending | Outcome::Skipped(_) => (None, NOT_ASKED, None),
+        };
+        Some(Self {
+            code,
+            name,
+            message,
+        })
+    }
+
+    /// Whether this failure only means that a dry run could not predict the result. That happens if
+    /// describing the topic returns TOPIC_AUTHORIZATION_FAILED. A real election may still succeed.
+    pub(crate) fn prevents_forecast(&self) -> bool {
+        self.code == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED.0)
+    }
+}
+
+impl fmt::Display for Failure<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.code {
+            Some(code) => write!(f, "{} ({code})", self.name),
+            None => f.write_str(self.name),
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! Runs an election as Apache Kafka's tool does: the controller decides each partition, so nothing
+//! but ALTER on the cluster is required, and no metadata.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use klamm_plan::{Cluster, Partition};
+
+use super::execute::{Outcome, WaveOptions, Work, elect, run_waves};
+use super::observe::observe;
+use super::{Event, LeadershipError, Poller};
+use crate::{Admin, ClientError, ElectionType, TopicPartition, TopicSelection};
+
+/// How long a report waits for one broker's metadata to show the new leaders.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A preferred or unclean election. Per-partition errors do not stop it. Dropping the future of a
+/// run cancels it, and keeps the outcomes so far.
+#[derive(Debug)]
+pub struct Election<'a> {
+    admin: &'a Admin,
+    election_type: ElectionType,
+    outcomes: BTreeMap<TopicPartition, Outcome>,
+}
+
+impl<'a> Election<'a> {
+    /// Creates an election without sending any request.
+    pub fn new(admin: &'a Admin, election_type: ElectionType) -> Self {
+        Self {
+            admin,
+            election_type,
+            outcomes: BTreeMap::new(),
+        }
+    }
+
+    /// Elects leaders for `partitions`, in sorted order. An empty list only checks authorization.
+    pub async fn run(
+        &mut self,
+        partitions: &[TopicPartition],
+        mut options: WaveOptions,
+        notify: impl FnMut(Event),
+    ) -> Result<(), LeadershipError> {
+        let sorted = Vec::from_iter(BTreeSet::from_iter(partitions));
+        self.outcomes = sorted
+            .iter()
+            .map(|&id| (id.clone(), Outcome::Pending))
+            .collect();
+        if sorted.is_empty() {
+            return self.apply(&[]).await.map(drop);
+        }
+        run_waves(self, &sorted, &mut options, notify).await
+    }
+
+    /// Elects leaders for the whole cluster at once, including topics that the user cannot
+    /// describe. Partitions that need no election get no outcome. If the run does not complete, the
+    /// partitions in `expected` get one nevertheless.
+    pub async fn run_all(&mut self, expected: &[TopicPartition]) -> Result<(), LeadershipError> {
+        self.outcomes.clear();
+        let result = elect(
+            self.admin,
+            self.election_type,
+            expected,
+            true,
+            &mut self.outcomes,
+        )
+        .await;
+        if result.is_err() {
+            for id in expected {
+                self.outcomes.entry(id.clone()).or_insert(Outcome::Pending);
+            }
+        }
+        Ok(result?)
+    }
+
+    /// Polls the metadata of `topics` until it shows the new leaders, for at most three seconds.
+    /// `before` is the view from before the run, and is returned if nothing can have changed.
+    pub async fn observe_result(
+        &self,
+        topics: &TopicSelection,
+        before: &Cluster,
+    ) -> Result<Cluster, ClientError> {
+        let is_unchanged = |(id, outcome): (&TopicPartition, &Outcome)| {
+            *outcome == Outcome::NotNeeded
+                && find(before, id).is_some_and(Partition::is_led_by_preferred)
+        };
+        if self.outcomes.iter().all(is_unchanged) {
+            return Ok(before.clone());
+        }
+        let mut poller = Poller::new(REPORT_TIMEOUT);
+        loop {
+            let after = observe(self.admin, topics).await?;
+            if self.has_propagated(before, &after) || !poller.tick().await {
+                return Ok(after);
+            }
+        }
+    }
+
+    /// Consumes the election and returns each partition's outcome in the last run.
+    pub fn finish(self) -> BTreeMap<TopicPartition, Outcome> {
+        self.outcomes
+    }
+
+    /// Whether any partition has an outcome other than [`Outcome::Pending`].
+    pub fn has_results(&self) -> bool {
+        self.outcomes
+            .values()
+            .any(|outcome| *outcome != Outcome::Pending)
+    }
+
+    fn has_propagated(&self, before: &Cluster, after: &Cluster) -> bool {
+        let changed = self
+            .outcomes
+            .iter()
+            .filter(|(_, outcome)| **outcome == Outcome::Changed);
+        changed
+            .filter_map(|(id, _)| find(before, id).zip(find(after, id)))
+            .all(|(old, new)| match (old.leader_epoch, new.leader_epoch) {
+                (Some(old), Some(new)) => new > old,
+                _ => old.leader != new.leader,
+            })
+    }
+}
+
+impl Work for Election<'_> {
+    type Change = TopicPartition;
+
+    async fn observe(&mut self) -> Result<Cluster, LeadershipError> {
+        Ok(observe(self.admin, &TopicSelection::All).await?)
+    }
+
+    async fn apply(&mut self, wave: &[&TopicPartition]) -> Result<usize, LeadershipError> {
+        let wave: Vec<_> = wave.iter().copied().cloned().collect();
+        elect(
+            self.admin,
+            self.election_type,
+            &wave,
+            false,
+            &mut self.outcomes,
+        )
+        .await?;
+        let outcomes = wave.iter().filter_map(|id| self.outcomes.get(id));
+        Ok(outcomes
+            .filter(|outcome| matches!(outcome, Outcome::Failed(_)))
+            .count())
+    }
+}
+
+fn find<'a>(cluster: &'a Cluster, id: &TopicPartition) -> Option<&'a Partition> {
+    cluster.partition(&id.topic, id.partition.0)
+}
