@@ -1,36 +1,34 @@
 use std::fmt;
 use std::time::Duration;
 
-/// The suffix and length in milliseconds of each supported unit, smallest first.
+use jiff::{SignedDuration, Span, SpanRelativeTo};
+
+/// The suffix and length in milliseconds of each displayed unit, smallest first.
 const UNITS: [(&str, u64); 4] = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000)];
 
 /// The largest timeout in Kafka's protocol: an int32 of milliseconds.
-const MAX_MILLIS: u64 = i32::MAX as u64;
+const MAX: Duration = Duration::from_millis(i32::MAX as u64);
+const TOO_LONG: &str = "too long: at most 24 days, such as 596h";
 
-/// Parses a duration such as `500ms`, `30s`, `5m` or `1h`.
+/// Parses a duration such as `500ms`, `30s`, `1h30m` or `1d`, in whole milliseconds.
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
-    let digits = text.len() - text.trim_start_matches(|c: char| c.is_ascii_digit()).len();
-    let (number, unit) = text.split_at(digits);
-    let form = "expected a number and a unit: 500ms, 30s, 5m or 1h";
-    if number.is_empty() {
-        return Err(form.to_owned());
+    let unit = text.trim_start_matches(|c: char| c.is_ascii_digit());
+    let has_number = unit.len() < text.len();
+    match signed(text).map(Duration::try_from) {
+        Some(Ok(duration)) if duration > MAX => Err(TOO_LONG.to_owned()),
+        Some(Ok(duration)) if duration.subsec_nanos().is_multiple_of(1_000_000) => Ok(duration),
+        None if has_number && unit.is_empty() => {
+            Err(format!("the unit is missing: use {text}ms or {text}s"))
+        }
+        None if has_number && signed(&format!("1{unit}")).is_some() => Err(TOO_LONG.to_owned()),
+        _ => Err("expected a number and a unit: 500ms, 30s, 5m or 1h".to_owned()),
     }
-    let Some((_, factor)) = UNITS.iter().find(|(name, _)| *name == unit) else {
-        let say = format!("the unit is missing: use {number}ms or {number}s");
-        return Err(if unit.is_empty() {
-            say
-        } else {
-            form.to_owned()
-        });
-    };
-    match number
-        .parse::<u64>()
-        .ok()
-        .and_then(|number| number.checked_mul(*factor))
-    {
-        Some(millis) if millis <= MAX_MILLIS => Ok(Duration::from_millis(millis)),
-        _ => Err("too long: at most 24 days, such as 596h".to_owned()),
-    }
+}
+
+/// Parses a duration of any length or sign. A day has 24 hours; months and years are rejected.
+pub(crate) fn signed(text: &str) -> Option<SignedDuration> {
+    let span: Span = text.parse().ok()?;
+    span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()
 }
 
 /// Like [`parse`], but rejects zero.
@@ -87,6 +85,10 @@ mod tests {
             ("5m", 300_000),
             ("1h", 3_600_000),
             ("0s", 0),
+            ("1d", 86_400_000),
+            ("1h30m", 5_400_000),
+            ("1.5s", 1_500),
+            ("2147483647ms", 2_147_483_647),
         ] {
             assert_eq!(parse(text), Ok(Duration::from_millis(millis)));
         }
@@ -103,12 +105,13 @@ mod tests {
             parse("30"),
             Err("the unit is missing: use 30ms or 30s".to_owned())
         );
-        for text in ["", "s", "-1s", "1.5s", "1d", "1 s", "30S"] {
+        for text in ["", "s", "-1s", "1s ago", "1us", "1mo", "30S"] {
             let write = "expected a number and a unit: 500ms, 30s, 5m or 1h";
             assert_eq!(parse(text), Err(write.to_owned()), "{text:?}");
         }
         let long = Err("too long: at most 24 days, such as 596h".to_owned());
         assert_eq!(parse("2147483648ms"), long);
+        assert_eq!(parse("25d"), long);
         assert_eq!(parse("99999999999999999999h"), long);
         assert_eq!(
             parse_positive("0s"),

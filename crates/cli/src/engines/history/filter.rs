@@ -2,8 +2,9 @@ use std::num::NonZeroUsize;
 
 use clap::Args;
 use jiff::tz::Offset;
-use jiff::{Span, SpanRelativeTo, Timestamp, civil};
+use jiff::{Timestamp, civil};
 
+use crate::ui::duration;
 use crate::ui::errors::Problem;
 use crate::ui::number;
 use crate::ui::partitions::PartitionSet;
@@ -67,11 +68,7 @@ fn parse_time(text: &str, now: Timestamp) -> Result<Timestamp, &'static str> {
         let time: civil::DateTime = text.parse().ok().filter(|_| !text.contains('['))?;
         Offset::UTC.to_timestamp(time).ok()
     };
-    let ago = || {
-        let span: Span = text.parse().ok()?;
-        let age = span.abs().to_duration(SpanRelativeTo::days_are_24_hours());
-        now.checked_sub(age.ok()?).ok()
-    };
+    let ago = || now.checked_sub(duration::signed(text)?.abs()).ok();
     let time = text.parse().ok().or_else(in_utc).or_else(ago);
     time.ok_or("expected a time such as 2026-03-01T14:30Z, or an age such as 30m, 2h or 7d")
 }
