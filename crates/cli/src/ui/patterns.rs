@@ -185,16 +185,16 @@ mod tests {
     }
 
     #[test]
-    fn hostile_patterns_take_no_time() {
-        let text = "a".repeat(249);
-        assert!(!glob(
-            format!("{}b", "*a".repeat(100)).as_bytes(),
-            text.as_bytes()
-        ));
+    fn many_stars_do_not_backtrack_exponentially() {
+        let (sender, receiver) = std::sync::mpsc::channel();
+        let (pattern, topic) = (arg(&("*a".repeat(100) + "b")), "a".repeat(249));
+        std::thread::spawn(move || sender.send(pattern.matches(&topic)));
+        let deadline = std::time::Duration::from_secs(60);
+        assert_eq!(receiver.recv_timeout(deadline), Ok(false));
     }
 
     #[test]
-    fn what_is_no_topic_is_refused() {
+    fn invalid_names_are_rejected() {
         let error = |text: &str| text.parse::<TopicArg>().expect_err("refused");
         assert_eq!(error(""), "topic name must not be empty");
         assert_eq!(
