@@ -115,7 +115,7 @@ fn demoted_brokers(cluster: &Cluster, previous: Option<&Plan>) -> BTreeSet<Broke
     demoted
 }
 
-/// Plans to even out leadership with the fewest leader changes.
+/// Plans to even out leadership, with the fewest leader changes that reach the [`Goal`].
 ///
 /// The plan minimizes the sum of squared broker loads, which also minimizes the highest leader
 /// count. Partitions that are offline or being reassigned are not changed.

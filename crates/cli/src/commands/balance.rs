@@ -19,7 +19,7 @@ use crate::ui::patterns::TopicArg;
 
 const DEFAULT_RATE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Even out leadership with the fewest leader changes.
+/// Even out leadership per broker and per topic.
 ///
 /// Evens out the leaders per broker, and then per topic, by reordering replica lists. No data is
 /// copied. A drained broker receives leadership again unless it is excluded.
