@@ -14,7 +14,7 @@ use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
 use crate::ui::number::node_id;
-use crate::ui::output::{Format, Output, WriteError};
+use crate::ui::output::{Format, Output, show};
 use crate::ui::table::{Align, Look, Style, Table, closing, plural, word};
 
 /// Check that the cluster is healthy, or that nodes can be stopped.
@@ -62,10 +62,7 @@ pub(crate) fn run(args: &CheckArgs, out: &Output) -> Result<Exit, Problem> {
     if !report.quorum_checked {
         out.warn("the brokers do not support DescribeQuorum, so the controllers were not checked");
     }
-    if let Err(WriteError::Problem(problem)) = out.results(&report.render(args.output, out.look()))
-    {
-        return Err(problem);
-    }
+    show(&report.render(args.output, out.look()), out)?;
     Ok(if report.ok { Exit::Done } else { Exit::Failed })
 }
 

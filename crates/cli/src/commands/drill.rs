@@ -13,7 +13,7 @@ use crate::ui::escape::escape_json;
 use crate::ui::exit::Exit;
 use crate::ui::html::PageFile;
 use crate::ui::interrupt::Interrupted;
-use crate::ui::output::{Output, WriteError};
+use crate::ui::output::{Output, show};
 use args::ReportFormat;
 use page::PageData;
 
@@ -47,10 +47,7 @@ pub(crate) fn run(args: &DrillArgs, out: &Output) -> Result<Exit, Problem> {
         ReportFormat::Text => report.text(),
         ReportFormat::Json => escape_json(&format!("{:#}\n", report.json())).into_owned(),
     };
-    match out.results(&text) {
-        Ok(()) | Err(WriteError::Closed) => {}
-        Err(WriteError::Problem(problem)) => return Err(problem),
-    }
+    show(&text, out)?;
     if let Some(file) = page {
         file.write(&page::page(PageData {
             report,

@@ -10,7 +10,7 @@ use crate::connect::Target;
 use crate::engines::history::{directory, live};
 use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
-use crate::ui::output::{Output, WriteError};
+use crate::ui::output::{Output, show};
 
 pub(crate) fn run(args: &HistoryArgs, out: &Output) -> Result<Exit, Problem> {
     let filter = &args.filter;
@@ -23,10 +23,7 @@ pub(crate) fn run(args: &HistoryArgs, out: &Output) -> Result<Exit, Problem> {
             (crate::connect::block_on(live::read(&target, filter))?, None)
         }
     };
-    match out.results(&report::render(&history, args.output, out.look())) {
-        Ok(()) | Err(WriteError::Closed) => {}
-        Err(WriteError::Problem(problem)) => return Err(problem),
-    }
+    show(&report::render(&history, args.output, out.look()), out)?;
     if history.changes.is_empty() {
         for hint in filter.topics.iter().filter_map(|topic| topic.regex_hint()) {
             out.warn(&hint);

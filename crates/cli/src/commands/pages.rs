@@ -6,7 +6,7 @@ use clap::{Args, Command};
 
 use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
-use crate::ui::output::{Output, WriteError};
+use crate::ui::output::{Output, show};
 
 /// Print a shell's completions.
 #[derive(Debug, Args)]
@@ -42,7 +42,7 @@ pub(crate) fn completions(
     root: Command,
     out: &Output,
 ) -> Result<Exit, Problem> {
-    print(&completion_script(args.shell, root), out)
+    show(&completion_script(args.shell, root), out).map(|()| Exit::Done)
 }
 
 fn completion_script(shell: clap_complete::Shell, root: Command) -> String {
@@ -69,7 +69,7 @@ pub(crate) fn man(args: &ManArgs, root: Command, out: &Output) -> Result<Exit, P
         Some(page) => format!("klamm-{page}"),
     };
     match pages.iter().find(|page| page.name == name) {
-        Some(page) => print(&page.text, out),
+        Some(page) => show(&page.text, out).map(|()| Exit::Done),
         None => {
             let known: Vec<_> = pages
                 .iter()
@@ -81,13 +81,6 @@ pub(crate) fn man(args: &ManArgs, root: Command, out: &Output) -> Result<Exit, P
             ))
             .next(format!("the commands are {}", known.join(", "))))
         }
-    }
-}
-
-fn print(text: &str, out: &Output) -> Result<Exit, Problem> {
-    match out.results(text) {
-        Ok(()) | Err(WriteError::Closed) => Ok(Exit::Done),
-        Err(WriteError::Problem(problem)) => Err(problem),
     }
 }
 

@@ -14,7 +14,7 @@ use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
 use crate::ui::input;
 use crate::ui::interrupt::{Interrupt, Interrupted};
-use crate::ui::output::{Format, Output, WriteError};
+use crate::ui::output::{self, Format, Output};
 use crate::ui::progress::Progress;
 
 use super::advice::election_problem;
@@ -276,10 +276,7 @@ async fn save_plan(admin: &Admin, planned: &[TopicPartition], path: &Path) -> Re
 
 /// Prints the report. For machine-readable formats, advice and the summary go to standard error.
 fn show(report: &Report, format: Format, out: &Output) -> Result<(), Problem> {
-    let shown = match out.results(&render::results(report, format, out.look())) {
-        Ok(()) | Err(WriteError::Closed) => Ok(()),
-        Err(WriteError::Problem(problem)) => Err(problem),
-    };
+    let shown = output::show(&render::results(report, format, out.look()), out);
     // If standard output fails, the summary must still reach the user.
     if format != Format::Table || shown.is_err() {
         let look = out.talk_look();

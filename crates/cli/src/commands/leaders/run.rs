@@ -10,7 +10,7 @@ use crate::connect::{Target, client_problem};
 use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
 use crate::ui::interrupt::{Interrupt, Interrupted};
-use crate::ui::output::{Format, Output, WriteError};
+use crate::ui::output::{Format, Output, WriteError, show};
 
 use super::args::{Filter, LeadersArgs};
 use super::frame::{Frame, TICK};
@@ -50,10 +50,7 @@ async fn leaders(args: &LeadersArgs, target: &Target, out: &Output) -> Result<Ex
         .await
         .map_err(interrupted)??;
     match args.watch {
-        None => match out.results(&first) {
-            Ok(()) | Err(WriteError::Closed) => Ok(Exit::Done),
-            Err(WriteError::Problem(problem)) => Err(problem),
-        },
+        None => show(&first, out).map(|()| Exit::Done),
         Some(interval) => match view.watch(first, interval, &mut interrupt).await {
             Ok(Interrupted(signal)) => Ok(Exit::Interrupted(signal)),
             Err(WriteError::Closed) => Ok(Exit::Done),

@@ -15,7 +15,7 @@ use crate::connect::{Target, broker_target, read_problem};
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
-use crate::ui::output::{Format, Output, WriteError};
+use crate::ui::output::{Format, Output, show};
 use crate::ui::progress::Progress;
 
 const DEFAULT_RESTORE_WAIT: Duration = Duration::from_secs(300);
@@ -196,16 +196,11 @@ impl<'a> Session<'a> {
     }
 
     fn show(&self, report: &Report<'_>) -> Result<(), Problem> {
-        let written = self
-            .out
-            .results(&report.render(self.args.output, self.out.look()));
+        let written = show(&report.render(self.args.output, self.out.look()), self.out);
         if self.args.output != Format::Table || written.is_err() {
             self.out
                 .talk(report.summary(self.out.talk_look()).trim_end());
         }
-        match written {
-            Ok(()) | Err(WriteError::Closed) => Ok(()),
-            Err(WriteError::Problem(problem)) => Err(problem),
-        }
+        written
     }
 }
