@@ -44,9 +44,7 @@ pub(crate) struct Cli {
     pub(crate) command: Command,
 }
 
-// Defining the arguments of every subcommand would take a tenth of a node's startup time.
 #[derive(Debug, Subcommand)]
-#[command(defer = true)]
 pub(crate) enum Command {
     Elect(ElectArgs),
     Leaders(LeadersArgs),

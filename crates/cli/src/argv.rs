@@ -8,15 +8,7 @@ use crate::args::Cli;
 
 /// Parses the process's arguments, which start with the program name.
 pub(crate) fn parse(args: Vec<OsString>) -> Result<Cli, clap::Error> {
-    let mut root = Cli::command();
-    if args
-        .get(1)
-        .and_then(|name| root.find_subcommand(name))
-        .is_none()
-    {
-        // Subcommands are defined lazily, but the top-level help describes all of them.
-        root.build();
-    }
+    let root = Cli::command();
     let args = normalize(&root, args);
     Cli::from_arg_matches_mut(&mut root.try_get_matches_from(args)?)
 }

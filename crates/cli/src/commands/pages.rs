@@ -45,13 +45,7 @@ pub(crate) fn completions(
     show(&completion_script(args.shell, root), out).map(|()| Exit::Done)
 }
 
-fn completion_script(shell: clap_complete::Shell, root: Command) -> String {
-    // clap copies the descriptions for `klamm help` before it defines the lazy subcommands.
-    let mut root = root.mut_subcommands(|lazy| {
-        let mut defined = lazy.clone();
-        defined.build();
-        lazy.about(defined.get_about().cloned().unwrap_or_default())
-    });
+fn completion_script(shell: clap_complete::Shell, mut root: Command) -> String {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut root, "klamm", &mut script);
     String::from_utf8_lossy(&script).into_owned()

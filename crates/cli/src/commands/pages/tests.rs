@@ -88,7 +88,7 @@ fn man_pages() {
 }
 
 #[test]
-fn lazy_subcommands_are_described_in_help_and_completions() {
+fn subcommands_are_described_in_help_and_completions() {
     let description = "Print a man page";
     for line in ["klamm", "klamm -h", "klamm help", "klamm man -h"] {
         let help = crate::argv::parse(line.split(' ').map(Into::into).collect()).expect_err("help");
