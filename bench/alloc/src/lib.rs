@@ -3,8 +3,6 @@
 //! Counting is off but within [`measure`], so that it costs a timed loop one predictable branch an
 //! allocation. The counters are the process's: measure on one thread while no other allocates.
 
-#![allow(unsafe_code, reason = "a global allocator has no safe form")]
-
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicUsize, Ordering::Relaxed};
 

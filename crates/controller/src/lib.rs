@@ -15,7 +15,7 @@
 //!   clean elections, unless a client requests an unclean one.
 //!
 //! Elections and partition changes are tested exhaustively against a reference model.
-//! `interop/controller` compares them, and the config, feature, ACL, quota and credential handlers,
+//! `interop/tests/controller` compares them, and the config, feature, ACL, quota and credential handlers,
 //! with Apache Kafka's classes. `docs/differences.md` lists the intentional differences.
 
 mod allocate_producer_ids;

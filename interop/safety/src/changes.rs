@@ -8,7 +8,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use klamm_client::{ErrorCode, ServerAddress};
-use klamm_cluster::Nodes;
+use klamm_harness::Nodes;
 use klamm_protocol::Request;
 use klamm_protocol::messages::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
 use klamm_protocol::messages::incremental_alter_configs::{

@@ -4,7 +4,7 @@ use std::fs::OpenOptions;
 
 use fastrand::Rng;
 use klamm_client::Bytes;
-use klamm_cluster::Nodes;
+use klamm_harness::Nodes;
 use klamm_log::{OffsetCheckpoint, OsDir};
 use klamm_protocol::records::Batches;
 

@@ -43,7 +43,7 @@ fn main() -> ExitCode {
         }
     };
     // Built, where it is not given, before anything is measured.
-    klamm_suite::binary();
+    klamm_harness::binary();
     let start = Instant::now();
     let reports = all(&args);
     let failed: Vec<u64> = reports

@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use klamm_cluster::Nodes;
+use klamm_harness::Nodes;
 
 /// The result of one seed.
 #[derive(Clone, Debug, Default)]

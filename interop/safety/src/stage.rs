@@ -7,7 +7,7 @@ use klamm_client::{
     Admin, Bootstrap, BrokerId, ClientConfig, ElectLeadersOptions, ElectionScope, ElectionType,
     ErrorCode, NewTopic, Placement, ServerAddress,
 };
-use klamm_cluster::{KLAMM_LEVELS, Nodes, Program, Spec, unlike};
+use klamm_harness::{KLAMM_LEVELS, Nodes, Program, Spec, unlike};
 use klamm_protocol::messages::metadata::MetadataResponsePartition;
 use klamm_protocol::records::Batches;
 use tokio::runtime::Runtime;
@@ -222,7 +222,7 @@ impl Stage {
 
 /// Returns a cluster of three klamm controllers and three klamm brokers.
 pub(crate) fn klamm_spec(properties: &[(&str, u64)]) -> Spec {
-    let klamm = || Program::Klamm(klamm_suite::binary().to_owned());
+    let klamm = || Program::Klamm(klamm_harness::binary().to_owned());
     let mut spec = Spec::separate(3, 3)
         .controllers(klamm())
         .format_args(KLAMM_LEVELS);

@@ -9,13 +9,13 @@ use fastrand::Rng;
 use klamm_metadata::Image;
 use serde_json::Value;
 
+use crate::connection::Exchange;
 use crate::kind::Kind;
 use crate::known;
 use crate::log::Entry;
 use crate::operations::{PLACED, Step};
 use crate::pair::Pair;
 use crate::side::Side;
-use crate::wire::Said;
 
 /// Where an answer may be from before the last change, it is asked for again, so long and so far apart.
 pub(crate) const BEHIND: Duration = Duration::from_secs(60);
@@ -30,7 +30,7 @@ pub(crate) struct Difference {
 
 /// What one side did.
 pub(crate) struct Outcome {
-    pub(crate) said: Said,
+    pub(crate) said: Exchange,
     pub(crate) response: Value,
     pub(crate) records: Vec<Value>,
 }

@@ -11,7 +11,7 @@ use klamm_protocol::{ErrorCode, Request, Uuid};
 use klamm_raft::METADATA_TOPIC_ID;
 use serde_json::{Value, json};
 
-use crate::wire::{Wire, fields};
+use crate::connection::{Connection, fields};
 
 /// Enough for any one answer; the log is asked for until nothing comes.
 const MAX_BYTES: i32 = 8 << 20;
@@ -35,14 +35,18 @@ impl Log {
     }
 
     /// The records since the last time. What was answered is committed, and so is here.
-    pub(crate) fn news(&mut self, wire: &mut Wire) -> Result<Vec<Entry>, ErrorCode> {
+    pub(crate) fn news(&mut self, connection: &mut Connection) -> Result<Vec<Entry>, ErrorCode> {
         let mut news = Vec::new();
-        while self.fetch(wire, &mut news)? {}
+        while self.fetch(connection, &mut news)? {}
         Ok(news)
     }
 
     /// Asks for what comes next, and says whether there is more.
-    fn fetch(&mut self, wire: &mut Wire, news: &mut Vec<Entry>) -> Result<bool, ErrorCode> {
+    fn fetch(
+        &mut self,
+        connection: &mut Connection,
+        news: &mut Vec<Entry>,
+    ) -> Result<bool, ErrorCode> {
         let request = FetchRequest {
             replica_state: ReplicaState {
                 replica_id: -1,
@@ -63,7 +67,7 @@ impl Log {
             }],
             ..Default::default()
         };
-        let answer = wire.ask(FetchRequest::STABLE.max, &request);
+        let answer = connection.request(FetchRequest::STABLE.max, &request);
         let mut answer = answer.ok().flatten().expect("a Fetch is answered");
         let mut topic = answer.responses.pop().expect("the metadata log");
         let partition = topic.partitions.pop().expect("its only partition");

@@ -9,6 +9,7 @@
 
 mod acls;
 mod args;
+mod connection;
 mod history;
 mod kind;
 mod known;
@@ -19,7 +20,6 @@ mod pair;
 mod run;
 mod shrink;
 mod side;
-mod wire;
 
 use std::process::ExitCode;
 use std::thread;

@@ -15,8 +15,8 @@ use std::fmt::Debug;
 use fastrand::Rng;
 use klamm_metadata::{Image, Partition};
 
+use crate::connection::Exchange;
 use crate::side::Side;
-use crate::wire::Said;
 
 pub(crate) use brokers::{BROKERS, Register};
 pub(crate) use spread::{Spread, TOPIC as PLACED};
@@ -24,7 +24,7 @@ pub(crate) use spread::{Spread, TOPIC as PLACED};
 /// A request that means the same on both sides, in the names that both sides know.
 pub(crate) trait Operation: Debug {
     /// Sends it, with the ids and epochs of this side.
-    fn ask(&self, side: &mut Side, how: How) -> Said;
+    fn ask(&self, side: &mut Side, how: How) -> Exchange;
 
     /// Whether Apache Kafka's controller may answer from before the last change.
     fn may_be_behind(&self) -> bool {

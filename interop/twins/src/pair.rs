@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::thread;
 
-use klamm_cluster::Program;
+use klamm_harness::Program;
 use klamm_metadata::{ConfigResourceKind, Image, Record};
 use klamm_protocol::SmallString;
 use klamm_protocol::messages::alter_client_quotas::{
@@ -34,7 +34,7 @@ impl Pair {
     pub(crate) fn start(features: &'static [&'static str]) -> Self {
         // klamm's process ends with the thread that starts it, Apache Kafka's with this process.
         let apache = thread::spawn(|| Side::start("apache", Program::Apache, features));
-        let binary = klamm_suite::binary().to_owned();
+        let binary = klamm_harness::binary().to_owned();
         let klamm = Side::start("klamm", Program::Klamm(binary), features);
         let apache = apache.join().expect("Apache Kafka's controller starts");
         Self { apache, klamm }

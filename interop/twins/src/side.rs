@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_cluster::{Cluster, Program, Spec};
+use klamm_harness::{Cluster, Program, Spec};
 use klamm_metadata::{Broker, Image, Partition, Record};
 use klamm_protocol::messages::alter_client_quotas::{
     AlterClientQuotasRequest, OpData, RequestEntityData, RequestEntryData,
@@ -11,10 +11,10 @@ use klamm_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
 use klamm_protocol::{BrokerId, ErrorCode, PartitionIndex, Request, Uuid};
 use serde_json::Value;
 
+use crate::connection::{Connection, Exchange};
 use crate::log::{Entry, Log};
 use crate::names::Names;
 use crate::operations::How;
-use crate::wire::{Said, Wire};
 
 /// The controller's id.
 pub(crate) const NODE: i32 = 101;
@@ -28,9 +28,9 @@ pub(crate) struct Side {
     pub(crate) name: &'static str,
     pub(crate) cluster_id: String,
     address: String,
-    wire: Wire,
+    connection: Connection,
     /// The connections of the brokers.
-    brokers: BTreeMap<i32, Wire>,
+    brokers: BTreeMap<i32, Connection>,
     log: Log,
     /// The metadata of the new cluster.
     first: Image,
@@ -77,7 +77,7 @@ impl Side {
         let mut side = Self {
             name,
             cluster_id: cluster.id().to_owned(),
-            wire: Wire::connect(&address),
+            connection: Connection::connect(&address),
             brokers: BTreeMap::new(),
             address: address.clone(),
             log: Log::default(),
@@ -120,7 +120,7 @@ impl Side {
 
     /// The records since the last time.
     pub(crate) fn news(&mut self) -> Vec<Entry> {
-        let news = self.log.news(&mut self.wire);
+        let news = self.log.news(&mut self.connection);
         let news = news.unwrap_or_else(|code| {
             let (name, tails) = (self.name, self.cluster.tails());
             panic!("{name}: the log cannot be read: {code}\n{tails}")
@@ -130,24 +130,33 @@ impl Side {
     }
 
     /// Asks for something, in a version that can say it.
-    pub(crate) fn ask<R: Request>(&mut self, how: How, request: &R) -> Said {
-        ask(&mut self.wire, how, request)
+    pub(crate) fn ask<R: Request>(&mut self, how: How, request: &R) -> Exchange {
+        ask(&mut self.connection, how, request)
     }
 
     /// Asks by the connection of a broker.
-    pub(crate) fn ask_as<R: Request>(&mut self, broker: i32, how: How, request: &R) -> Said {
+    pub(crate) fn ask_as<R: Request>(&mut self, broker: i32, how: How, request: &R) -> Exchange {
         let address = &self.address;
-        let wire = self.brokers.entry(broker);
-        ask(wire.or_insert_with(|| Wire::connect(address)), how, request)
+        let connection = self.brokers.entry(broker);
+        ask(
+            connection.or_insert_with(|| Connection::connect(address)),
+            how,
+            request,
+        )
     }
 
     /// Asks as a new run of a broker, whose connection takes the place of the earlier run's where the
     /// answer is no error.
-    pub(crate) fn ask_as_new<R: Request>(&mut self, broker: i32, how: How, request: &R) -> Said {
-        let mut wire = Wire::connect(&self.address);
-        let said = ask(&mut wire, how, request);
+    pub(crate) fn ask_as_new<R: Request>(
+        &mut self,
+        broker: i32,
+        how: How,
+        request: &R,
+    ) -> Exchange {
+        let mut connection = Connection::connect(&self.address);
+        let said = ask(&mut connection, how, request);
         if said.response["errorCode"] == 0 {
-            self.brokers.insert(broker, wire);
+            self.brokers.insert(broker, connection);
         }
         said
     }
@@ -187,7 +196,7 @@ impl Side {
     }
 
     /// Sends a broker's heartbeat by its own connection.
-    pub(crate) fn beat(&mut self, how: How, heartbeat: &BrokerHeartbeatRequest) -> Said {
+    pub(crate) fn beat(&mut self, how: How, heartbeat: &BrokerHeartbeatRequest) -> Exchange {
         let id = heartbeat.broker_id;
         self.told.insert(id, heartbeat.current_metadata_offset);
         self.ask_as(id, how, heartbeat)
@@ -284,7 +293,7 @@ impl Side {
                 entries: entries.collect(),
                 ..Default::default()
             };
-            let answer = self.wire.ask(1, &request).ok().flatten();
+            let answer = self.connection.request(1, &request).ok().flatten();
             let first = &answer.expect("quotas are changed").entries[0];
             let code = ErrorCode(first.error_code);
             assert_eq!(code, ErrorCode::NONE, "{first:?}");
@@ -292,13 +301,13 @@ impl Side {
     }
 }
 
-fn ask<R: Request>(wire: &mut Wire, how: How, request: &R) -> Said {
+fn ask<R: Request>(connection: &mut Connection, how: How, request: &R) -> Exchange {
     let latest = R::STABLE.max;
     let count = latest - R::STABLE.min + 1;
     let chosen = latest - i16::from(how.version) % count;
     let mut ask = |version| match how.principal {
-        None => wire.call(version, request),
-        Some(principal) => wire.forward(version, request, principal),
+        None => connection.call(version, request),
+        Some(principal) => connection.forward(version, request, principal),
     };
     let said = ask(chosen).or_else(|_| ask(latest));
     said.unwrap_or_else(|e| panic!("{}: {e}", R::NAME))

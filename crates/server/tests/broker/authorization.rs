@@ -1,4 +1,4 @@
-//! The effects of ACLs on stored records. `interop/security` compares every API's responses with
+//! The effects of ACLs on stored records. `interop/tests/security` compares every API's responses with
 //! Apache Kafka's.
 
 use std::time::Duration;

@@ -8,7 +8,7 @@ use klamm_client::{
     Admin, BrokerId, Consumer, ConsumerOptions, ElectionScope, ElectionType, ErrorCode, NewTopic,
     OffsetReset, Placement, ServerAddress,
 };
-use klamm_cluster::Nodes;
+use klamm_harness::Nodes;
 use klamm_protocol::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };

@@ -9,8 +9,8 @@ use std::thread;
 use std::time::Duration;
 
 use fastrand::Rng;
-use klamm_cluster::Nodes;
-use klamm_java_peer::Java;
+use klamm_harness::Nodes;
+use klamm_harness::java::Java;
 use tokio::time::Instant;
 
 use super::check::{Client, History, Sent};
@@ -84,7 +84,7 @@ fn command(client: Client) -> Command {
     match client {
         Client::Java => Java::prepared().command("klamm.interop.LineProducer", 128, &[]),
         Client::Librdkafka => {
-            let mut command = Command::new(klamm_suite::python());
+            let mut command = Command::new(klamm_harness::python());
             command.arg(LIBRDKAFKA);
             command
         }

@@ -11,8 +11,8 @@ use klamm_protocol::messages::unregister_broker::UnregisterBrokerRequest;
 use klamm_protocol::{BrokerId, Uuid};
 
 use super::{How, Operation, off, once_in, pick};
+use crate::connection::Exchange;
 use crate::side::Side;
-use crate::wire::Said;
 
 /// The brokers of a history.
 pub(crate) const BROKERS: std::ops::RangeInclusive<i32> = 1..=6;
@@ -101,7 +101,7 @@ impl Register {
 }
 
 impl Operation for Register {
-    fn ask(&self, side: &mut Side, how: How) -> Said {
+    fn ask(&self, side: &mut Side, how: How) -> Exchange {
         let mut incarnation = [0x11; 16];
         incarnation[0] = u8::try_from(self.broker).unwrap_or(0);
         incarnation[1] = self.run;
@@ -218,7 +218,7 @@ pub(super) fn heartbeat(rng: &mut Rng, image: &Image) -> Box<dyn Operation> {
 }
 
 impl Operation for Heartbeat {
-    fn ask(&self, side: &mut Side, how: How) -> Said {
+    fn ask(&self, side: &mut Side, how: How) -> Exchange {
         let epoch = side.epoch(self.broker);
         let dirs = |numbers: &[u8]| -> Vec<Uuid> {
             let dirs = numbers.iter().map(|number| side.dir(self.broker, *number));
@@ -252,7 +252,7 @@ pub(super) fn unregistration(rng: &mut Rng) -> Box<dyn Operation> {
 }
 
 impl Operation for Unregister {
-    fn ask(&self, side: &mut Side, how: How) -> Said {
+    fn ask(&self, side: &mut Side, how: How) -> Exchange {
         let request = UnregisterBrokerRequest {
             broker_id: self.0,
             ..Default::default()
@@ -276,7 +276,7 @@ pub(super) fn producer_ids(rng: &mut Rng) -> Box<dyn Operation> {
 }
 
 impl Operation for ProducerIds {
-    fn ask(&self, side: &mut Side, how: How) -> Said {
+    fn ask(&self, side: &mut Side, how: How) -> Exchange {
         let request = AllocateProducerIdsRequest {
             broker_id: self.broker,
             broker_epoch: side.epoch(self.broker) + i64::from(self.epoch_off),

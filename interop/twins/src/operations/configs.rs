@@ -12,8 +12,8 @@ use klamm_protocol::messages::incremental_alter_configs::{
 use klamm_protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 
 use super::{How, Operation, TOPICS, once_in, pick};
+use crate::connection::Exchange;
 use crate::side::Side;
-use crate::wire::Said;
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
@@ -110,7 +110,7 @@ pub(super) fn alteration(rng: &mut Rng) -> Box<dyn Operation> {
 }
 
 impl Operation for AlterConfigs {
-    fn ask(&self, side: &mut Side, how: How) -> Said {
+    fn ask(&self, side: &mut Side, how: How) -> Exchange {
         // Where the least ISR is written, Apache Kafka's controller clears the ELR of partitions, but
         // not its index of them, and resigns when it comes to one whose topic is gone.
         let may_clear = || {
@@ -202,7 +202,7 @@ pub(super) fn description(rng: &mut Rng) -> Box<dyn Operation> {
 }
 
 impl Operation for DescribeConfigs {
-    fn ask(&self, side: &mut Side, how: How) -> Said {
+    fn ask(&self, side: &mut Side, how: How) -> Exchange {
         let keys = self.keys.as_ref();
         let request = DescribeConfigsRequest {
             resources: vec![DescribeConfigsResource {
@@ -256,7 +256,7 @@ pub(super) fn features(rng: &mut Rng) -> Box<dyn Operation> {
 }
 
 impl Operation for UpdateFeatures {
-    fn ask(&self, side: &mut Side, how: How) -> Said {
+    fn ask(&self, side: &mut Side, how: How) -> Exchange {
         let request = UpdateFeaturesRequest {
             timeout_ms: 60_000,
             feature_updates: vec![FeatureUpdateKey {

@@ -12,8 +12,8 @@ use klamm_protocol::messages::assign_replicas_to_dirs::{
 };
 
 use super::{How, Operation, off, once_in, partition, pick, place};
+use crate::connection::Exchange;
 use crate::side::Side;
-use crate::wire::Said;
 
 /// The leader of a partition tells who is in sync.
 #[derive(Debug)]
@@ -93,7 +93,7 @@ pub(super) fn alteration(rng: &mut Rng, image: &Image) -> Box<dyn Operation> {
 }
 
 impl Operation for AlterPartition {
-    fn ask(&self, side: &mut Side, how: How) -> Said {
+    fn ask(&self, side: &mut Side, how: How) -> Exchange {
         let known = side.partition(self.topic, self.index);
         let epochs = known.map(|p| (p.leader_epoch().0, p.partition_epoch().0));
         let (leader_epoch, partition_epoch) = epochs.unwrap_or((0, 0));
@@ -152,7 +152,7 @@ pub(super) fn directories(rng: &mut Rng, image: &Image) -> Box<dyn Operation> {
 }
 
 impl Operation for AssignDirs {
-    fn ask(&self, side: &mut Side, how: How) -> Said {
+    fn ask(&self, side: &mut Side, how: How) -> Exchange {
         let topics = self.places.iter().map(|(topic, index)| DirectoryTopic {
             topic_id: side.topic_id(topic),
             partitions: vec![DirectoryPartition {

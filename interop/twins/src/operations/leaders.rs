@@ -5,8 +5,8 @@ use klamm_metadata::Image;
 use klamm_protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 
 use super::{How, Operation, once_in, place};
+use crate::connection::Exchange;
 use crate::side::Side;
-use crate::wire::Said;
 
 #[derive(Debug)]
 struct Elect {
@@ -37,7 +37,7 @@ pub(super) fn election(rng: &mut Rng, image: &Image) -> Box<dyn Operation> {
 }
 
 impl Operation for Elect {
-    fn ask(&self, side: &mut Side, how: How) -> Said {
+    fn ask(&self, side: &mut Side, how: How) -> Exchange {
         let topics = self.places.as_ref().map(|places| {
             let topics = places.iter().map(|(topic, indexes)| TopicPartitions {
                 topic: (*topic).into(),

@@ -10,8 +10,8 @@ use klamm_protocol::messages::list_partition_reassignments::{
 };
 
 use super::{How, Operation, TOPICS, once_in, partition, pick, place, replicas};
+use crate::connection::Exchange;
 use crate::side::Side;
-use crate::wire::Said;
 
 #[derive(Debug)]
 struct Reassign {
@@ -54,7 +54,7 @@ pub(super) fn reassignment(rng: &mut Rng, image: &Image) -> Box<dyn Operation> {
 }
 
 impl Operation for Reassign {
-    fn ask(&self, side: &mut Side, how: How) -> Said {
+    fn ask(&self, side: &mut Side, how: How) -> Exchange {
         let topics = self
             .moves
             .iter()
@@ -95,7 +95,7 @@ pub(super) fn list(rng: &mut Rng) -> Box<dyn Operation> {
 }
 
 impl Operation for ListReassignments {
-    fn ask(&self, side: &mut Side, how: How) -> Said {
+    fn ask(&self, side: &mut Side, how: How) -> Exchange {
         let topics = self.0.as_ref().map(|places| {
             let topics = places
                 .iter()

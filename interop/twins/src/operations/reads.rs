@@ -4,8 +4,8 @@ use fastrand::Rng;
 use klamm_protocol::messages::describe_cluster::DescribeClusterRequest;
 
 use super::{How, Operation, once_in};
+use crate::connection::Exchange;
 use crate::side::Side;
-use crate::wire::Said;
 
 #[derive(Debug)]
 struct DescribeCluster {
@@ -23,7 +23,7 @@ pub(super) fn cluster(rng: &mut Rng) -> Box<dyn Operation> {
 }
 
 impl Operation for DescribeCluster {
-    fn ask(&self, side: &mut Side, how: How) -> Said {
+    fn ask(&self, side: &mut Side, how: How) -> Exchange {
         let request = DescribeClusterRequest {
             include_cluster_authorized_operations: self.operations,
             endpoint_type: self.endpoints,

@@ -14,8 +14,8 @@ use klamm_protocol::messages::describe_acls::DescribeAclsRequest;
 
 use super::{How, Operation, TOPICS, once_in, pick};
 use crate::acls::ANY;
+use crate::connection::Exchange;
 use crate::side::Side;
-use crate::wire::Said;
 
 const TOPIC: i8 = 2;
 const CLUSTER: i8 = 4;
@@ -87,7 +87,7 @@ pub(super) fn acls(rng: &mut Rng) -> Box<dyn Operation> {
 }
 
 impl Operation for CreateAcls {
-    fn ask(&self, side: &mut Side, how: How) -> Said {
+    fn ask(&self, side: &mut Side, how: How) -> Exchange {
         let creations = self.0.iter().map(|acl| AclCreation {
             resource_type: acl.kind,
             resource_name: acl.name.into(),
@@ -112,7 +112,7 @@ fn or_any(text: &'static str) -> Option<klamm_protocol::SmallString> {
 }
 
 impl Operation for DeleteAcls {
-    fn ask(&self, side: &mut Side, how: How) -> Said {
+    fn ask(&self, side: &mut Side, how: How) -> Exchange {
         let Self(acl) = self;
         let request = DeleteAclsRequest {
             filters: vec![DeleteAclsFilter {
@@ -132,7 +132,7 @@ impl Operation for DeleteAcls {
 }
 
 impl Operation for DescribeAcls {
-    fn ask(&self, side: &mut Side, how: How) -> Said {
+    fn ask(&self, side: &mut Side, how: How) -> Exchange {
         let Self(acl) = self;
         let request = DescribeAclsRequest {
             resource_type_filter: acl.kind,
@@ -185,7 +185,7 @@ pub(super) fn quotas(rng: &mut Rng) -> Box<dyn Operation> {
 }
 
 impl Operation for Quotas {
-    fn ask(&self, side: &mut Side, how: How) -> Said {
+    fn ask(&self, side: &mut Side, how: How) -> Exchange {
         let entity = self.entity.iter().map(|(kind, name)| RequestEntityData {
             entity_type: (*kind).into(),
             entity_name: name.map(Into::into),
@@ -230,7 +230,7 @@ pub(super) fn scram(rng: &mut Rng) -> Box<dyn Operation> {
 }
 
 impl Operation for Scram {
-    fn ask(&self, side: &mut Side, how: How) -> Said {
+    fn ask(&self, side: &mut Side, how: How) -> Exchange {
         let deletion = self.delete.then(|| ScramCredentialDeletion {
             name: self.user.into(),
             mechanism: self.mechanism,

@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 
 use super::topics::create;
 use super::{How, Operation, once_in};
+use crate::connection::Exchange;
 use crate::log::Entry;
 use crate::side::Side;
-use crate::wire::Said;
 
 /// The topic that is placed; it is deleted before the next operation.
 pub(crate) const TOPIC: &str = "placed";
@@ -39,7 +39,7 @@ pub(super) fn spread(rng: &mut Rng) -> Box<dyn Operation> {
 }
 
 impl Operation for Spread {
-    fn ask(&self, side: &mut Side, how: How) -> Said {
+    fn ask(&self, side: &mut Side, how: How) -> Exchange {
         let request = CreateTopicsRequest {
             topics: vec![CreatableTopic {
                 name: TOPIC.into(),

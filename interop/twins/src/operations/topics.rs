@@ -13,8 +13,8 @@ use klamm_protocol::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequ
 
 use super::configs::{config, value};
 use super::{How, Operation, TOPICS, once_in, pick, replicas, topic};
+use crate::connection::Exchange;
 use crate::side::Side;
-use crate::wire::Said;
 
 const TIMEOUT_MS: i32 = 60_000;
 const BAD_NAMES: [&str; 4] = ["", ".", "with space", "d_e"];
@@ -91,7 +91,7 @@ fn new_topic(rng: &mut Rng, image: &Image) -> NewTopic {
 }
 
 impl Operation for CreateTopics {
-    fn ask(&self, side: &mut Side, how: How) -> Said {
+    fn ask(&self, side: &mut Side, how: How) -> Exchange {
         let topics = self.topics.iter().map(|topic| CreatableTopic {
             name: topic.name.into(),
             num_partitions: topic.partitions,
@@ -127,7 +127,7 @@ impl Operation for CreateTopics {
 }
 
 /// Asks for topics. Those that are not made after all get ids that stand for nothing.
-pub(super) fn create(side: &mut Side, how: How, request: &CreateTopicsRequest) -> Said {
+pub(super) fn create(side: &mut Side, how: How, request: &CreateTopicsRequest) -> Exchange {
     let mut said = side.ask(how, request);
     let topics = said.response["topics"].as_array_mut();
     for topic in topics
@@ -181,7 +181,7 @@ pub(super) fn more_partitions(rng: &mut Rng, image: &Image) -> Box<dyn Operation
 }
 
 impl Operation for CreatePartitions {
-    fn ask(&self, side: &mut Side, how: How) -> Said {
+    fn ask(&self, side: &mut Side, how: How) -> Exchange {
         let assignments = self
             .assignment
             .iter()
@@ -214,7 +214,7 @@ pub(super) fn deletion(rng: &mut Rng) -> Box<dyn Operation> {
 }
 
 impl Operation for DeleteTopics {
-    fn ask(&self, side: &mut Side, how: How) -> Said {
+    fn ask(&self, side: &mut Side, how: How) -> Exchange {
         let state = |(name, by_id): &(&str, bool)| match by_id {
             true => DeleteTopicState {
                 topic_id: side.topic_id(name),

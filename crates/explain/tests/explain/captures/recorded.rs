@@ -1,4 +1,4 @@
-//! Captures of real clients and a real broker, which `interop/captures/record` made.
+//! Captures of real clients and a real broker, which `interop/tests/captures/record` made.
 
 use std::path::Path;
 

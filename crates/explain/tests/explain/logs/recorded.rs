@@ -1,4 +1,4 @@
-//! Log directories of a real broker, which `interop/storage/record` made: whole, cut and changed.
+//! Log directories of a real broker, which `interop/tests/storage/record` made: whole, cut and changed.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};

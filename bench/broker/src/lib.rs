@@ -1,4 +1,0 @@
-//! The clusters and topics of the broker and latency benchmarks.
-
-pub mod cluster;
-pub mod topics;

@@ -1,0 +1,96 @@
+//! Runs three of klamm's brokers and then three of Apache Kafka's, under the load of Apache's own
+//! tools.
+
+mod alone;
+mod figures;
+mod load;
+mod machine;
+mod rejoin;
+
+use std::time::Duration;
+
+use crate::cluster::Cluster;
+use crate::{Form, Report, Result};
+use alone::Alone;
+use figures::Figures;
+use load::Load;
+use machine::Machine;
+
+/// Partitions that are written to.
+const PARTITIONS: usize = 6;
+/// Partitions with which an idle cluster is looked at.
+const SOME: usize = 1_000;
+
+/// How much is done.
+#[derive(Clone, Copy, Debug)]
+struct Size {
+    samples: usize,
+    small: Load,
+    large: Load,
+    /// How long new replicas may keep a cluster busy, and how long it is looked at then.
+    settle: Duration,
+    idle: Duration,
+    /// Partitions that nobody writes to, while others are.
+    many: usize,
+}
+
+impl Size {
+    const FULL: Self = Self {
+        samples: 3,
+        small: Load {
+            records: 3_000_000,
+            record_bytes: 100,
+        },
+        large: Load {
+            records: 600_000,
+            record_bytes: 1_000,
+        },
+        settle: Duration::from_secs(60),
+        idle: Duration::from_secs(10),
+        many: 4_000,
+    };
+    const QUICK: Self = Self {
+        samples: 1,
+        small: Load {
+            records: 300_000,
+            ..Self::FULL.small
+        },
+        large: Load {
+            records: 60_000,
+            ..Self::FULL.large
+        },
+        settle: Duration::from_secs(5),
+        idle: Duration::from_secs(3),
+        many: 500,
+    };
+}
+
+/// Of the records of all partitions, what one has at least.
+const SURE_SHARE: usize = 10;
+
+pub(crate) fn run(form: Form, report: &mut Report) -> Result<()> {
+    let runtime = crate::runtime()?;
+    let size = if form.quick { Size::QUICK } else { Size::FULL };
+    report.checks_only_memory = form.quick;
+    let programs = &form.programs();
+    let machine = Machine::new()?;
+    let mut figures = Figures::default();
+    for program in programs {
+        let (cluster, took) = Cluster::start(program)?;
+        figures.ready.add_time(cluster.is_klamm(), took);
+        let alone = Alone {
+            cluster,
+            machine: &machine,
+            runtime: &runtime,
+            size,
+        };
+        alone.measure(&mut figures)?;
+    }
+    for program in programs {
+        for took in rejoin::measure(&runtime, program, SOME, size.samples)? {
+            figures.rejoin.add_time(program.is_klamm(), took);
+        }
+    }
+    report.extend(figures.rows(size));
+    Ok(())
+}

@@ -1,0 +1,51 @@
+//! Runs klamm's controller and Apache Kafka's in turns, on the same requests of the same driver.
+
+mod broker;
+mod failover;
+mod scale;
+mod scripted;
+mod server;
+
+use crate::{Form, Report, Result, Samples, Target, Unit};
+use failover::Failover;
+use scripted::Size;
+
+/// Partitions of the topic whose leaders are killed.
+const FAILOVER_PARTITIONS: usize = 300;
+/// How often a broker is killed.
+const FAILOVER_SAMPLES: usize = 5;
+
+pub(crate) fn run(form: Form, report: &mut Report) -> Result<()> {
+    report.checks_only_memory = form.quick;
+    // The driver's brokers go on while the main thread waits for a process.
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_all()
+        .build()?;
+    let programs = form.programs();
+    let size = if form.quick { Size::QUICK } else { Size::FULL };
+    let scale_only = std::env::var_os("KLAMM_SCALE_ONLY").is_some();
+    if !scale_only {
+        runtime.block_on(scripted::measure(&programs, size, report))?;
+    }
+    if scale_only || !form.quick {
+        runtime.block_on(scale::measure(&programs[0], report))?;
+    }
+    if !scale_only && !form.quick {
+        let mut samples = Samples::default();
+        for program in &programs {
+            eprintln!("starting three Apache Kafka brokers");
+            let failover = Failover::start(program, FAILOVER_PARTITIONS)?;
+            for nth in 0..FAILOVER_SAMPLES {
+                samples.add_time(program.is_klamm(), failover.sample(&runtime, nth)?);
+            }
+        }
+        let target = Target {
+            most: Some(200.0),
+            ratio: Some(40.0),
+        };
+        let name = "from kill -9 of a broker until others lead";
+        report.add(samples.row(name, Unit::Milliseconds, target));
+    }
+    Ok(())
+}

@@ -1,0 +1,91 @@
+//! Time and memory of a whole process.
+//!
+//! The system tells the most memory that any child of a process held. Every sample therefore has a
+//! small parent of its own: this program again, started with [`MARKER`].
+
+use std::process::{Command, ExitCode, Stdio};
+use std::time::Instant;
+
+use klamm_harness::java::Java;
+use nix::sys::resource::{UsageWho, getrusage};
+
+use crate::Result;
+
+/// The first argument of the process that measures one sample.
+const MARKER: &str = "--measure-one";
+
+/// The cost of one run.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sample {
+    /// From start to end.
+    pub(crate) milliseconds: f64,
+    /// The most memory held at one time (resident set).
+    pub(crate) mebibytes: f64,
+}
+
+/// Runs a command and measures it.
+pub(crate) fn sample(command: &[String], arguments: &[&str]) -> Result<Sample> {
+    let this = std::env::current_exe()?;
+    let output = Command::new(this)
+        .arg(MARKER)
+        .args(command)
+        .args(arguments)
+        .stderr(Stdio::inherit())
+        .output()?;
+    if !output.status.success() {
+        return Err(format!("{} failed", command.join(" ")).into());
+    }
+    let text = String::from_utf8_lossy(&output.stdout);
+    let mut numbers = text.split_whitespace().map(str::parse::<f64>);
+    match (numbers.next(), numbers.next()) {
+        (Some(Ok(milliseconds)), Some(Ok(kibibytes))) => Ok(Sample {
+            milliseconds,
+            mebibytes: kibibytes / 1024.0,
+        }),
+        _ => Err(format!("no measurement in {text:?}").into()),
+    }
+}
+
+/// If this process was started with [`MARKER`], measures the command that follows it.
+pub(crate) fn run_as_measuring_parent() -> Option<ExitCode> {
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    match arguments.as_slice() {
+        [marker, program, arguments @ ..] if marker == MARKER => Some(measure(program, arguments)),
+        _ => None,
+    }
+}
+
+/// Runs the command, and prints its milliseconds and its peak memory in KiB.
+fn measure(program: &str, arguments: &[String]) -> ExitCode {
+    let start = Instant::now();
+    let output = Command::new(program)
+        .args(arguments)
+        .stdin(Stdio::null())
+        .output();
+    let milliseconds = start.elapsed().as_secs_f64() * 1e3;
+    let (Ok(output), Ok(usage)) = (output, getrusage(UsageWho::RUSAGE_CHILDREN)) else {
+        return ExitCode::FAILURE;
+    };
+    if !output.status.success() {
+        eprintln!("{}", String::from_utf8_lossy(&output.stdout));
+        eprintln!("{}", String::from_utf8_lossy(&output.stderr));
+        return ExitCode::FAILURE;
+    }
+    println!("{milliseconds} {}", usage.max_rss());
+    ExitCode::SUCCESS
+}
+
+pub(crate) fn klamm_tool() -> Vec<String> {
+    let binary = klamm_harness::binary().display().to_string();
+    vec![binary, "elect".to_owned()]
+}
+
+/// Apache Kafka's tool with the options of its own start script.
+pub(crate) fn apache_tool() -> Vec<String> {
+    let class = "org.apache.kafka.tools.LeaderElectionCommand";
+    let command = Java::prepared().as_scripts_do(class, &["-Xmx256M"]);
+    let words = std::iter::once(command.get_program()).chain(command.get_args());
+    words
+        .map(|word| word.to_string_lossy().into_owned())
+        .collect()
+}

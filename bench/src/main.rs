@@ -1,0 +1,115 @@
+//! klamm's benchmarks. `bench/run` starts them, and docs/benchmarks.md explains the results.
+
+mod broker;
+mod capture;
+mod client;
+mod cluster;
+mod codec;
+mod controller;
+mod elect;
+mod latency;
+mod partitions;
+mod plan;
+mod quorum;
+mod report;
+mod topics;
+mod usage;
+
+use std::process::ExitCode;
+
+use clap::{Args, Parser, Subcommand};
+use klamm_harness::Program;
+use tokio::runtime::{Builder, Runtime};
+
+use client::{Client, check};
+use partitions::{TOPIC_PARTITIONS, Topics};
+use report::{Report, Row, Samples, Target, Unit};
+
+#[global_allocator]
+static ALLOCATOR: klamm_bench_alloc::Counting = klamm_bench_alloc::Counting;
+
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+/// Measures the klamm binary that KLAMM names, or else a new release build
+#[derive(Parser)]
+#[command(bin_name = "bench/run")]
+struct Cli {
+    #[command(subcommand)]
+    benchmark: Benchmark,
+    /// Print the results as JSON
+    #[arg(long, global = true)]
+    json: bool,
+    /// Exit with status 1 if a target is missed
+    #[arg(long, global = true)]
+    check: bool,
+}
+
+#[derive(Subcommand)]
+enum Benchmark {
+    /// Throughput, CPU time and memory of three brokers
+    Broker(Form),
+    /// `klamm explain` on a large packet capture, against reading the file and tshark
+    Capture(capture::Options),
+    /// klamm's codec against the kafka-protocol crate
+    Codec(codec::Options),
+    /// Startup, elections and memory of one controller
+    ///
+    /// With KLAMM_SCALE_ONLY set, only the rows with 100 scripted brokers are measured.
+    Controller(Form),
+    /// `klamm elect` against Apache Kafka's tool
+    Elect(elect::Options),
+    /// How soon clients see a cluster start, an election or a new topic
+    Latency(Form),
+    /// The planners, and `klamm drain` against Apache Kafka's tools
+    Plan(plan::Options),
+    /// Failover with three controllers
+    Quorum(quorum::Options),
+}
+
+/// The options of a benchmark that compares klamm's nodes with Apache Kafka's.
+#[derive(Args, Clone, Copy)]
+struct Form {
+    /// Measure klamm alone. `broker` and `controller` also use less load, and check only memory
+    #[arg(long)]
+    quick: bool,
+}
+
+impl Form {
+    /// Returns the programs to measure, klamm first.
+    fn programs(self) -> Vec<Program> {
+        let apache = (!self.quick).then_some(Program::Apache);
+        std::iter::once(klamm()).chain(apache).collect()
+    }
+}
+
+fn main() -> ExitCode {
+    if let Some(status) = elect::run_as_measuring_parent() {
+        return status;
+    }
+    let cli = Cli::parse();
+    let mut report = Report::new(cli.json);
+    let result = match cli.benchmark {
+        Benchmark::Broker(form) => broker::run(form, &mut report),
+        Benchmark::Capture(options) => capture::run(&options, &mut report),
+        Benchmark::Codec(options) => codec::run(&options, &mut report),
+        Benchmark::Controller(form) => controller::run(form, &mut report),
+        Benchmark::Elect(options) => elect::run(&options, &mut report),
+        Benchmark::Latency(form) => latency::run(form, &mut report),
+        Benchmark::Plan(options) => plan::run(&options, &mut report),
+        Benchmark::Quorum(options) => quorum::run(&options, &mut report),
+    };
+    let meets_targets = report.finish();
+    if let Err(error) = result {
+        eprintln!("error: {error}");
+        return ExitCode::FAILURE;
+    }
+    ExitCode::from(u8::from(cli.check && !meets_targets))
+}
+
+fn klamm() -> Program {
+    Program::Klamm(klamm_harness::binary().to_owned())
+}
+
+fn runtime() -> Result<Runtime> {
+    Ok(Builder::new_current_thread().enable_all().build()?)
+}

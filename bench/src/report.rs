@@ -1,0 +1,253 @@
+//! The results of a benchmark, as a Markdown table or as JSON.
+
+use std::fmt;
+use std::time::Duration;
+
+use serde::Serialize;
+
+const HEADER: &str = "\
+| | klamm | klamm's best | peer | ratio | notes |
+| --- | ---: | ---: | ---: | ---: | --- |";
+
+/// The rows of a benchmark. The table is printed row by row, as the results come in.
+#[derive(Debug)]
+pub(crate) struct Report {
+    json: bool,
+    rows: Vec<Row>,
+    /// Whether only memory targets apply, because there are too few samples to judge times.
+    pub(crate) checks_only_memory: bool,
+}
+
+/// One measured quantity.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Row {
+    name: String,
+    unit: Unit,
+    klamm: Option<f64>,
+    klamm_best: Option<f64>,
+    peer: Option<f64>,
+    /// How many times better klamm is than the peer.
+    pub(crate) ratio: Option<f64>,
+    samples: usize,
+    target: Target,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) notes: String,
+}
+
+/// The samples of klamm and of its peer, in the order in which they were taken.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Samples {
+    klamm: Vec<f64>,
+    peer: Vec<f64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Unit {
+    Nanoseconds,
+    Milliseconds,
+    /// Resident memory.
+    MiB,
+    /// Heap memory, in 10^6 bytes.
+    Megabytes,
+    /// CPU time per 10^9 bytes of records.
+    CpuSecondsPerGb,
+    /// 10^6 bytes of records per second.
+    MbPerSecond,
+    /// The share of one core.
+    Percent,
+    Count,
+}
+
+/// The thresholds that `--check` enforces.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub(crate) struct Target {
+    /// The maximum of klamm's median, in the row's unit.
+    pub(crate) most: Option<f64>,
+    /// The minimum ratio. It does not apply if the peer was not measured.
+    pub(crate) ratio: Option<f64>,
+}
+
+impl Report {
+    pub(crate) fn new(json: bool) -> Self {
+        Self {
+            json,
+            rows: Vec::new(),
+            checks_only_memory: false,
+        }
+    }
+
+    pub(crate) fn add(&mut self, row: Row) {
+        if !self.json {
+            if self.rows.is_empty() {
+                println!("{HEADER}");
+            }
+            println!("{row}");
+        }
+        self.rows.push(row);
+    }
+
+    /// Prints the JSON form and the missed targets. Returns whether all targets are met.
+    pub(crate) fn finish(self) -> bool {
+        if self.json {
+            let json = serde_json::to_string_pretty(&self.rows);
+            println!("{}", json.expect("rows are serializable"));
+        }
+        let is_checked = |row: &&Row| !self.checks_only_memory || row.unit == Unit::MiB;
+        let misses = self.rows.iter().filter(is_checked).filter_map(Row::miss);
+        misses.inspect(|miss| eprintln!("target: {miss}")).count() == 0
+    }
+}
+
+impl Extend<Row> for Report {
+    fn extend<I: IntoIterator<Item = Row>>(&mut self, rows: I) {
+        rows.into_iter().for_each(|row| self.add(row));
+    }
+}
+
+impl Row {
+    /// Replaces the ratio with that of the two medians, for samples that do not form pairs.
+    pub(crate) fn with_ratio_of_medians(mut self) -> Self {
+        let medians = self.klamm.zip(self.peer);
+        self.ratio = medians.map(|(klamm, peer)| self.unit.ratio(klamm, peer));
+        self
+    }
+
+    /// Describes the threshold that the row misses, if any.
+    fn miss(&self) -> Option<String> {
+        let (name, Target { most, ratio }) = (&self.name, self.target);
+        if let Some(most) = most.filter(|&most| !self.klamm.is_some_and(|klamm| klamm <= most)) {
+            return Some(format!("{name}: missed at most {}", self.unit.format(most)));
+        }
+        let least = ratio.filter(|&least| !self.ratio.is_none_or(|ratio| ratio >= least))?;
+        Some(format!("{name}: missed at least {least}x"))
+    }
+}
+
+impl fmt::Display for Row {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let values = [self.klamm, self.klamm_best, self.peer];
+        let values = values.map(|value| value.map(|value| self.unit.format(value)));
+        let ratio = self.ratio.map(|ratio| format!("{ratio:.2}x"));
+        write!(f, "| {} |", self.name)?;
+        for cell in values.iter().chain([&ratio]) {
+            write!(f, " {} |", cell.as_deref().unwrap_or("-"))?;
+        }
+        write!(f, " {} |", self.notes)
+    }
+}
+
+impl Samples {
+    /// Returns a single sample of klamm.
+    pub(crate) fn of_klamm(value: f64) -> Self {
+        Self {
+            klamm: vec![value],
+            peer: Vec::new(),
+        }
+    }
+
+    pub(crate) fn add(&mut self, is_klamm: bool, value: f64) {
+        if is_klamm {
+            self.klamm.push(value);
+        } else {
+            self.peer.push(value);
+        }
+    }
+
+    /// Adds a sample in milliseconds.
+    pub(crate) fn add_time(&mut self, is_klamm: bool, time: Duration) {
+        self.add(is_klamm, time.as_secs_f64() * 1e3);
+    }
+
+    /// Summarizes the samples. The ratio is the median over pairs of neighbouring samples, which
+    /// ran under similar machine load.
+    pub(crate) fn row(self, name: impl Into<String>, unit: Unit, target: Target) -> Row {
+        let pairs = self.klamm.iter().zip(&self.peer);
+        let ratios = pairs.map(|(&klamm, &peer)| unit.ratio(klamm, peer));
+        let better = |a, b| if unit.ratio(a, b) >= 1.0 { a } else { b };
+        Row {
+            name: name.into(),
+            unit,
+            ratio: median(ratios.collect()),
+            samples: self.klamm.len(),
+            klamm_best: self.klamm.iter().copied().reduce(better),
+            klamm: median(self.klamm),
+            peer: median(self.peer),
+            target,
+            notes: String::new(),
+        }
+    }
+}
+
+impl Unit {
+    fn ratio(self, klamm: f64, peer: f64) -> f64 {
+        match self {
+            Self::MbPerSecond => klamm / peer,
+            _ => peer / klamm,
+        }
+    }
+
+    fn format(self, value: f64) -> String {
+        match self {
+            Self::Nanoseconds => format!("{value:.1} ns"),
+            Self::Milliseconds if value >= 1_000.0 => format!("{:.2} s", value / 1e3),
+            Self::Milliseconds if value >= 100.0 => format!("{value:.0} ms"),
+            Self::Milliseconds => format!("{value:.1} ms"),
+            Self::MiB => format!("{value:.1} MiB"),
+            Self::Megabytes => format!("{value:.0} MB"),
+            Self::CpuSecondsPerGb => format!("{value:.1} s/GB"),
+            Self::MbPerSecond => format!("{value:.1} MB/s"),
+            Self::Percent => format!("{value:.1} %"),
+            Self::Count => format!("{value:.0}"),
+        }
+    }
+}
+
+impl Target {
+    pub(crate) const NONE: Self = Self {
+        most: None,
+        ratio: None,
+    };
+
+    pub(crate) fn most(most: f64) -> Self {
+        let most = Some(most);
+        Self { most, ratio: None }
+    }
+
+    pub(crate) fn ratio(ratio: f64) -> Self {
+        let ratio = Some(ratio);
+        Self { most: None, ratio }
+    }
+}
+
+fn median(mut values: Vec<f64>) -> Option<f64> {
+    values.sort_by(f64::total_cmp);
+    let upper = values.get(values.len() / 2)?;
+    Some(upper.midpoint(values[(values.len() - 1) / 2]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn check_fails_on_each_kind_of_missed_target() {
+        let passes = |unit, target, checks_only_memory| {
+            let samples = Samples {
+                klamm: vec![30.0, 10.0, 20.0],
+                peer: vec![60.0, 20.0, 40.0],
+            };
+            let mut report = Report::new(false);
+            report.checks_only_memory = checks_only_memory;
+            report.add(samples.row("row", unit, target));
+            report.finish()
+        };
+        assert!(passes(Unit::Milliseconds, Target::most(20.0), false));
+        assert!(!passes(Unit::Milliseconds, Target::most(19.0), false));
+        assert!(passes(Unit::Milliseconds, Target::ratio(2.0), false));
+        assert!(!passes(Unit::Milliseconds, Target::ratio(2.1), false));
+        assert!(!passes(Unit::MbPerSecond, Target::ratio(0.6), false));
+        assert!(passes(Unit::Milliseconds, Target::most(19.0), true));
+        assert!(!passes(Unit::MiB, Target::most(19.0), true));
+    }
+}

@@ -1,1 +1,0 @@
-//! Only tests: `tests/broker` has real clients on klamm's brokers.

@@ -1,1 +1,0 @@
-//! Captures of real clients, read by `klamm explain`. Everything is in `tests/captures`.

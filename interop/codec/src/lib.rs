@@ -1,1 +1,0 @@
-//! klamm's codec against Apache Kafka's. The suite is `tests/codec`; this crate has nothing else.

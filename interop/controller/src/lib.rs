@@ -1,2 +1,0 @@
-//! klamm's decisions against Apache Kafka's. The suite is `tests/controller`; this crate has
-//! nothing else.

@@ -1,0 +1,28 @@
+use std::path::PathBuf;
+
+/// What a node is, Kafka's `process.roles`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// Controller and broker in one process.
+    Combined,
+    /// A broker only.
+    Broker,
+    /// A controller only.
+    Controller,
+}
+
+/// Whose code a node runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Program {
+    /// Apache Kafka's.
+    Apache,
+    /// The `klamm` binary at this path.
+    Klamm(PathBuf),
+}
+
+impl Program {
+    /// Returns whether this is klamm.
+    pub fn is_klamm(&self) -> bool {
+        matches!(self, Self::Klamm(_))
+    }
+}

@@ -1,0 +1,69 @@
+//! Runs klamm and Apache Kafka processes for the interop suites and the benchmarks.
+//!
+//! ```no_run
+//! use klamm_harness::Spec;
+//!
+//! let cluster = Spec::combined(3).property("broker.session.timeout.ms", "6000").start();
+//! println!("{}", cluster.bootstrap());
+//! cluster.kill(2);
+//! cluster.wait_for_brokers(&[1, 3]);
+//! cluster.restart(2);
+//! cluster.wait_for_brokers(&[1, 2, 3]);
+//! ```
+//!
+//! - [`Spec`] describes a cluster, and starts it on free loopback ports in a temporary directory.
+//! - [`Nodes`] injects kills, freezes, network partitions and slow or hung disks into its nodes.
+//! - [`Cluster`] adds Apache Kafka's Admin client and tools, which run in a [`java::Peer`].
+//! - [`Node`] runs one node from a custom properties file, and [`Up`] runs `klamm up`.
+//! - [`Wire`] sends raw requests.
+//! - [`run`] runs the tests of a suite.
+//!
+//! Processes are killed on drop, and exit if this process is killed. A failure is a panic whose
+//! message names the awaited condition and ends with the last lines of the nodes' logs.
+
+mod addresses;
+mod cluster;
+mod dirs;
+pub mod java;
+mod kinds;
+mod klamm;
+mod levels;
+mod links;
+mod logs;
+mod metadata;
+mod node;
+mod nodes;
+mod phantom;
+mod ports;
+mod process;
+mod proxy;
+mod python;
+mod runner;
+mod spec;
+mod stall;
+mod topics;
+mod up;
+mod wait;
+mod wire;
+
+pub use cluster::Cluster;
+pub use dirs::directory_id;
+pub use java::Release;
+pub use kinds::{Program, Role};
+pub use klamm::binary;
+pub use levels::KLAMM_LEVELS;
+pub use logs::unlike;
+pub use metadata::Logged;
+pub use node::{Launch, Node};
+pub use nodes::Nodes;
+pub use phantom::Phantom;
+pub use ports::free_ports;
+pub use process::Process;
+pub use proxy::Proxy;
+pub use python::{prepared, python};
+pub use runner::{Test, is_full, run};
+pub use spec::Spec;
+pub use topics::Partition;
+pub use up::Up;
+pub use wait::wait_until;
+pub use wire::Wire;

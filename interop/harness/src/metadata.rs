@@ -1,0 +1,138 @@
+//! The controller's metadata log, as Apache Kafka's tool reads it.
+
+use std::path::PathBuf;
+
+use crate::java::{Value, parse};
+
+use crate::Cluster;
+use crate::kinds::Role;
+
+/// A record of the metadata log.
+#[derive(Debug)]
+pub struct Logged {
+    /// Its place in the log.
+    pub offset: i64,
+    /// When it was appended.
+    pub time_ms: i64,
+    /// `PARTITION_CHANGE_RECORD` and the like.
+    pub kind: String,
+    /// Its fields.
+    pub data: Value,
+}
+
+impl Logged {
+    /// Whether a broker is fenced by it.
+    pub fn fences(&self, broker: i32) -> bool {
+        self.changes_broker(broker) && self.data["fenced"] == 1
+    }
+
+    /// Whether a broker comes into service by it.
+    pub fn unfences(&self, broker: i32) -> bool {
+        self.changes_broker(broker) && self.data["fenced"] == -1
+    }
+
+    /// Whether a run of a broker is registered by it.
+    pub fn registers(&self, broker: i32) -> bool {
+        self.kind == "REGISTER_BROKER_RECORD" && self.data["brokerId"] == broker
+    }
+
+    /// Whether it changes a broker's registration.
+    pub fn changes_broker(&self, broker: i32) -> bool {
+        self.kind == "BROKER_REGISTRATION_CHANGE_RECORD" && self.data["brokerId"] == broker
+    }
+
+    /// Whether it changes a partition of a topic.
+    pub fn changes_partition_of(&self, topic_id: &str) -> bool {
+        self.kind == "PARTITION_CHANGE_RECORD" && self.data["topicId"] == topic_id
+    }
+
+    /// The leader that a partition of a topic gets; `None` if it is not changed.
+    pub fn new_leader(&self, topic_id: &str) -> Option<i64> {
+        let leader = self.data["leader"].as_i64();
+        leader.filter(|_| self.changes_partition_of(topic_id))
+    }
+}
+
+impl Cluster {
+    /// The files of the metadata log with an extension, in the order of their offsets.
+    ///
+    /// # Panics
+    /// If the first controller has none.
+    pub fn metadata_files(&self, extension: &str) -> Vec<PathBuf> {
+        let mut nodes = self.addresses.iter();
+        let controller = nodes.find(|node| node.role != Role::Broker);
+        let controller = controller.expect("a cluster has a controller");
+        let dir = self.data_dir(controller.id).join("__cluster_metadata-0");
+        let mut files: Vec<PathBuf> = std::fs::read_dir(dir)
+            .expect("a controller has the metadata log")
+            .map(|entry| entry.expect("its directory can be read").path())
+            .filter(|path| path.extension().is_some_and(|of_file| of_file == extension))
+            .collect();
+        files.sort_unstable();
+        files
+    }
+
+    /// What Apache Kafka's tool prints of files of the metadata log.
+    ///
+    /// # Panics
+    /// If it fails.
+    pub fn dump_metadata(&self, files: &[PathBuf]) -> String {
+        assert!(!files.is_empty(), "no files to dump");
+        let files: Vec<String> = files
+            .iter()
+            .map(|file| file.display().to_string())
+            .collect();
+        let args = ["--cluster-metadata-decoder", "--files", &files.join(",")];
+        let (status, said) = self.offline_tool("DumpLogSegments", &args);
+        assert_eq!(status, 0, "{said}");
+        said
+    }
+
+    /// The records of the metadata log from an offset on.
+    ///
+    /// # Panics
+    /// If it cannot be read.
+    pub fn metadata_since(&self, offset: i64) -> Vec<Logged> {
+        let dumped = self.dump_metadata(&self.metadata_files("log"));
+        let records = dumped.lines().filter_map(record);
+        records.filter(|record| record.offset >= offset).collect()
+    }
+
+    /// The offset after the last record of the metadata log.
+    ///
+    /// # Panics
+    /// If it cannot be read.
+    pub fn metadata_end(&self) -> i64 {
+        let records = self.metadata_since(0);
+        records.last().map_or(0, |last| last.offset + 1)
+    }
+
+    /// The id of a topic, from the record that made it.
+    ///
+    /// # Panics
+    /// If there is none.
+    pub fn topic_id(&self, name: &str) -> String {
+        let records = self.metadata_since(0);
+        let made = |record: &&Logged| record.kind == "TOPIC_RECORD" && record.data["name"] == name;
+        let record = records.iter().find(made);
+        let record = record.unwrap_or_else(|| panic!("no record made {name}"));
+        let id = record.data["topicId"].as_str();
+        id.expect("a topic has an id").to_owned()
+    }
+}
+
+/// `| offset: 7 CreateTime: 1700000000000 ... payload: {"type":...,"version":...,"data":{...}}`
+fn record(line: &str) -> Option<Logged> {
+    let (head, payload) = line.split_once(" payload: ")?;
+    let number_after = |name: &str| {
+        let (_, rest) = head.split_once(name)?;
+        rest.split_whitespace().next()?.parse().ok()
+    };
+    let mut payload = parse(payload);
+    Some(Logged {
+        offset: number_after("offset: ")?,
+        time_ms: number_after("CreateTime: ")?,
+        kind: payload["type"].as_str()?.to_owned(),
+        data: payload["data"].take(),
+    })
+}

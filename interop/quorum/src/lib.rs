@@ -1,2 +1,0 @@
-//! klamm's controller with real Apache Kafka brokers. The suite is `tests/quorum`; this crate has
-//! nothing else.

@@ -1,2 +1,0 @@
-//! Records sent and read on a real Apache Kafka cluster. The suite is `tests/records.rs`; this crate
-//! has nothing else.

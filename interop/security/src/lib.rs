@@ -1,1 +1,0 @@
-//! Client security against Apache Kafka. The suite is in `tests/`.

@@ -1,0 +1,73 @@
+//! Broker failures that must be detected before the session expires. The tests assert the evidence,
+//! and only print the time.
+
+use std::time::{Duration, Instant};
+
+use klamm_harness::{Cluster, Wire, is_full};
+use klamm_protocol::messages::metadata::MetadataRequest;
+
+use crate::{Logs, wait_for_full_isrs};
+
+const VICTIM: u32 = 1;
+
+fn assert_detected(cluster: &Cluster, evidence: &str, fail: impl FnOnce(), repair: impl FnOnce()) {
+    wait_for_full_isrs(cluster);
+    let mut survivor = Wire::connect(&cluster.broker(2));
+    let mut is_victim_listed = || {
+        let brokers = survivor.call(12, &MetadataRequest::default()).brokers;
+        brokers.iter().any(|it| it.node_id == VICTIM as i32)
+    };
+    // The survivor may not have applied the recovery from the previous failure yet.
+    cluster.wait("the survivor to list the victim", &mut is_victim_listed);
+    let logs = Logs::from_now(cluster);
+    let start = Instant::now();
+    fail();
+    let line = format!("broker={VICTIM} evidence={evidence}");
+    let mut detected_after = None;
+    let detected_after = loop {
+        let is_fenced = !is_victim_listed();
+        detected_after =
+            detected_after.or_else(|| (logs.count(&line) > 0).then(|| start.elapsed()));
+        // The controller logs asynchronously, so the line may appear after the fencing.
+        if is_fenced && let Some(elapsed) = detected_after {
+            break elapsed;
+        }
+        assert!(
+            start.elapsed().as_secs() < 120,
+            "fenced: {is_fenced}; {line} logged after {detected_after:?}\n{}",
+            cluster.tails()
+        );
+        std::thread::sleep(Duration::from_millis(10));
+    };
+    println!(
+        "{evidence} after {detected_after:.2?}, in Metadata after {:.2?}",
+        start.elapsed()
+    );
+    repair();
+    logs.wait_for_validation(VICTIM);
+}
+
+pub(crate) fn frozen_broker(cluster: &mut Cluster) {
+    assert_detected(
+        cluster,
+        "Unresponsive",
+        || cluster.pause(VICTIM),
+        || cluster.resume(VICTIM),
+    );
+}
+
+/// Kills a broker together with the active controller, and in the long form also alone.
+pub(crate) fn killed_broker(cluster: &mut Cluster) {
+    let kill = |ids: &[u32]| {
+        assert_detected(
+            cluster,
+            "ProbesRefused",
+            || ids.iter().for_each(|id| cluster.kill(*id)),
+            || ids.iter().for_each(|id| cluster.restart(*id)),
+        );
+    };
+    if is_full() {
+        kill(&[VICTIM]);
+    }
+    kill(&[cluster.active_controller(), VICTIM]);
+}

@@ -1,0 +1,90 @@
+//! Failure detection with three klamm controllers, three Apache Kafka brokers and default timeouts.
+//!
+//! `KLAMM_FULL=1` selects the long forms. `KLAMM_BUSY_THREADS` sets the number of threads that
+//! saturate the CPU; the default is two per core.
+
+#![allow(clippy::unwrap_used, reason = "a test panics where it fails")]
+
+mod failures;
+mod firewall;
+mod healthy;
+mod secured;
+
+use std::process::ExitCode;
+
+use klamm_harness::java::json;
+use klamm_harness::{Cluster, Nodes, Program, Spec, Test};
+
+const BROKERS: [u32; 3] = [1, 2, 3];
+const CONTROLLERS: [u32; 3] = [101, 102, 103];
+const TOPIC: &str = "orders";
+
+fn klamm() -> Program {
+    Program::Klamm(klamm_harness::binary().to_owned())
+}
+
+fn start() -> Cluster {
+    let cluster = Spec::separate(3, 3).controllers(klamm()).linked().start();
+    cluster.create_topic(TOPIC, &[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2]], &[]);
+    cluster.admin("produce_start", json!({ "topic": TOPIC, "pause_ms": 50 }));
+    let logs = Logs {
+        nodes: &cluster,
+        starts: [0; 3],
+    };
+    BROKERS
+        .into_iter()
+        .for_each(|id| logs.wait_for_validation(id));
+    cluster
+}
+
+fn wait_for_full_isrs(cluster: &Cluster) {
+    cluster.wait_for_brokers(&BROKERS);
+    cluster.wait_for_topic(TOPIC, "full ISRs", |all| {
+        all.iter().all(|p| p.isr.len() == 3)
+    });
+}
+
+fn read_log(nodes: &Nodes, id: u32) -> String {
+    std::fs::read_to_string(nodes.dir().join(format!("node-{id}/server.log"))).unwrap()
+}
+
+/// The controllers' log lines after some point in time.
+struct Logs<'a> {
+    nodes: &'a Nodes,
+    starts: [usize; 3],
+}
+
+impl<'a> Logs<'a> {
+    fn from_now(nodes: &'a Nodes) -> Self {
+        let starts = CONTROLLERS.map(|id| read_log(nodes, id).len());
+        Self { nodes, starts }
+    }
+
+    /// The number of controllers that have logged `text`.
+    fn count(&self, text: &str) -> usize {
+        let logs = CONTROLLERS.into_iter().zip(self.starts);
+        logs.filter(|(id, start)| read_log(self.nodes, *id)[*start..].contains(text))
+            .count()
+    }
+
+    fn wait_for_validation(&self, broker: u32) {
+        let line = format!("broker responds to probes broker={broker}");
+        self.nodes
+            .wait(&line, || self.count(&line) == CONTROLLERS.len());
+    }
+}
+
+fn main() -> ExitCode {
+    let tests = [
+        Test("healthy::proxy_restarts", healthy::proxy_restarts),
+        Test("healthy::controller_pause", healthy::controller_pause),
+        Test("healthy::rolling_restart", healthy::rolling_restart),
+        Test("healthy::saturated_cpu", healthy::saturated_cpu),
+        Test("failures::frozen_broker", failures::frozen_broker),
+        Test("failures::killed_broker", failures::killed_broker),
+        // These leave the cluster unfit for the tests above.
+        Test("healthy::firewall", healthy::firewall),
+        Test("secured::probes_are_quiet", secured::probes_are_quiet),
+    ];
+    klamm_harness::run("detection", &tests, start)
+}
