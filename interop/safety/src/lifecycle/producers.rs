@@ -82,7 +82,10 @@ impl Drop for Process {
 
 fn command(client: Client) -> Command {
     match client {
-        Client::Java => Java::prepared().command("klamm.interop.LineProducer", 128, &[]),
+        Client::Java => {
+            let log_retries = "-Dklamm.producer.log.level=WARN";
+            Java::prepared().command("klamm.interop.LineProducer", 128, &[log_retries])
+        }
         Client::Librdkafka => {
             let mut command = Command::new(klamm_harness::python());
             command.arg(LIBRDKAFKA);
