@@ -3,7 +3,7 @@
 use core::net::{Ipv4Addr, Ipv6Addr};
 use std::collections::BTreeSet;
 
-use klamm_metadata::{Acl, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
+use klamm_metadata::{Acl, Acls, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
 use klamm_protocol::messages::create_acls::{
     AclCreation, AclCreationResult, CreateAclsRequest, CreateAclsResponse,
 };
@@ -34,7 +34,6 @@ impl CreateAcls<'_> {
         mut ids: impl FnMut() -> Uuid,
     ) -> Decision<CreateAclsResponse> {
         let acls = view.image().acls();
-        let mut there: BTreeSet<&Acl> = acls.iter().map(|(_, acl)| acl).collect();
         let read: Vec<Result<Acl, Refusal>> = self
             .request
             .creations
@@ -44,6 +43,7 @@ impl CreateAcls<'_> {
                 false => Err(disabled()),
             })
             .collect();
+        let mut there = existing(acls, &read.iter().flatten().collect());
         let mut records = Vec::new();
         let mut given = BTreeSet::new();
         let mut results = Vec::with_capacity(read.len());
@@ -79,6 +79,20 @@ impl CreateAcls<'_> {
         decision.atomic = true;
         decision
     }
+}
+
+/// The requested ACLs that already exist. Reads the ACLs of each requested resource pattern once.
+fn existing<'a>(acls: &'a Acls, requested: &BTreeSet<&Acl>) -> BTreeSet<&'a Acl> {
+    let patterns: BTreeSet<_> = requested
+        .iter()
+        .map(|acl| (acl.resource_type, acl.pattern, &*acl.resource_name))
+        .collect();
+    patterns
+        .into_iter()
+        .flat_map(|(kind, pattern, name)| acls.with_pattern(kind, pattern, name))
+        .map(|(_, acl)| acl)
+        .filter(|acl| requested.contains(acl))
+        .collect()
 }
 
 /// The error returned when no authorizer is configured.

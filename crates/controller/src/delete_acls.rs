@@ -18,6 +18,10 @@ use crate::{Decision, View};
 #[cfg(test)]
 mod tests;
 
+/// The most matches of ACLs that an earlier filter of the request has already matched. The response
+/// lists every match, so its size would otherwise be the number of filters times that of ACLs.
+const MAX_REPEATED_MATCHES: usize = 100_000;
+
 /// A request to delete ACLs.
 #[derive(Clone, Copy, Debug)]
 pub struct DeleteAcls<'a> {
@@ -32,9 +36,11 @@ impl DeleteAcls<'_> {
     /// that matches several filters is deleted once and appears in each result.
     pub fn decide(&self, view: &View<'_>) -> Decision<DeleteAclsResponse> {
         let mut removed = BTreeSet::new();
+        let mut matches = 0;
         let mut results = Vec::with_capacity(self.request.filters.len());
         for filter in &self.request.filters {
-            let meant = self.meant(view, filter, &removed);
+            let meant = self.meant(view, filter, &removed, matches);
+            matches += meant.as_ref().map_or(0, Vec::len);
             removed.extend(meant.iter().flatten().map(|(id, _)| *id));
             let refusal = meant.as_ref().err();
             let matching = meant.iter().flatten().map(|(_, acl)| matching(acl));
@@ -61,11 +67,14 @@ impl DeleteAcls<'_> {
         decision
     }
 
+    /// Selects the ACLs for one filter. The earlier filters had `matches` matches, which are the
+    /// ACLs in `removed`.
     fn meant<'a>(
         &self,
         view: &View<'a>,
         filter: &DeleteAclsFilter,
         removed: &BTreeSet<Uuid>,
+        matches: usize,
     ) -> Result<Vec<(Uuid, &'a Acl)>, Refusal> {
         if !self.is_enabled {
             return Err(disabled());
@@ -79,11 +88,15 @@ impl DeleteAcls<'_> {
             operation: filter.operation,
             permission: filter.permission_type,
         });
-        let filter = filter.map_err(unknown)?;
-        let acls = view.image().acls().iter();
-        let meant: Vec<_> = acls.filter(|(_, acl)| filter.matches(acl)).collect();
+        let meant = filter.map_err(unknown)?.select(view.image().acls());
         let new = meant.iter().filter(|(id, _)| !removed.contains(id)).count();
         check_size(view, removed.len(), new)?;
+        if matches + meant.len() > removed.len() + new + MAX_REPEATED_MATCHES {
+            let text = format!(
+                "the filters overlap in more than {MAX_REPEATED_MATCHES} ACLs; split the request"
+            );
+            return Err(Refusal::new(ErrorCode::POLICY_VIOLATION, text));
+        }
         Ok(meant)
     }
 }

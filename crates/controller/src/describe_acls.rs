@@ -57,11 +57,9 @@ impl DescribeAcls<'_> {
         });
         let filter = filter.map_err(unknown)?;
         let mut by_resource: BTreeMap<_, Vec<&Acl>> = BTreeMap::new();
-        for (_, acl) in view.image().acls().iter() {
-            if filter.matches(acl) {
-                let resource = (acl.resource_type, &*acl.resource_name, acl.pattern);
-                by_resource.entry(resource).or_default().push(acl);
-            }
+        for (_, acl) in filter.select(view.image().acls()) {
+            let resource = (acl.resource_type, &*acl.resource_name, acl.pattern);
+            by_resource.entry(resource).or_default().push(acl);
         }
         let resources = by_resource
             .into_iter()

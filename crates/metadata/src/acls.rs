@@ -186,6 +186,19 @@ impl Acls {
         self.by_id.iter().map(|(id, acl)| (*id, acl))
     }
 
+    /// The ACLs that have exactly this resource pattern.
+    pub fn with_pattern(
+        &self,
+        kind: ResourceType,
+        pattern: PatternType,
+        name: &str,
+    ) -> impl Iterator<Item = (Uuid, &Acl)> + use<'_> {
+        let ids = self.by_pattern.get(&(kind, pattern, Box::from(name)));
+        ids.into_iter()
+            .flatten()
+            .filter_map(|id| Some((*id, self.by_id.get(id)?)))
+    }
+
     /// Whether an action is allowed. Super users are always allowed, and deny ACLs override allow
     /// ACLs. For a resource without ACLs, `allow.everyone.if.no.acl.found` decides.
     pub fn allow(&self, action: &Action<'_>, config: &AuthorizerConfig) -> bool {
@@ -194,7 +207,7 @@ impl Acls {
         }
         let mut has_resource_acl = false;
         let mut allowed = false;
-        for acl in self.about(action.resource_type, action.resource_name) {
+        for (_, acl) in self.about(action.resource_type, action.resource_name) {
             has_resource_acl = true;
             if acl.matches(action) {
                 match acl.permission {
@@ -230,7 +243,7 @@ impl Acls {
         // Denying a single name does not cancel an allowed prefix.
         let is_cancelled = |allow: &Acl| {
             let mut overlapping = self.about(ResourceType::Topic, &allow.resource_name);
-            overlapping.any(|deny| {
+            overlapping.any(|(_, deny)| {
                 applies(deny, Permission::Deny)
                     && (allow.pattern == PatternType::Literal
                         || deny.pattern == PatternType::Prefixed
@@ -243,7 +256,7 @@ impl Acls {
     }
 
     /// The ACLs whose pattern matches a resource.
-    fn about(&self, kind: ResourceType, name: &str) -> impl Iterator<Item = &Acl> {
+    fn about(&self, kind: ResourceType, name: &str) -> impl Iterator<Item = (Uuid, &Acl)> {
         let literal = |name: &str| (kind, PatternType::Literal, Box::from(name));
         let mut sets = Vec::new();
         sets.extend(self.by_pattern.get(&literal(name)));
@@ -277,7 +290,7 @@ impl Acls {
         }
         sets.into_iter()
             .flatten()
-            .filter_map(|id| self.by_id.get(id))
+            .filter_map(|id| Some((*id, self.by_id.get(id)?)))
     }
 
     pub(crate) fn add(&mut self, record: &AccessControlEntryRecord) -> Result<(), ApplyError> {

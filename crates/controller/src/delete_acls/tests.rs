@@ -202,3 +202,19 @@ fn unknown_filter_deletes_nothing() {
     );
     assert_eq!(decide(&fixture, vec![any()]).records.len(), 1);
 }
+
+#[test]
+fn overlapping_filters_cannot_inflate_the_response() {
+    let mut fixture = Fixture::new(0);
+    let mut rng = Rng::with_seed(1);
+    for number in 1..=1_000u128 {
+        fixture.apply(acl(&mut rng).to_record(Uuid::from_bytes(number.to_be_bytes())));
+    }
+    let accepted = 1 + MAX_REPEATED_MATCHES / 1_000;
+    let decision = decide(&fixture, vec![any(); accepted + 1]);
+    assert_eq!(decision.records.len(), 1_000);
+    let (last, others) = decision.response.filter_results.split_last().unwrap();
+    assert!(others.iter().all(|it| it.matching_acls.len() == 1_000));
+    assert_eq!(ErrorCode(last.error_code), ErrorCode::POLICY_VIOLATION);
+    assert_eq!(last.matching_acls, []);
+}

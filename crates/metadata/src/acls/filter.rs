@@ -1,6 +1,8 @@
 //! Filters for DescribeAcls and DeleteAcls.
 
-use super::{Acl, Operation, PatternType, Permission, ResourceType, WILDCARD};
+use klamm_protocol::Uuid;
+
+use super::{Acl, Acls, Operation, PatternType, Permission, ResourceType, WILDCARD};
 
 /// The wire code of the ANY wildcard.
 const ANY: i8 = 1;
@@ -101,6 +103,28 @@ impl<'a> AclFilter<'a> {
             && self
                 .permission
                 .is_none_or(|permission| permission == acl.permission)
+    }
+
+    /// The ACLs that match the filter, in the order of their ids. Only a filter without a resource
+    /// name scans all ACLs.
+    pub fn select<'b>(&self, acls: &'b Acls) -> Vec<(Uuid, &'b Acl)> {
+        let is_match = |(_, acl): &(Uuid, &Acl)| self.matches(acl);
+        let Some(name) = self.resource_name else {
+            return acls.iter().filter(is_match).collect();
+        };
+        let mut selected = Vec::new();
+        let kinds = (0..=i8::MAX).filter_map(ResourceType::from_wire);
+        for kind in kinds.filter(|kind| self.resource_type.is_none_or(|only| only == *kind)) {
+            if self.pattern == PatternFilter::Match {
+                selected.extend(acls.about(kind, name).filter(is_match));
+                continue;
+            }
+            for pattern in [PatternType::Literal, PatternType::Prefixed] {
+                selected.extend(acls.with_pattern(kind, pattern, name).filter(is_match));
+            }
+        }
+        selected.sort_unstable_by_key(|(id, _)| *id);
+        selected
     }
 
     fn matches_pattern(&self, acl: &Acl) -> bool {
