@@ -24,11 +24,14 @@ pub(crate) const USER: &str = "user";
 pub(crate) const CLIENT_ID: &str = "client-id";
 pub(crate) const IP: &str = "ip";
 
+/// The quota key that limits the creation and deletion of partitions.
+pub(crate) const MUTATION_RATE: &str = "controller_mutation_rate";
+
 /// The quota keys for users and client ids. An integer quota is paired with its maximum value, and
 /// a fractional quota with `None`.
 const USER_QUOTAS: &[(&str, Option<f64>)] = &[
     ("consumer_byte_rate", Some(i64::MAX as f64)),
-    ("controller_mutation_rate", None),
+    (MUTATION_RATE, None),
     ("producer_byte_rate", Some(i64::MAX as f64)),
     ("request_percentage", None),
 ];

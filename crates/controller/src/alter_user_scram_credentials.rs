@@ -10,6 +10,7 @@ use klamm_protocol::messages::alter_user_scram_credentials::{
     AlterUserScramCredentialsResult, ScramCredentialDeletion, ScramCredentialUpsertion,
 };
 
+use crate::assignment::check_size;
 use crate::refusal::Refusal;
 use crate::{Decision, View};
 
@@ -47,6 +48,10 @@ pub fn alter_user_scram_credentials(
         let Some(change) = by_user.remove(user) else {
             continue;
         };
+        let change = change.and_then(|record| {
+            check_size(view, decision.records.len(), 1)?;
+            Ok(record)
+        });
         let refusal = change.as_ref().err();
         decision
             .response

@@ -72,20 +72,28 @@ impl<'a> Op<'a> {
             Self::Set(value) => value.map(str::to_owned),
             Self::Append(items) => {
                 let mut list = list(resource, key, old, "APPEND")?;
-                for item in split(items) {
-                    if !list.contains(&item) {
-                        list.push(item);
-                    }
-                }
+                let mut known: BTreeSet<String> = list.iter().cloned().collect();
+                list.extend(
+                    split(items)
+                        .into_iter()
+                        .filter(|it| known.insert(it.clone())),
+                );
                 Some(list.join(","))
             }
             Self::Subtract(items) => {
                 let mut list = list(resource, key, old, "SUBTRACT")?;
+                // Each item removes one occurrence.
+                let mut removals: BTreeMap<String, usize> = BTreeMap::new();
                 for item in split(items) {
-                    if let Some(at) = list.iter().position(|known| *known == item) {
-                        list.remove(at);
-                    }
+                    *removals.entry(item).or_default() += 1;
                 }
+                list.retain(|item| match removals.get_mut(item) {
+                    Some(left) if *left > 0 => {
+                        *left -= 1;
+                        false
+                    }
+                    _ => true,
+                });
                 Some(list.join(","))
             }
         })

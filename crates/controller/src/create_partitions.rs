@@ -11,7 +11,7 @@ use klamm_protocol::{ErrorCode, PartitionIndex};
 
 use crate::assignment::{check_size, chosen, created, placed, repeated};
 use crate::refusal::Refusal;
-use crate::{Decision, View};
+use crate::{Decision, MutationQuota, View};
 
 #[cfg(test)]
 mod tests;
@@ -31,6 +31,16 @@ impl CreatePartitions<'_> {
     pub fn decide(
         &self,
         view: &View<'_>,
+        random: impl FnMut(usize) -> usize,
+    ) -> Decision<CreatePartitionsResponse> {
+        self.decide_with_quota(view, &mut MutationQuota::default(), random)
+    }
+
+    /// Like [`Self::decide`], but charges each valid topic's new partitions to `quota`.
+    pub fn decide_with_quota(
+        &self,
+        view: &View<'_>,
+        quota: &mut MutationQuota,
         mut random: impl FnMut(usize) -> usize,
     ) -> Decision<CreatePartitionsResponse> {
         let topics = &self.request.topics;
@@ -44,7 +54,7 @@ impl CreatePartitions<'_> {
                     ErrorCode::INVALID_REQUEST,
                     "duplicate topic name",
                 )),
-                false => self.add(view, requested, &mut random, &mut records),
+                false => self.add(view, requested, quota, &mut random, &mut records),
             };
             let refusal = added.err();
             results.push(CreatePartitionsTopicResult {
@@ -58,6 +68,7 @@ impl CreatePartitions<'_> {
             records.clear();
         }
         let mut decision = Decision::answer(CreatePartitionsResponse {
+            throttle_time_ms: quota.throttle_time_ms(),
             results,
             ..Default::default()
         });
@@ -70,6 +81,7 @@ impl CreatePartitions<'_> {
         &self,
         view: &View<'_>,
         requested: &CreatePartitionsTopic,
+        quota: &mut MutationQuota,
         random: &mut impl FnMut(usize) -> usize,
         records: &mut Vec<Record>,
     ) -> Result<(), Refusal> {
@@ -108,6 +120,7 @@ impl CreatePartitions<'_> {
             })?;
             added.push(partition.into());
         }
+        quota.charge(more)?;
         records.append(&mut added);
         Ok(())
     }

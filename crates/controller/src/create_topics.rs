@@ -15,13 +15,13 @@ use crate::assignment::{check_size, chosen, created, placed, repeated};
 use crate::config_source::ConfigSource;
 use crate::configs::{ConfigChanges, Op, Origin};
 use crate::refusal::Refusal;
-use crate::{Decision, View};
+use crate::{Decision, MutationQuota, View};
 
 #[cfg(test)]
 mod tests;
 
 /// The maximum topic name length, in characters.
-const MAX_NAME_LEN: usize = 249;
+pub(crate) const MAX_NAME_LEN: usize = 249;
 /// The reserved topic name of the metadata log.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
@@ -42,6 +42,17 @@ impl CreateTopics<'_> {
     pub fn decide(
         &self,
         view: &View<'_>,
+        ids: impl FnMut() -> Uuid,
+        random: impl FnMut(usize) -> usize,
+    ) -> Decision<CreateTopicsResponse> {
+        self.decide_with_quota(view, &mut MutationQuota::default(), ids, random)
+    }
+
+    /// Like [`Self::decide`], but charges each valid topic's partitions to `quota`.
+    pub fn decide_with_quota(
+        &self,
+        view: &View<'_>,
+        quota: &mut MutationQuota,
         mut ids: impl FnMut() -> Uuid,
         mut random: impl FnMut(usize) -> usize,
     ) -> Decision<CreateTopicsResponse> {
@@ -63,7 +74,7 @@ impl CreateTopics<'_> {
                 )),
                 false => match made.get(&unified(&topic.name)) {
                     Some(other) => Err(collision(&topic.name, other)),
-                    None => self.create(view, topic, &mut ids, &mut random, &mut records),
+                    None => self.create(view, topic, quota, &mut ids, &mut random, &mut records),
                 },
             };
             results.push(created.unwrap_or_else(|refusal| CreatableTopicResult {
@@ -80,6 +91,7 @@ impl CreateTopics<'_> {
             records.clear();
         }
         let mut decision = Decision::answer(CreateTopicsResponse {
+            throttle_time_ms: quota.throttle_time_ms(),
             topics: results,
             ..Default::default()
         });
@@ -92,6 +104,7 @@ impl CreateTopics<'_> {
         &self,
         view: &View<'_>,
         topic: &CreatableTopic,
+        quota: &mut MutationQuota,
         ids: &mut impl FnMut() -> Uuid,
         random: &mut impl FnMut(usize) -> usize,
         records: &mut Vec<Record>,
@@ -116,6 +129,7 @@ impl CreateTopics<'_> {
         let configs = configs(view, topic)?;
         let id = ids();
         let partitions = partitions(view, topic, id, records.len() + 1 + configs.len(), random)?;
+        quota.charge(partitions.len())?;
         let factor = partitions
             .first()
             .map_or(0, |partition| partition.replicas.len());

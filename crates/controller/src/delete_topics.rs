@@ -10,7 +10,7 @@ use klamm_protocol::messages::delete_topics::{
 use klamm_protocol::{ErrorCode, SmallString, Uuid};
 
 use crate::refusal::Refusal;
-use crate::{Decision, View};
+use crate::{Decision, MutationQuota, View};
 
 #[cfg(test)]
 mod tests;
@@ -50,6 +50,15 @@ impl DeleteTopics<'_> {
     /// Deletes the requested topics in one atomic write. Each topic is validated independently.
     /// Error results do not reveal the names of topics that the client may not describe.
     pub fn decide(&self, view: &View<'_>) -> Decision<DeleteTopicsResponse> {
+        self.decide_with_quota(view, &mut MutationQuota::default())
+    }
+
+    /// Like [`Self::decide`], but charges each deleted topic's partitions to `quota`.
+    pub fn decide_with_quota(
+        &self,
+        view: &View<'_>,
+        quota: &mut MutationQuota,
+    ) -> Decision<DeleteTopicsResponse> {
         let names = self
             .request
             .topic_names
@@ -77,7 +86,7 @@ impl DeleteTopics<'_> {
         let by_name: BTreeSet<Uuid> = by_name.map(|topic| topic.id()).collect();
         let mut decision = Decision::answer(DeleteTopicsResponse::default());
         for (named, decided) in decided {
-            let result = match (named, &decided) {
+            let mut result = match (named, &decided) {
                 // A topic listed both by name and by id is not deleted, and gets one result.
                 (Named::Name(_), Ok(topic)) if by_id.contains(&topic.id()) => {
                     DeletableTopicResult {
@@ -94,10 +103,17 @@ impl DeleteTopics<'_> {
                     topic_id: topic.id(),
                     ..Default::default()
                 };
-                decision.records.push(record.into());
+                match quota.charge(topic.partition_count()) {
+                    Ok(()) => decision.records.push(record.into()),
+                    Err(refusal) => {
+                        result.error_code = refusal.code.0;
+                        result.error_message = Some((&*refusal.text).into());
+                    }
+                }
             }
             decision.response.responses.push(result);
         }
+        decision.response.throttle_time_ms = quota.throttle_time_ms();
         decision.atomic = true;
         decision
     }

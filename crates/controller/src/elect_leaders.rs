@@ -9,6 +9,7 @@ use klamm_protocol::messages::elect_leaders::{
 };
 use klamm_protocol::{ErrorCode, PartitionIndex};
 
+use crate::create_topics::MAX_NAME_LEN;
 use crate::{ChangeRules, Decision, ElectionKind, Now, View, WantedChange, Why};
 
 #[cfg(test)]
@@ -114,13 +115,16 @@ impl ElectLeaders<'_> {
             let name = &*requested.topic;
             let topic = view.image().topics().by_name(name);
             let election = topic.map(|topic| TopicElection::new(view, topic, wanted));
+            let is_repeated = mentions[name] > 1;
+            // Every partition's error repeats the name, which can be 32 KiB long.
+            let name = format!("{name:.MAX_NAME_LEN$}");
             let (unique, repeated) = split_repeated(&requested.partitions);
             let partition_result = unique.into_iter().map(|index| {
                 let invalid = |what: &str| {
                     let text = format!("{what} is listed more than once");
                     result(index, ErrorCode::INVALID_REQUEST, Some(&text))
                 };
-                if mentions[name] > 1 {
+                if is_repeated {
                     return invalid(&format!("topic {name}"));
                 }
                 if repeated.contains(&index) {

@@ -125,3 +125,14 @@ fn invalid_credentials_are_rejected() {
         ErrorCode::UNSUPPORTED_VERSION
     );
 }
+
+#[test]
+fn records_per_request_are_limited() {
+    // This version has SCRAM but no metadata transactions, so the limit is 10,000 records.
+    let mut fixture = Fixture::new(0);
+    fixture.feature("metadata.version", 11);
+    let users = (0..=10_000).map(|user| set(&user.to_string(), 1, 4096));
+    let decision = decide(&fixture, vec![], users.collect());
+    assert_eq!(decision.records.len(), 10_000);
+    assert_eq!(codes(&decision)[10_000].1, ErrorCode::POLICY_VIOLATION);
+}

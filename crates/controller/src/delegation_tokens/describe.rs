@@ -1,5 +1,7 @@
 //! The DescribeDelegationToken handler.
 
+use std::collections::BTreeSet;
+
 use klamm_metadata::DelegationToken;
 use klamm_protocol::messages::describe_delegation_token::{
     DescribeDelegationTokenRequest, DescribeDelegationTokenResponse, DescribedDelegationToken,
@@ -39,15 +41,15 @@ impl DescribeDelegationToken<'_> {
         let owners = self.request.owners.as_ref().map(|owners| {
             let owners = owners.iter();
             let owners = owners.map(|o| format!("{}:{}", o.principal_type, o.principal_name));
-            owners.collect::<Vec<_>>()
+            owners.collect::<BTreeSet<_>>()
         });
         let is_asked = |token: &DelegationToken| {
             let owners = owners.as_ref();
-            owners.is_none_or(|owners| owners.iter().any(|owner| concerns(token, owner)))
+            owners.is_none_or(|owners| principals(token).any(|it| owners.contains(it)))
         };
         let tokens = view.image().delegation_tokens().iter();
         let seen = tokens.filter(|(id, token)| {
-            let is_own = || concerns(token, self.requester.principal);
+            let is_own = || principals(token).any(|it| it == self.requester.principal);
             is_asked(token)
                 && (is_own() || (self.may_describe)(id) || (self.may_describe_of)(&token.owner))
         });
@@ -60,11 +62,10 @@ impl DescribeDelegationToken<'_> {
     }
 }
 
-/// Whether `principal` is the token's owner, its requester or a renewer.
-fn concerns(token: &DelegationToken, principal: &str) -> bool {
+/// The token's owner, requester and renewers.
+fn principals(token: &DelegationToken) -> impl Iterator<Item = &str> {
     let own = [&token.owner, &token.requester];
-    let mut users = own.into_iter().chain(&token.renewers);
-    users.any(|user| **user == *principal)
+    own.into_iter().chain(&token.renewers).map(|user| &**user)
 }
 
 fn described(

@@ -353,3 +353,12 @@ fn there_is_no_limit_of_ten_thousand() {
     fixture.apply_decision(&decision);
     assert_eq!(decide(&fixture, PREFERRED, None).records.len(), 0);
 }
+
+#[test]
+fn errors_do_not_repeat_an_overlong_topic_name() {
+    let name = "t".repeat(30_000);
+    let decision = decide(&Fixture::new(1), PREFERRED, Some(&[(&name, &[0, 1, 1])]));
+    for result in &decision.response.replica_election_results[0].partition_result {
+        assert!(result.error_message.as_ref().unwrap().len() < 300);
+    }
+}
