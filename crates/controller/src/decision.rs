@@ -1,6 +1,7 @@
 //! Handler results and leader change reasons.
 
-use klamm_metadata::{Place, Record};
+use klamm_metadata::{Partition, Place, Record};
+use klamm_protocol::data::metadata::PartitionChangeRecord;
 use klamm_protocol::{BrokerId, LeaderEpoch};
 
 use crate::{Change, How};
@@ -149,13 +150,11 @@ impl<R> Decision<R> {
     }
 
     /// Adds a partition change to the decision.
-    pub(crate) fn change(
-        &mut self,
-        place: Place,
-        old: &klamm_metadata::Partition,
-        change: Change,
-        why: Why,
-    ) {
+    pub(crate) fn change(&mut self, place: Place, old: &Partition, change: Change, why: Why) {
+        debug_assert!(
+            preserves_invariants(old, &change.record),
+            "{change:?} violates an invariant of {old:?}"
+        );
         if change.record.leader != klamm_metadata::NO_LEADER_CHANGE {
             self.leader_changes.push(LeaderChange {
                 place,
@@ -168,4 +167,28 @@ impl<R> Decision<R> {
         }
         self.records.push(change.record.into());
     }
+}
+
+/// Whether a partition change preserves these invariants:
+///
+/// - The ISR is a subset of the replicas, and contains the leader.
+/// - The partition epoch increases. The leader epoch never decreases, and increases if the leader
+///   changes or a replica is removed.
+///
+/// The metadata log can contain any partition state, so the first is required only if it held
+/// before. A record that cannot be applied passes, because it is never written.
+fn preserves_invariants(old: &Partition, record: &PartitionChangeRecord) -> bool {
+    let Ok(new) = old.changed_by(record) else {
+        return true;
+    };
+    let is_consistent = |it: &Partition| {
+        it.replicas().contains_all(it.isr())
+            && it.leader().known().is_none_or(|id| it.isr().contains(&id))
+    };
+    let may_keep_epoch =
+        new.leader() == old.leader() && new.replicas().contains_all(old.replicas());
+    (is_consistent(&new) || !is_consistent(old))
+        && new.partition_epoch() > old.partition_epoch()
+        && (new.leader_epoch() > old.leader_epoch()
+            || may_keep_epoch && new.leader_epoch() == old.leader_epoch())
 }

@@ -14,6 +14,7 @@ use klamm_protocol::messages::list_partition_reassignments::{
 use klamm_protocol::{BrokerId, ErrorCode, PartitionIndex};
 
 use crate::assignment::chosen;
+use crate::create_topics::MAX_NAME_LEN;
 use crate::refusal::Refusal;
 use crate::{Decision, ElectionKind, View, WantedChange, Why};
 
@@ -44,7 +45,8 @@ pub fn alter_partition_reassignments(
                 }
                 Some(topic) => alter(view, topic, partition, request, &mut decision),
                 None => {
-                    let text = format!("topic {} does not exist", requested.name);
+                    // Every partition's error repeats the name, which can be 32 KiB long.
+                    let text = format!("topic {:.MAX_NAME_LEN$} does not exist", &*requested.name);
                     Err(Refusal::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, text))
                 }
             };
@@ -91,8 +93,10 @@ fn alter<R>(
             begun(view, topic, place, partition, &target)
         }
     };
+    // A cancellation can remove the last known leader, which must then not be elected.
+    let is_removed = |broker| requested.replicas.is_none() && partition.adding().contains(&broker);
     let change = wanted.build(
-        |broker| view.is_live(partition, broker),
+        |broker| view.is_live(partition, broker) && !is_removed(broker),
         |broker| view.default_dir(broker),
     );
     if let Some(change) = change {

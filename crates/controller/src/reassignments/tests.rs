@@ -276,3 +276,26 @@ fn success_has_no_error_message() {
     let listed = list_partition_reassignments(&fixture.view(), &all);
     assert_eq!(listed.error_message, None);
 }
+
+#[test]
+fn cancelling_does_not_elect_a_removed_last_known_leader() {
+    let mut fixture = cluster();
+    assert_eq!(move_to(&mut fixture, Some(&[4, 5])), ErrorCode::NONE);
+    let offline = PartitionChangeRecord {
+        leader: -1,
+        isr: Some(Default::default()),
+        last_known_elr: Some([4][..].into()),
+        ..Default::default()
+    };
+    fixture.change("t", 0, offline);
+    assert_eq!(move_to(&mut fixture, None), ErrorCode::NONE);
+    assert_eq!(state(&fixture), (vec![1, 2, 3], vec![], vec![], vec![], -1));
+}
+
+#[test]
+fn error_does_not_repeat_an_overlong_topic_name() {
+    let request = request(&"t".repeat(30_000), &[(0, None)]);
+    let decision = alter_partition_reassignments(&cluster().view(), &request);
+    let result = &decision.response.responses[0].partitions[0];
+    assert!(result.error_message.as_ref().unwrap().len() < 300);
+}
