@@ -11,6 +11,9 @@
 //!    go to [`Runtime::respond_after`].
 //! 3. Call [`Runtime::tick`].
 //!
+//! A decision that may be slow is computed elsewhere, from the [`Basis`] that
+//! [`Runtime::begin_decision`] returns. Meanwhile the driver keeps repeating these steps.
+//!
 //! # Images
 //!
 //! A standby applies committed records incrementally. On activation it also applies the uncommitted
@@ -24,6 +27,7 @@
 
 mod activation;
 mod active;
+mod basis;
 mod batches;
 mod config;
 mod connections;
@@ -47,6 +51,7 @@ use klamm_raft::{DurableRaft, Now, Raft};
 use thiserror::Error;
 
 pub use active::{Active, Pending, WriteError};
+pub use basis::{Basis, Revision};
 pub use config::Config;
 pub use connections::ConnectionId;
 pub use detector::Evidence;

@@ -8,7 +8,7 @@ use klamm_controller::runtime::testing::{Fault, registration};
 use klamm_controller::runtime::{Active, Config, ConnectionId, Pending, WriteError};
 use klamm_controller::{
     AlterPartition, CreatePartitions, CreateTopics, Decision, DeleteTopics, ElectLeaders,
-    IncrementalAlterConfigs, alter_partition_reassignments, assign_replicas_to_dirs,
+    IncrementalAlterConfigs, View, alter_partition_reassignments, assign_replicas_to_dirs,
     list_partition_reassignments,
 };
 use klamm_metadata::{Image, MetadataVersion, Record};
@@ -68,14 +68,24 @@ pub(crate) fn bootstrap_records(plan: &BrokerPlan) -> Vec<Record> {
     records
 }
 
-/// Handles a request from a fully authorized client.
+/// Whether a request waits in the server's decision queue.
+pub(crate) fn is_queued(request: &Request) -> bool {
+    !matches!(
+        request,
+        Request::Register(_) | Request::Heartbeat(_) | Request::Unregister(_)
+    )
+}
+
+/// Handles a request from a fully authorized client. `copy` is the earlier state from which a slow
+/// decision is computed.
 pub(crate) fn handle<T>(
     active: &mut Active<'_, T>,
+    copy: Option<View<'_>>,
     request: &Request,
     connection: Option<ConnectionId>,
     rng: &mut Rng,
 ) -> Result<Pending<Response>, WriteError> {
-    let (view, now) = (active.view()?, active.now());
+    let (view, now) = (copy.unwrap_or(active.view()?), active.now());
     let allow = &|_: &str| true;
     match request {
         Request::Register(request) => {

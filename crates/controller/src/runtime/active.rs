@@ -102,6 +102,11 @@ pub(super) struct ActiveState {
     pub(super) activation_end: Offset,
     pub(super) bytes_since_checkpoint: usize,
     pub(super) detector: FailureDetector,
+    /// Counts the changes of the state that request handlers read.
+    pub(super) changes: u64,
+    /// Whether the driver is computing a decision. Periodic tasks wait for it, because their writes
+    /// would invalidate it.
+    pub(super) is_deciding: bool,
     schedule: Schedule,
 }
 
@@ -125,6 +130,8 @@ impl ActiveState {
             committed_features,
             activation_end: end,
             bytes_since_checkpoint: 0,
+            changes: 0,
+            is_deciding: false,
         }
     }
 
@@ -133,9 +140,13 @@ impl ActiveState {
     }
 
     pub(super) fn deadline(&self) -> Option<Duration> {
-        let task = self.schedule.next().map(|(_, due)| due);
+        let task = self.next_task().map(|(_, due)| due);
         let detector = self.detector.deadline(self.image.cluster());
         task.into_iter().chain(detector).min().map(|at| at.0)
+    }
+
+    fn next_task(&self) -> Option<(Task, Now)> {
+        self.schedule.next().filter(|_| !self.is_deciding)
     }
 }
 
@@ -223,6 +234,7 @@ impl<T> Active<'_, T> {
         let batches = batches(records, atomic, target)?;
         let bytes = batches.len();
 
+        state.changes += 1;
         // Apply first: a record that the image rejects must never reach the log.
         let was_poisoned = std::mem::replace(&mut state.is_poisoned, true);
         let mut changes_features = false;
@@ -368,7 +380,7 @@ impl<T> Active<'_, T> {
         self.register_self()?;
         // One task per tick, so that requests are served between the rounds of a long rebalance.
         let now = self.now();
-        if let Some((task, due)) = self.state.schedule.next()
+        if let Some((task, due)) = self.state.next_task()
             && due <= now
         {
             let result = self.run_task(task);
@@ -402,6 +414,7 @@ impl<T> Active<'_, T> {
         // Run the unclean elections that were waiting for an early-fenced broker.
         let early_fenced = &mut self.state.detector.early_fenced;
         if early_fenced.end_sessions(self.state.image.cluster(), handled_until) {
+            self.state.changes += 1;
             let _ = self.write(elect_leaderless(&self.view()?, Why::SessionTimedOut), None)?;
         }
         Ok(())

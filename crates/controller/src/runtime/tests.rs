@@ -444,3 +444,47 @@ fn cluster_with_a_snapshot_is_not_bootstrapped_again() {
         Err(Error::NoMetadataVersion(Offset(7)))
     ));
 }
+
+#[test]
+fn fencing_does_not_wait_for_a_decision_and_invalidates_it() {
+    let mut node = Node::active();
+    let is_active = |image: &Image| image.cluster().is_active(BrokerId(1));
+    let basis = node.runtime.begin_decision();
+    node.tick(100, None);
+    assert!(node.runtime.end_decision(basis.revision()));
+
+    let basis = node.runtime.begin_decision();
+    for millis in (200..=9_100).step_by(100) {
+        node.tick(millis, None);
+    }
+    assert!(!is_active(node.runtime.image()) && is_active(basis.image()));
+    assert!(!node.runtime.end_decision(basis.revision()));
+}
+
+#[test]
+fn step_down_invalidates_a_decision() {
+    let mut node = Node::active();
+    let basis = node.runtime.begin_decision();
+    node.raft.resign(node.raft.epoch(), node.now);
+    node.drain();
+    assert!(!node.runtime.end_decision(basis.revision()));
+    // A standby's metadata is committed, so a response that reflects it is always valid.
+    let basis = node.runtime.begin_decision();
+    assert!(!basis.is_active() && node.runtime.end_decision(basis.revision()));
+}
+
+#[test]
+fn periodic_tasks_wait_for_a_decision() {
+    let mut node = Node::new(1, &Fixture::new(0));
+    node.runtime.config.max_idle_interval = Some(Duration::from_millis(10));
+    node.bootstrap();
+    node.flush();
+    let (basis, end) = (node.runtime.begin_decision(), node.raft.log().end());
+    node.tick(20, None);
+    assert_eq!(node.raft.log().end(), end);
+    let deadline = node.runtime.deadline(&node.raft);
+    assert!(deadline.is_none_or(|at| at > node.now.elapsed));
+    assert!(node.runtime.end_decision(basis.revision()));
+    node.tick(21, None);
+    assert!(node.raft.log().end() > end);
+}

@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use klamm_controller::runtime::testing::Fault;
-use klamm_controller::runtime::{ConnectionId, Output, Runtime, SnapshotPolicy};
-use klamm_controller::{Why, register_controller};
+use klamm_controller::runtime::{Basis, ConnectionId, Output, Runtime, SnapshotPolicy};
+use klamm_controller::{ControllerConfig, Why, register_controller};
 use klamm_protocol::messages::controller_registration::ControllerRegistrationRequest;
 use klamm_protocol::{BrokerId, Offset};
 
@@ -24,6 +24,7 @@ pub(super) struct Controller {
     /// The end of a simulated backlog: requests stay queued until this time, while timers keep
     /// firing.
     backlog_until: Duration,
+    decision: Option<SlowDecision>,
     closed: BTreeSet<ConnectionId>,
     /// When the last heartbeat of each broker id and epoch was handled.
     heartbeats: BTreeMap<(i32, i64), Duration>,
@@ -38,6 +39,16 @@ struct Inbound {
     ticket: u64,
     request: Request,
     arrived: Duration,
+}
+
+/// A decision that is being computed while the controller keeps running.
+#[derive(Debug)]
+struct SlowDecision {
+    inbound: Inbound,
+    basis: Basis,
+    ends: Duration,
+    /// The requests that wait for their turn to be decided.
+    waiting: VecDeque<Inbound>,
 }
 
 /// A response that the runtime holds until its records commit.
@@ -112,18 +123,73 @@ impl Cluster {
     }
 
     pub(super) fn serve_inbox(&mut self, id: BrokerId, generation: u64) {
+        if self.is_up(id) && self.nodes[&id].generation == generation {
+            self.end_slow_decision(id);
+        }
         while self.is_up(id)
             && self.nodes[&id].generation == generation
             && (self.healed || self.controllers[&id].backlog_until <= self.now)
             && let Some(inbound) = self.controller(id).inbox.pop_front()
         {
-            let result = self.serve(id, inbound);
-            self.fail_with(result);
+            let is_queued = controller::is_queued(&inbound.request);
+            if is_queued && let Some(decision) = &mut self.controller(id).decision {
+                decision.waiting.push_back(inbound);
+            } else if is_queued && self.is_next_decision_slow() {
+                self.begin_slow_decision(id, generation, inbound);
+            } else {
+                let result = self.serve(id, inbound, None);
+                self.fail_with(result);
+            }
             self.drive(id);
         }
     }
 
-    fn serve(&mut self, id: BrokerId, mut inbound: Inbound) -> Result<(), String> {
+    /// Only even seeds have slow decisions.
+    fn is_next_decision_slow(&mut self) -> bool {
+        let is_enabled = self.plan.slow > 0 && self.plan.seed.is_multiple_of(2);
+        is_enabled && !self.healed && self.rng.u8(..30) == 0
+    }
+
+    fn begin_slow_decision(&mut self, node: BrokerId, generation: u64, inbound: Inbound) {
+        self.log(Some(node), "begins a slow decision");
+        let ends = self.now + self.up_to(self.broker_plan().session);
+        let basis = self.node(node).runtime().begin_decision();
+        self.controller(node).decision = Some(SlowDecision {
+            inbound,
+            basis,
+            ends,
+            waiting: VecDeque::new(),
+        });
+        let alarm = Alarm::Controller { node, generation };
+        self.queue.push(ends, Event::Alarm(alarm));
+    }
+
+    /// Writes the slow decision if it is due. If it is outdated, its request is queued again.
+    fn end_slow_decision(&mut self, id: BrokerId) {
+        let now = self.now;
+        let Some(mut decision) = self.controller(id).decision.take_if(|it| it.ends <= now) else {
+            return;
+        };
+        let revision = decision.basis.revision();
+        if self.node(id).runtime().end_decision(revision) {
+            let result = self.serve(id, decision.inbound, Some(&decision.basis));
+            self.fail_with(result);
+        } else {
+            self.log(Some(id), "discards an outdated decision");
+            decision.waiting.push_back(decision.inbound);
+        }
+        let inbox = &mut self.controller(id).inbox;
+        decision.waiting.append(inbox);
+        *inbox = decision.waiting;
+        self.drive(id);
+    }
+
+    fn serve(
+        &mut self,
+        id: BrokerId,
+        mut inbound: Inbound,
+        basis: Option<&Basis>,
+    ) -> Result<(), String> {
         let connection = match inbound.from {
             Party::Broker {
                 id: broker,
@@ -148,7 +214,9 @@ impl Cluster {
             }
             _ => {}
         }
-        let pending = controller::handle(&mut active, &inbound.request, connection, &mut self.rng)
+        let config = ControllerConfig::new(id);
+        let (copy, request) = (basis.and_then(|it| it.view(&config)), &inbound.request);
+        let pending = controller::handle(&mut active, copy, request, connection, &mut self.rng)
             .map_err(|error| format!("{id} failed to handle a request: {error}"))?;
         if let Request::Heartbeat(request) = &inbound.request {
             let key = (request.broker_id, request.broker_epoch);
