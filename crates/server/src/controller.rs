@@ -1,13 +1,14 @@
 //! Drives the controller [`Runtime`] with real time, sockets and files.
 //!
 //! One task, on its own thread, owns the runtime and the quorum, so no handler takes a lock.
-//! Connections submit work as closures through the bounded queue of a [`Handle`]. This module
-//! decides nothing: it passes inputs to the runtime, and turns its outputs into I/O, log lines and
-//! metrics.
+//! Connections submit cheap work as closures through the bounded queue of a [`Handle`], and all
+//! other requests through [`decisions`]. This module decides nothing: it passes inputs to the
+//! runtime, and turns its outputs into I/O, log lines and metrics.
 
 mod accounts;
 mod active;
 mod apis;
+mod decisions;
 mod fatal;
 mod handle;
 mod node_info;
@@ -18,6 +19,7 @@ mod status;
 use std::sync::Arc;
 use std::time::Duration;
 
+use klamm_controller::MutationQuotas;
 use klamm_controller::runtime::Runtime;
 use klamm_metadata::{Features, Image};
 use klamm_protocol::{BrokerId, ErrorCode, Offset, Uuid};
@@ -79,6 +81,8 @@ pub(crate) struct Controller {
     /// Rate-limits the warning about a rejected registration, because the broker retries several
     /// times a second.
     rejected_registrations: LogLimiter<BrokerId, (Uuid, ErrorCode)>,
+    /// Shared with the decision in progress, if any.
+    quotas: Arc<MutationQuotas>,
 }
 
 impl Controller {
@@ -95,6 +99,7 @@ impl Controller {
         Self {
             clock,
             runtime: Runtime::new(node.runtime_config(), snapshots),
+            quotas: Arc::new(MutationQuotas::new(node.settings.mutation_quota_window())),
             node,
             quorum,
             transport,
@@ -119,6 +124,7 @@ impl Controller {
             self.handle_disk_event(event)?;
         }
 
+        tokio::spawn(inputs.decisions.run());
         let mut batch = Vec::with_capacity(MAX_BATCH);
         // All work that was queued before this time has been handled.
         let mut handled_until = Duration::ZERO;
@@ -168,12 +174,14 @@ impl Controller {
                         return Ok(());
                     }
                     let mut started = self.record_idle_time(idle_since);
-                    for Work { queued, run } in batch.drain(..) {
+                    for Work { queued, is_event, run } in batch.drain(..) {
                         run(&mut self);
                         // The disk writes these records while the next request is decided.
                         self.drain_outputs()?;
                         let now = self.clock.elapsed();
-                        self.metrics.record_event(queued, started, now);
+                        if is_event {
+                            self.metrics.record_event(queued, started, now);
+                        }
                         (handled_until, started) = (queued, now);
                     }
                 }
@@ -238,7 +246,6 @@ impl Controller {
         Some(Active {
             runtime: self.runtime.active(&mut self.quorum.raft, now.into())?,
             rejected_registrations: &mut self.rejected_registrations,
-            node: &self.node,
             now,
             by: None,
         })
@@ -279,12 +286,9 @@ impl Controller {
         }
     }
 
-    /// Whether the client's requests can be authorized yet. While the metadata may still lack ACLs,
-    /// only those of super users can.
-    pub(crate) fn can_authorize(&self, client: &Client) -> bool {
-        let has_all_acls = self.has_caught_up || self.runtime.is_active();
-        let authorizer = self.node.authorizer.as_ref();
-        has_all_acls || authorizer.is_none_or(|authorizer| authorizer.admits_while_loading(client))
+    /// Whether the metadata is recent enough to authorize requests.
+    pub(crate) fn has_all_acls(&self) -> bool {
+        self.has_caught_up || self.runtime.is_active()
     }
 
     /// The client's permissions under the current ACLs.

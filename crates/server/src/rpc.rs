@@ -17,7 +17,7 @@ mod memory;
 mod peer;
 mod response;
 mod sasl;
-mod token_versions;
+mod tokens;
 mod write_timeout;
 
 pub(crate) use accounts::{Account, AccountQuery};
@@ -34,4 +34,4 @@ pub(crate) use listener::{BoundListener, Origin, Service, listen};
 pub(crate) use memory::RequestMemory;
 pub(crate) use peer::{ConnectionId, Peer};
 pub(crate) use response::{FileRegion, Response};
-pub(crate) use token_versions::{created_token_in, described_tokens_in};
+pub(crate) use tokens::{created_token_in, describe_tokens};

@@ -146,6 +146,16 @@ impl ControllerSettings {
             tokens: TokenSettings::new(values),
         }
     }
+
+    /// How much unused `controller_mutation_rate` a client can save up for a burst.
+    pub(crate) fn mutation_quota_window(&self) -> Duration {
+        let value = |key: &str, default: u32| {
+            let value = self.controller.properties.get(key);
+            u64::from(value.and_then(|it| it.parse().ok()).unwrap_or(default))
+        };
+        let windows = value("controller.quota.window.num", 11);
+        Duration::from_secs(windows * value("controller.quota.window.size.seconds", 1))
+    }
 }
 
 /// The controller settings that need more validation than per-key type and range checks.

@@ -110,7 +110,15 @@ fn compare(pair: &Pair, user: Option<&str>) {
             let samples: Vec<_> = samples.iter().filter(|it| it.api == api.key).collect();
             assert!(!samples.is_empty(), "add {} to samples.txt", api.key);
             for sample in samples.iter().filter(|it| it.since <= api.version) {
-                let [apache, klamm] = [&pair.apache, &pair.klamm].map(|node| {
+                // Apache Kafka's controllers announce these APIs, but only its brokers serve them.
+                let reference = match api.key {
+                    ApiKey::DESCRIBE_DELEGATION_TOKEN | ApiKey::DESCRIBE_USER_SCRAM_CREDENTIALS => {
+                        Listener::Broker
+                    }
+                    _ => listener,
+                };
+                let nodes = [(&pair.apache, reference), (&pair.klamm, listener)];
+                let [apache, klamm] = nodes.map(|(node, listener)| {
                     let mut response = node.call(listener, user, sample, api.version);
                     normalize(api.key, &mut response);
                     response

@@ -146,6 +146,7 @@ impl Service for BrokerService {
             version,
             authorization,
             origin,
+            client_id: None,
             broker: Arc::clone(&self.0),
         };
         dispatch(ROUTES, frame, call).await

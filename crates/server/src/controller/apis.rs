@@ -1,6 +1,6 @@
 //! The controller's APIs: the route table, and the handlers grouped by subject.
 //!
-//! To add an API, implement one of the handler traits for its request type, give it an
+//! To add an API, implement [`queued::Handler`] for its request type, give it an
 //! [`ErrorResponse`](crate::rpc::ErrorResponse), and add it to [`ROUTES`] with its authorization.
 
 mod brokers;
@@ -10,6 +10,7 @@ mod configs;
 mod deadline;
 mod forwarded;
 mod partitions;
+mod queued;
 mod raft;
 mod security;
 mod topics;
@@ -25,6 +26,7 @@ use crate::rpc::{
 };
 use call::{Call, active, read};
 use deadline::timed;
+use queued::queued;
 use raft::raft;
 
 /// Every API of a controller listener, sorted by key.
@@ -34,27 +36,31 @@ const ROUTES: &[Route<Call>] = &[
     read::<api_versions::ApiVersionsRequest>(Open),
     timed::<create_topics::CreateTopicsRequest>(InHandler),
     timed::<delete_topics::DeleteTopicsRequest>(InHandler),
-    read::<describe_acls::DescribeAclsRequest>(Cluster(Describe)),
-    active::<create_acls::CreateAclsRequest>(Cluster(Alter)),
-    active::<delete_acls::DeleteAclsRequest>(Cluster(Alter)),
-    read::<describe_configs::DescribeConfigsRequest>(InHandler),
-    active::<alter_configs::AlterConfigsRequest>(InHandler),
+    queued::<describe_acls::DescribeAclsRequest>(Cluster(Describe)),
+    queued::<create_acls::CreateAclsRequest>(Cluster(Alter)),
+    queued::<delete_acls::DeleteAclsRequest>(Cluster(Alter)),
+    queued::<describe_configs::DescribeConfigsRequest>(InHandler),
+    queued::<alter_configs::AlterConfigsRequest>(InHandler),
     reject_sasl::<sasl_authenticate::SaslAuthenticateRequest, _>(),
     timed::<create_partitions::CreatePartitionsRequest>(InHandler),
-    active::<create_delegation_token::CreateDelegationTokenRequest>(InHandler),
-    active::<renew_delegation_token::RenewDelegationTokenRequest>(InHandler),
-    active::<expire_delegation_token::ExpireDelegationTokenRequest>(InHandler),
+    queued::<create_delegation_token::CreateDelegationTokenRequest>(InHandler),
+    queued::<renew_delegation_token::RenewDelegationTokenRequest>(InHandler),
+    queued::<expire_delegation_token::ExpireDelegationTokenRequest>(InHandler),
+    queued::<describe_delegation_token::DescribeDelegationTokenRequest>(InHandler),
     timed::<elect_leaders::ElectLeadersRequest>(InHandler),
-    active::<incremental_alter_configs::IncrementalAlterConfigsRequest>(InHandler),
+    queued::<incremental_alter_configs::IncrementalAlterConfigsRequest>(InHandler),
     timed::<alter_partition_reassignments::AlterPartitionReassignmentsRequest>(Cluster(Alter)),
     timed::<list_partition_reassignments::ListPartitionReassignmentsRequest>(Cluster(Describe)),
-    active::<alter_client_quotas::AlterClientQuotasRequest>(Cluster(AlterConfigs)),
-    active::<alter_user_scram_credentials::AlterUserScramCredentialsRequest>(Cluster(Alter)),
+    queued::<alter_client_quotas::AlterClientQuotasRequest>(Cluster(AlterConfigs)),
+    queued::<describe_user_scram_credentials::DescribeUserScramCredentialsRequest>(Cluster(
+        Describe,
+    )),
+    queued::<alter_user_scram_credentials::AlterUserScramCredentialsRequest>(Cluster(Alter)),
     raft::<vote::VoteRequest>(Cluster(ClusterAction)),
     raft::<begin_quorum_epoch::BeginQuorumEpochRequest>(Cluster(ClusterAction)),
     raft::<end_quorum_epoch::EndQuorumEpochRequest>(Cluster(ClusterAction)),
     raft::<describe_quorum::DescribeQuorumRequest>(Cluster(Describe)),
-    active::<alter_partition::AlterPartitionRequest>(Cluster(ClusterAction)),
+    queued::<alter_partition::AlterPartitionRequest>(Cluster(ClusterAction)),
     timed::<update_features::UpdateFeaturesRequest>(Cluster(Alter)),
     Route::new::<envelope::EnvelopeRequest>(Cluster(ClusterAction), forwarded::serve),
     raft::<fetch_snapshot::FetchSnapshotRequest>(Cluster(ClusterAction)),
@@ -62,13 +68,13 @@ const ROUTES: &[Route<Call>] = &[
     active::<broker_registration::BrokerRegistrationRequest>(Cluster(ClusterAction)),
     active::<broker_heartbeat::BrokerHeartbeatRequest>(Cluster(ClusterAction)),
     active::<unregister_broker::UnregisterBrokerRequest>(Cluster(Alter)),
-    active::<allocate_producer_ids::AllocateProducerIdsRequest>(Cluster(ClusterAction)),
-    active::<controller_registration::ControllerRegistrationRequest>(Cluster(ClusterAction)),
-    active::<assign_replicas_to_dirs::AssignReplicasToDirsRequest>(Cluster(ClusterAction)),
+    queued::<allocate_producer_ids::AllocateProducerIdsRequest>(Cluster(ClusterAction)),
+    queued::<controller_registration::ControllerRegistrationRequest>(Cluster(ClusterAction)),
+    queued::<assign_replicas_to_dirs::AssignReplicasToDirsRequest>(Cluster(ClusterAction)),
     raft::<add_raft_voter::AddRaftVoterRequest>(Cluster(Alter)),
     raft::<remove_raft_voter::RemoveRaftVoterRequest>(Cluster(Alter)),
     raft::<update_raft_voter::UpdateRaftVoterRequest>(Cluster(ClusterAction)),
-    active::<unregister_controller::UnregisterControllerRequest>(Cluster(Alter)),
+    queued::<unregister_controller::UnregisterControllerRequest>(Cluster(Alter)),
 ];
 
 /// Serves a controller's listeners.
@@ -121,14 +127,12 @@ mod tests {
         }
     }
 
-    /// Apache Kafka's controllers announce two APIs that they do not serve, and neither does klamm.
     #[test]
     fn every_controller_api_is_served() {
         let expected = ApiKey::all().filter(|key| key.listeners().contains(&Listener::Controller));
         let missing = expected.filter(|key| Route::find(ROUTES, *key).is_none());
         let missing: Vec<_> = missing.filter_map(ApiKey::name).collect();
-        let broker_only = ["DescribeDelegationToken", "DescribeUserScramCredentials"];
-        assert_eq!(missing, broker_only);
+        assert!(missing.is_empty(), "{missing:?}");
     }
 
     #[test]

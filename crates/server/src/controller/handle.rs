@@ -1,6 +1,7 @@
 //! The queues that lead to the controller's task.
 
 use std::fmt;
+use std::pin::Pin;
 use std::time::Duration;
 
 use thiserror::Error;
@@ -11,13 +12,15 @@ use crate::os::{Clock, Now};
 use crate::quorum::{DiskEvent, Outcome};
 use crate::rpc::{ConnectionId, Peer};
 
-/// The capacity of the work queue. A full queue applies backpressure to connections.
+/// The capacity of each queue. A full queue applies backpressure to connections.
 const MAX_QUEUED: usize = 1_000;
 
 /// A closure to run on the controller's task.
 pub(super) struct Work {
     /// When the closure was queued, as time since the node started.
     pub(super) queued: Duration,
+    /// Whether the event queue metrics count the closure.
+    pub(super) is_event: bool,
     pub(super) run: Box<dyn FnOnce(&mut Controller) + Send>,
 }
 
@@ -27,10 +30,28 @@ impl fmt::Debug for Work {
     }
 }
 
+/// One attempt to decide a request and write its records.
+pub(super) type Attempt = Pin<Box<dyn Future<Output = Result<(), Stopped>> + Send>>;
+
+/// The requests that wait for their turn to be decided.
+#[derive(Debug)]
+pub(super) struct DecisionQueue(mpsc::Receiver<Attempt>);
+
+impl DecisionQueue {
+    /// Runs the attempts one at a time, until the controller stops.
+    pub(super) async fn run(mut self) -> Result<(), Stopped> {
+        while let Some(attempt) = self.0.recv().await {
+            attempt.await?;
+        }
+        Ok(())
+    }
+}
+
 /// Submits work to the controller.
 #[derive(Clone, Debug)]
 pub(crate) struct Handle {
     work: mpsc::Sender<Work>,
+    decisions: mpsc::Sender<Attempt>,
     closed: mpsc::UnboundedSender<ConnectionId>,
     clock: Clock,
 }
@@ -41,13 +62,23 @@ pub(crate) struct Handle {
 pub(crate) struct Stopped;
 
 impl Handle {
-    /// Submits work, and waits if the queue is full.
+    /// Submits work, and waits if the queue is full. The work must be cheap, because Raft traffic
+    /// waits behind it; see [`Handle::decide`].
     pub(crate) async fn run(
         &self,
         work: impl FnOnce(&mut Controller) + Send + 'static,
     ) -> Result<(), Stopped> {
+        self.submit(true, work).await
+    }
+
+    async fn submit(
+        &self,
+        is_event: bool,
+        work: impl FnOnce(&mut Controller) + Send + 'static,
+    ) -> Result<(), Stopped> {
         let work = Work {
             queued: self.clock.elapsed(),
+            is_event,
             run: Box::new(work),
         };
         self.work.send(work).await.map_err(|_| Stopped)
@@ -65,6 +96,22 @@ impl Handle {
         response.await.map_err(|_| Stopped)
     }
 
+    /// Like [`Handle::query`], for one step of an [`Attempt`]. The metrics count the whole attempt
+    /// as one event.
+    pub(super) async fn step<T: Send + 'static>(
+        &self,
+        step: impl FnOnce(&mut Controller) -> T + Send + 'static,
+    ) -> Result<T, Stopped> {
+        let (respond, response) = oneshot::channel();
+        self.submit(false, |controller| drop(respond.send(step(controller))))
+            .await?;
+        response.await.map_err(|_| Stopped)
+    }
+
+    pub(super) async fn enqueue_decision(&self, attempt: Attempt) -> Result<(), Stopped> {
+        self.decisions.send(attempt).await.map_err(|_| Stopped)
+    }
+
     /// Reports that a connection has closed.
     pub(crate) fn closed(&self, peer: &Peer) {
         peer.close();
@@ -72,9 +119,9 @@ impl Handle {
         let _ = self.closed.send(peer.id);
     }
 
-    /// The length of the work queue.
+    /// The total length of both queues.
     pub(crate) fn queued(&self) -> usize {
-        self.work.max_capacity() - self.work.capacity()
+        2 * MAX_QUEUED - self.work.capacity() - self.decisions.capacity()
     }
 
     pub(crate) fn now(&self) -> Now {
@@ -95,6 +142,7 @@ pub(crate) enum Shutdown {
 #[derive(Debug)]
 pub(crate) struct Inputs {
     pub(super) work: mpsc::Receiver<Work>,
+    pub(super) decisions: DecisionQueue,
     pub(super) closed: mpsc::UnboundedReceiver<ConnectionId>,
     pub(super) disk: mpsc::UnboundedReceiver<DiskEvent>,
     pub(super) responses: mpsc::UnboundedReceiver<Outcome>,
@@ -109,14 +157,17 @@ pub(crate) fn channels(
     stop: oneshot::Receiver<Shutdown>,
 ) -> (Handle, Inputs) {
     let (work, queue) = mpsc::channel(MAX_QUEUED);
+    let (decisions, attempts) = mpsc::channel(MAX_QUEUED);
     let (closed, closings) = mpsc::unbounded_channel();
     let handle = Handle {
         work,
+        decisions,
         closed,
         clock,
     };
     let inputs = Inputs {
         work: queue,
+        decisions: DecisionQueue(attempts),
         closed: closings,
         disk,
         responses,

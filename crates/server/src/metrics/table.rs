@@ -277,7 +277,7 @@ pub(super) const METRICS: &[Metric<Scrape>] = &[
     ),
     gauge(
         "klamm_queued_work",
-        "Events waiting in the controller's queue, which holds at most 1,000.",
+        "Events waiting in the controller's two queues, which hold at most 1,000 each.",
         |scrape, out| out.value(scrape.queued),
     ),
     gauge(

@@ -347,19 +347,37 @@ mod tests {
     use std::time::Duration;
 
     use klamm_config::Properties;
+    use klamm_controller::Decision;
     use klamm_net::{Connection, ConnectionOptions, ServerAddress, TcpConnector};
-    use klamm_protocol::Request;
     use klamm_protocol::messages::api_versions::ApiVersionsRequest;
+    use klamm_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
+    use klamm_protocol::messages::broker_registration::{BrokerRegistrationRequest, Feature};
+    use klamm_protocol::messages::delete_acls::DeleteAclsRequest;
     use klamm_protocol::messages::describe_cluster::DescribeClusterRequest;
+    use klamm_protocol::messages::fetch::FetchRequest;
+    use klamm_protocol::messages::vote::VoteRequest;
+    use klamm_protocol::{BrokerId, Request};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpStream;
+    use tokio::task::JoinSet;
     use tokio::time::Instant;
 
     use super::*;
     use crate::format::{self, InitialQuorum, Plan};
 
+    const CLUSTER_ID: &str = "AAAAAAAAAAAAAAAAAAAAAQ";
+    const TIMEOUT: Duration = Duration::from_secs(60);
+
     async fn call<R: Request + Default>(
         node: &ControllerNode,
+        timeout: Duration,
+    ) -> Option<R::Response> {
+        send(node, &R::default(), timeout).await
+    }
+
+    async fn send<R: Request>(
+        node: &ControllerNode,
+        request: &R,
         timeout: Duration,
     ) -> Option<R::Response> {
         let address = ServerAddress::new("127.0.0.1", node.addresses()[0].port());
@@ -368,7 +386,7 @@ mod tests {
             .await
             .ok()?;
         connection
-            .call(R::STABLE.max, &R::default(), deadline, |_| Duration::ZERO)
+            .call(R::STABLE.max, request, deadline, |_| Duration::ZERO)
             .await
             .ok()
     }
@@ -384,7 +402,7 @@ mod tests {
         let properties = Properties::parse("server.properties", &text).unwrap();
         let (settings, _) = ControllerSettings::read(&properties).unwrap();
         let request = format::Request {
-            cluster_id: "AAAAAAAAAAAAAAAAAAAAAQ".into(),
+            cluster_id: CLUSTER_ID.into(),
             release: None,
             features: Vec::new(),
             quorum: InitialQuorum::Unsaid,
@@ -457,5 +475,80 @@ mod tests {
         }
         let after = call::<ApiVersionsRequest>(&node, long).await.unwrap();
         assert_eq!(after.finalized_features, before.finalized_features);
+    }
+
+    /// Registers broker 2, and unfences it with a heartbeat.
+    async fn start_broker(node: &ControllerNode) {
+        let features = supported_features().map(|(name, range)| Feature {
+            name: name.into(),
+            min_supported_version: range.min,
+            max_supported_version: range.max,
+            ..Feature::default()
+        });
+        let registration = BrokerRegistrationRequest {
+            broker_id: 2,
+            cluster_id: CLUSTER_ID.into(),
+            features: features.collect(),
+            log_dirs: vec![random_id()],
+            ..BrokerRegistrationRequest::default()
+        };
+        let registered = send(node, &registration, TIMEOUT).await.unwrap();
+        assert_eq!(registered.error_code, 0);
+        let heartbeat = BrokerHeartbeatRequest {
+            broker_id: 2,
+            broker_epoch: registered.broker_epoch,
+            current_metadata_offset: registered.broker_epoch,
+            ..BrokerHeartbeatRequest::default()
+        };
+        assert!(!send(node, &heartbeat, TIMEOUT).await.unwrap().is_fenced);
+    }
+
+    #[tokio::test]
+    async fn blocked_handler_and_full_queue_delay_neither_raft_nor_heartbeats() {
+        let dir = tempfile::tempdir().unwrap();
+        let node = start(dir.path(), "").await;
+        // The handler blocks until `release` is dropped, and returns whether it saw the broker.
+        let (release, released) = std::sync::mpsc::channel::<()>();
+        let released = Arc::new(std::sync::Mutex::new(released));
+        let (entered, mut has_entered) = mpsc::unbounded_channel();
+        let handle = node.handle.clone();
+        let blocked = tokio::spawn(async move {
+            let decided = handle.decide("User:admin", move |input| {
+                entered.send(()).unwrap();
+                released.lock().unwrap().recv().unwrap_err();
+                let has_broker = input.basis.image().cluster().broker(BrokerId(2)).is_some();
+                Ok(Decision::answer(has_broker).into())
+            });
+            decided.await.unwrap().unwrap()
+        });
+        has_entered.recv().await.unwrap();
+        let mut waiting = JoinSet::new();
+        for _ in 0..2_000 {
+            let handle = node.handle.clone();
+            waiting.spawn(async move {
+                let decided = handle.decide("User:admin", |_| Ok(Decision::answer(()).into()));
+                decided.await.unwrap().unwrap();
+            });
+        }
+        while node.handle.queued() < 1_000 {
+            tokio::task::yield_now().await;
+        }
+
+        let mut admin = std::pin::pin!(call::<DeleteAclsRequest>(&node, 10 * TIMEOUT));
+        let cluster_traffic = async {
+            call::<FetchRequest>(&node, TIMEOUT).await.unwrap();
+            call::<VoteRequest>(&node, TIMEOUT).await.unwrap();
+            start_broker(&node).await;
+        };
+        tokio::select! {
+            biased;
+            _ = &mut admin => panic!("an admin request bypassed the decision queue"),
+            () = cluster_traffic => {}
+        }
+
+        drop(release);
+        assert!(blocked.await.unwrap(), "an outdated decision took effect");
+        admin.await.unwrap();
+        waiting.join_all().await;
     }
 }

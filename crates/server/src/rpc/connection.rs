@@ -135,8 +135,10 @@ impl<S: Service> Connection<S> {
         let mut receiving = pin!(receive(frames));
         let mut in_progress = None;
         let mut next: Option<Received> = None;
+        // The timer of a throttled client. No request starts until it fires.
+        let mut throttle = None;
         loop {
-            if let Some(request) = next.take_if(|_| in_progress.is_none()) {
+            if let Some(request) = next.take_if(|_| in_progress.is_none() && throttle.is_none()) {
                 if let Some(sasl) = &mut sasl
                     && sasl.intercepts(&request.frame)
                 {
@@ -159,7 +161,7 @@ impl<S: Service> Connection<S> {
                     self.service.serve(origin, request.frame).await
                 }));
             }
-            let is_idle = in_progress.is_none();
+            let (is_idle, is_throttled) = (in_progress.is_none(), throttle.is_some());
             tokio::select! {
                 biased;
                 result = or_pending(in_progress.as_mut()) => {
@@ -170,6 +172,7 @@ impl<S: Service> Connection<S> {
                         Err(RequestError::Close) => return CloseReason::Disconnected,
                         Err(error) => return CloseReason::BadRequest(error.to_string()),
                     };
+                    throttle = response.throttle.map(|time| Box::pin(sleep(time)));
                     self.wait_while_paused().await;
                     tokio::select! {
                         biased;
@@ -187,8 +190,9 @@ impl<S: Service> Connection<S> {
                     }
                     Err(reason) => return reason,
                 },
+                () = or_pending(throttle.as_mut()) => throttle = None,
                 () = self.idle_timeout(), if is_idle => return CloseReason::Idle,
-                reason = self.memory_timeout(), if !is_idle => return reason,
+                reason = self.memory_timeout(), if !is_idle || is_throttled => return reason,
             }
         }
     }

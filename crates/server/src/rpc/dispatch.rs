@@ -32,6 +32,8 @@ pub(crate) enum RequestError {
     Decode { api: ApiVersion, error: DecodeError },
     #[error("{0} is not supported on this listener")]
     Unsupported(ApiVersion),
+    #[error("a request for {api} must not exceed {limit} bytes on this listener")]
+    TooLarge { api: ApiVersion, limit: usize },
     /// The handler's response is invalid in the request's version, which is a bug.
     #[error("failed to encode the response to {api}: {error}")]
     Encode { api: ApiVersion, error: EncodeError },

@@ -44,6 +44,7 @@ top_level_error! { code:
     broker_heartbeat::BrokerHeartbeatRequest,
     broker_registration::BrokerRegistrationRequest,
     create_delegation_token::CreateDelegationTokenRequest,
+    describe_delegation_token::DescribeDelegationTokenRequest,
     describe_log_dirs::DescribeLogDirsRequest,
     describe_quorum::DescribeQuorumRequest,
     end_quorum_epoch::EndQuorumEpochRequest,

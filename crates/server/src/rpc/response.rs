@@ -1,6 +1,7 @@
 //! Writes a response, sending records straight from their files where the transport allows it.
 
 use std::os::fd::{AsFd, BorrowedFd};
+use std::time::Duration;
 use std::{fmt, io};
 
 use bytes::Bytes;
@@ -57,6 +58,8 @@ pub(crate) struct Response {
     /// The response's encoded in-memory pieces, each with the file range that is sent after it.
     parts: Vec<(Segments, Box<dyn FileRegion>)>,
     last: Segments,
+    /// How long the connection's next request is delayed after this response.
+    pub(super) throttle: Option<Duration>,
 }
 
 /// Why a response was not written in full.
@@ -81,8 +84,11 @@ impl From<io::Error> for WriteError {
 
 impl From<Segments> for Response {
     fn from(last: Segments) -> Self {
-        let parts = Vec::new();
-        Self { parts, last }
+        Self {
+            parts: Vec::new(),
+            last,
+            throttle: None,
+        }
     }
 }
 
@@ -99,7 +105,19 @@ impl Response {
         );
         let before = gaps.into_iter().map(|(before, _)| before);
         let parts = before.zip(regions).collect();
-        Self { parts, last }
+        Self {
+            parts,
+            last,
+            throttle: None,
+        }
+    }
+
+    /// Delays the connection's next request, in case the client ignores the response's
+    /// `throttle_time_ms` (KIP-219). Has no effect on a response that goes into an Envelope.
+    pub(crate) fn with_throttle(self, throttle_time_ms: i32) -> Self {
+        let millis = u64::try_from(throttle_time_ms).ok().filter(|ms| *ms > 0);
+        let throttle = millis.map(Duration::from_millis);
+        Self { throttle, ..self }
     }
 
     /// Returns the response's header and body, to embed in an Envelope response. The response must

@@ -48,6 +48,8 @@ pub(super) const TOPIC_DEFAULTS: &[&str] = &[
 const CONTROLLER_KEYS: &[&str] = &[
     "auto.leader.rebalance.enable",
     "controller.quorum.auto.join.enable",
+    "controller.quota.window.num",
+    "controller.quota.window.size.seconds",
     "delegation.token.expiry.check.interval.ms",
     "delegation.token.expiry.time.ms",
     "delegation.token.max.lifetime.ms",

@@ -293,6 +293,18 @@ pub(super) static KEYS: KeyTable = KeyTable {
             "true",
             "Whether topics can be deleted.",
         ),
+        key(
+            "controller.quota.window.num",
+            int(1),
+            "11",
+            "Number of windows in a burst of controller_mutation_rate.",
+        ),
+        key(
+            "controller.quota.window.size.seconds",
+            int(1),
+            "1",
+            "Length of each window of controller_mutation_rate.",
+        ),
         // Authorization.
         key(
             "authorizer.class.name",

@@ -6,8 +6,6 @@ pub(super) const UNUSED: &[&str] = &[
     "connection.failed.authentication.delay.ms",
     "connections.max.reauth.ms",
     "controller.quorum.append.linger.ms",
-    "controller.quota.window.num",
-    "controller.quota.window.size.seconds",
     "early.start.listeners",
     "kafka.metrics.polling.interval.secs",
     "kafka.metrics.reporters",

@@ -1,8 +1,17 @@
 //! Topic auto-creation through Metadata.
 
-use klamm_protocol::messages::metadata::MetadataRequest;
+use std::time::Duration;
 
-use crate::cluster::Cluster;
+use klamm_net::{Connection, ConnectionOptions, TcpConnector};
+use klamm_protocol::ErrorCode;
+use klamm_protocol::messages::alter_client_quotas::{
+    AlterClientQuotasRequest, OpData, RequestEntityData, RequestEntryData,
+};
+use klamm_protocol::messages::delete_topics::DeleteTopicsRequest;
+use klamm_protocol::messages::metadata::MetadataRequest;
+use tokio::time::{Instant, timeout};
+
+use crate::cluster::{Cluster, PATIENCE};
 use crate::versions::{ask, connect, named, names};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -51,4 +60,50 @@ async fn failed_creation_is_retried() {
     cluster.add(2).await;
     ask(&connection, 12, &named("orders")).await;
     cluster.until(1, "orders", "it is created", |_| true).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn auto_creation_uses_the_mutation_quota_and_the_broker_throttles_the_client() {
+    let cluster = Cluster::of(1).await;
+    let other = connect(&cluster, 1).await;
+    let quota = RequestEntryData {
+        entity: vec![RequestEntityData {
+            entity_type: "client-id".into(),
+            entity_name: Some("app".into()),
+            ..RequestEntityData::default()
+        }],
+        ops: vec![OpData {
+            key: "controller_mutation_rate".into(),
+            value: 0.001,
+            ..OpData::default()
+        }],
+        ..RequestEntryData::default()
+    };
+    let quotas = AlterClientQuotasRequest {
+        entries: vec![quota],
+        ..AlterClientQuotasRequest::default()
+    };
+    assert_eq!(ask(&other, 1, &quotas).await.entries[0].error_code, 0);
+    let options = ConnectionOptions {
+        client_id: Some("app".into()),
+        ..ConnectionOptions::default()
+    };
+    let (connector, address) = (TcpConnector::default(), cluster.address(1));
+    let app = Connection::open(&connector, &address, options, Instant::now() + PATIENCE);
+    let app = app.await.unwrap();
+
+    let metadata = named("orders");
+    ask(&app, 12, &metadata).await;
+    cluster.until(1, "orders", "it is created", |_| true).await;
+    let delete = DeleteTopicsRequest {
+        topic_names: vec!["orders".into()],
+        ..DeleteTopicsRequest::default()
+    };
+    let response = ask(&app, 5, &delete).await;
+    let code = ErrorCode(response.responses[0].error_code);
+    assert_eq!(code, ErrorCode::THROTTLING_QUOTA_EXCEEDED);
+    assert!(response.throttle_time_ms > 500_000);
+    let next = timeout(Duration::from_millis(200), ask(&app, 12, &metadata));
+    assert!(next.await.is_err(), "the client is not throttled");
+    assert_eq!(ask(&other, 5, &delete).await.responses[0].error_code, 0);
 }

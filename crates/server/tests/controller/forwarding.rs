@@ -42,7 +42,7 @@ pub(crate) fn envelope<R: Request>(user: &str, request: &R) -> EnvelopeRequest {
 }
 
 /// The response to a forwarded request.
-async fn answer<R: Request>(client: &Client, user: &str, request: &R) -> R::Response {
+pub(crate) async fn answer<R: Request>(client: &Client, user: &str, request: &R) -> R::Response {
     let response: EnvelopeResponse = client.ask(&envelope(user, request)).await;
     assert_eq!(ErrorCode(response.error_code), ErrorCode::NONE);
     let inner = response.response_data.expect("an answer");

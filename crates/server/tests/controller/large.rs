@@ -1,8 +1,9 @@
-//! Requests that produce more records than fit in one batch.
+//! Large requests, and those that produce more records than fit in one batch.
 
 use klamm_metadata::Image;
+use klamm_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
 use klamm_protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
-use klamm_protocol::{BrokerId, ErrorCode};
+use klamm_protocol::{BrokerId, ErrorCode, Uuid};
 
 use crate::support::admin::topic;
 use crate::support::{Broker, Follower, NodeDir};
@@ -54,4 +55,17 @@ async fn one_request_elects_20_000_partitions() {
     observer
         .until("all are led by their preferred leaders", are_led)
         .await;
+}
+
+#[tokio::test]
+async fn oversized_heartbeat_closes_the_connection() {
+    let home = NodeDir::new();
+    let controller = home.start().await;
+    let client = controller.connect().await;
+    let with_dirs = |count| BrokerHeartbeatRequest {
+        offline_log_dirs: vec![Uuid::ZERO; count],
+        ..BrokerHeartbeatRequest::default()
+    };
+    assert!(!client.is_refused(1, &with_dirs(4_000)).await);
+    assert!(client.is_refused(1, &with_dirs(5_000)).await);
 }

@@ -6,6 +6,7 @@ mod failover;
 mod forwarding;
 mod http;
 mod large;
+mod quotas;
 mod rebalance;
 mod snapshots;
 mod starts;

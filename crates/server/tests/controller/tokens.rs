@@ -1,10 +1,15 @@
-//! Delegation tokens, which brokers ask for on behalf of their clients.
+//! Delegation tokens, which brokers request on behalf of their clients, and SCRAM credentials.
 
 use bytes::Bytes;
 use klamm_metadata::Image;
+use klamm_protocol::messages::alter_user_scram_credentials::{
+    AlterUserScramCredentialsRequest, ScramCredentialUpsertion,
+};
 use klamm_protocol::messages::create_delegation_token::{
     CreateDelegationTokenRequest, CreateDelegationTokenResponse,
 };
+use klamm_protocol::messages::describe_delegation_token::DescribeDelegationTokenRequest;
+use klamm_protocol::messages::describe_user_scram_credentials::DescribeUserScramCredentialsRequest;
 use klamm_protocol::messages::expire_delegation_token::ExpireDelegationTokenRequest;
 use klamm_protocol::messages::renew_delegation_token::RenewDelegationTokenRequest;
 use klamm_protocol::{ErrorCode, Request, frame};
@@ -93,6 +98,8 @@ async fn tokens_require_a_secret_and_authentication() {
     let answer = client.ask(&renewal(&Bytes::from_static(b"any"))).await;
     let code = ErrorCode(answer.error_code);
     assert_eq!(code, ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED);
+    let described = client.ask(&DescribeDelegationTokenRequest::default()).await;
+    assert_eq!(ErrorCode(described.error_code), code);
 }
 
 #[tokio::test]
@@ -117,4 +124,26 @@ async fn token_for_another_owner_requires_permission() {
     assert_eq!(code, ErrorCode::DELEGATION_TOKEN_AUTHORIZATION_FAILED);
     let own = create(&client, "alice", -1).await;
     assert_eq!(ErrorCode(own.error_code), ErrorCode::NONE);
+}
+
+#[tokio::test]
+async fn scram_credentials_are_described() {
+    let home = NodeDir::new();
+    let controller = home.start().await;
+    let client = controller.connect().await;
+    let alter = AlterUserScramCredentialsRequest {
+        upsertions: vec![ScramCredentialUpsertion {
+            name: "alice".into(),
+            mechanism: 1,
+            iterations: 5_000,
+            salted_password: Bytes::from_static(b"salted"),
+            ..Default::default()
+        }],
+        ..Default::default()
+    };
+    assert_eq!(client.ask(&alter).await.results[0].error_code, 0);
+    let describe = DescribeUserScramCredentialsRequest::default();
+    let alice = &client.ask(&describe).await.results[0];
+    assert_eq!(alice.user, "alice");
+    assert_eq!(alice.credential_infos[0].iterations, 5_000);
 }

@@ -14,11 +14,11 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::ApiContext;
+use super::call::Call;
 use super::forward::envelope;
 use crate::broker::channel::ChannelError;
 use crate::metrics::LogLimiter;
 use crate::os::Clock;
-use crate::rpc::Client;
 use crate::settings::AutoCreationSettings;
 
 /// The maximum time that a request waits for a topic to be auto-created. Creation normally takes
@@ -107,13 +107,13 @@ impl AutoCreation {
 
 impl ApiContext {
     /// Auto-creates the named topics. Waits up to `MAX_WAIT` for each topic to appear in this
-    /// broker's metadata or to fail. The controller authorizes the creation as `client`. Internal
-    /// topics pass `None`, which uses this broker's own principal.
-    pub(crate) async fn auto_create(self: &Arc<Self>, names: &[&str], client: Option<&Client>) {
+    /// broker's metadata or to fail. The controller applies the ACLs and quotas of the client of
+    /// `call`. Internal topics pass `None`, which uses this broker's own principal.
+    pub(super) async fn auto_create(self: &Arc<Self>, names: &[&str], call: Option<&Call>) {
         let topics = self.auto_creation.begin(names);
         if !topics.is_empty() {
             // A separate task outlives the wait and the client's connection.
-            tokio::spawn(Arc::clone(self).create_topics(topics, client.cloned()));
+            tokio::spawn(Arc::clone(self).create_topics(topics, call.cloned()));
         }
         let mut in_flight = self.auto_creation.in_flight.subscribe();
         let finished = in_flight.wait_for(|topics| !names.iter().any(|it| topics.contains(*it)));
@@ -121,14 +121,14 @@ impl ApiContext {
         let _ = timeout(MAX_WAIT, finished).await;
     }
 
-    async fn create_topics(self: Arc<Self>, topics: Vec<CreatableTopic>, client: Option<Client>) {
+    async fn create_topics(self: Arc<Self>, topics: Vec<CreatableTopic>, call: Option<Call>) {
         let timeout_ms = self.settings.request_timeout.as_millis();
         let request = CreateTopicsRequest {
             topics,
             timeout_ms: i32::try_from(timeout_ms).unwrap_or(i32::MAX),
             ..Default::default()
         };
-        let result = self.send_create_topics(&request, client).await;
+        let result = self.send_create_topics(&request, call).await;
         if let Ok(response) = &result {
             let mut published = self.published.clone();
             let visible = published.wait_for(|now| {
@@ -144,18 +144,18 @@ impl ApiContext {
     async fn send_create_topics(
         &self,
         request: &CreateTopicsRequest,
-        client: Option<Client>,
+        call: Option<Call>,
     ) -> Result<CreateTopicsResponse, SendError> {
         let deadline = Instant::now() + self.settings.request_timeout;
-        let Some(client) = client else {
+        let Some(call) = call else {
             return Ok(self.forwarding.send(request, deadline).await?);
         };
         let latest = CreateTopicsRequest::STABLE.max;
         let offered = self.forwarding.offered(CreateTopicsRequest::KEY);
         let version = offered.map_or(latest, |offered| offered.max.min(latest));
-        let frame = encode_request(0, None, version, request)?.into_bytes();
+        let frame = encode_request(0, call.client_id.as_ref(), version, request)?.into_bytes();
         // An envelope carries the request without its size prefix.
-        let envelope = envelope(&client, frame.slice(size_of::<i32>()..));
+        let envelope = envelope(&call.origin.client, frame.slice(size_of::<i32>()..));
         let response = self.forwarding.send(&envelope, deadline).await?;
         match (ErrorCode(response.error_code), response.response_data) {
             (ErrorCode::NONE, Some(bytes)) => {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use klamm_controller::View;
 use klamm_metadata::Operation;
-use klamm_protocol::Request;
+use klamm_protocol::{Request, SmallString};
 
 use super::ApiContext;
 use crate::rpc::{
@@ -17,6 +17,8 @@ pub(super) struct Call {
     pub(super) version: i16,
     pub(super) authorization: Authorization,
     pub(super) origin: Origin,
+    /// The client id in the request's header. Only [`local`] routes set it.
+    pub(super) client_id: Option<SmallString>,
     pub(super) broker: Arc<ApiContext>,
 }
 
@@ -55,9 +57,10 @@ pub(super) const fn local<R: Handler>(authorization: Authorization) -> Route<Cal
         authorization,
         Authorization::Open | Authorization::InHandler
     ));
-    Route::new::<R>(authorization, |call, frame| {
+    Route::new::<R>(authorization, |mut call: Call, frame| {
         Box::pin(async move {
-            let (header, request) = decode::<R>(&frame)?;
+            let (mut header, request) = decode::<R>(&frame)?;
+            call.client_id = header.client_id.take();
             respond::<R>(&header, &request.handle(call).await?)
         })
     })

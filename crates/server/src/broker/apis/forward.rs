@@ -57,14 +57,18 @@ pub(super) const fn forwarded_and_awaited<R: Change>() -> Route<Call> {
                 Forwarded::Response(bytes) => bytes,
                 Forwarded::Failed(response) => return respond::<R>(&header, &response),
             };
+            let mut throttle_time_ms = 0;
             if let Ok((_, response)) = decode_response::<R>(&bytes, call.version) {
+                throttle_time_ms = R::throttle_time_ms(&response.value);
                 let mut published = call.broker.published.clone();
                 let visible = published
                     .wait_for(|now| request.is_visible(&response.value, &before, &now.image));
                 // The change is committed even if this times out.
                 let _ = timeout(VISIBILITY_TIMEOUT, visible).await;
             }
-            relay::<R>(&call, &bytes)
+            // The controller cannot throttle its connection, which all clients share.
+            let response = relay::<R>(&call, &bytes)?;
+            Ok(response.map(|response| response.with_throttle(throttle_time_ms)))
         })
     })
 }
@@ -125,9 +129,16 @@ pub(super) trait Change: ErrorResponse {
     /// Whether the metadata in `image` already includes every change that `response` reports as
     /// successful. `before` is the metadata as it was before the request was forwarded.
     fn is_visible(&self, response: &Self::Response, before: &Image, image: &Image) -> bool;
+
+    /// How long `controller_mutation_rate` throttles the client.
+    fn throttle_time_ms(response: &Self::Response) -> i32;
 }
 
 impl Change for CreateTopicsRequest {
+    fn throttle_time_ms(response: &CreateTopicsResponse) -> i32 {
+        response.throttle_time_ms
+    }
+
     fn is_visible(&self, response: &CreateTopicsResponse, _: &Image, image: &Image) -> bool {
         let created = response.topics.iter().filter(|topic| topic.error_code == 0);
         let exists = |topic: &CreatableTopicResult| image.topics().by_name(&topic.name).is_some();
@@ -136,6 +147,10 @@ impl Change for CreateTopicsRequest {
 }
 
 impl Change for DeleteTopicsRequest {
+    fn throttle_time_ms(response: &DeleteTopicsResponse) -> i32 {
+        response.throttle_time_ms
+    }
+
     fn is_visible(&self, response: &DeleteTopicsResponse, before: &Image, image: &Image) -> bool {
         let mut gone = response
             .responses
@@ -154,6 +169,10 @@ impl Change for DeleteTopicsRequest {
 }
 
 impl Change for CreatePartitionsRequest {
+    fn throttle_time_ms(response: &CreatePartitionsResponse) -> i32 {
+        response.throttle_time_ms
+    }
+
     fn is_visible(&self, response: &CreatePartitionsResponse, _: &Image, image: &Image) -> bool {
         let succeeded = response
             .results

@@ -38,8 +38,7 @@ impl Handler for MetadataRequest {
         if !auto_creates || missing.is_empty() {
             return Ok(response);
         }
-        let client = Some(&call.origin.client);
-        call.broker.auto_create(&missing, client).await;
+        call.broker.auto_create(&missing, Some(&call)).await;
         Ok(describe(&self, &call, auto_creates))
     }
 }

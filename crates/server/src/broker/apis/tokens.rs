@@ -2,10 +2,9 @@
 //! them.
 
 use klamm_controller::{
-    CreateDelegationToken, DelegationTokenConfig, DescribeDelegationToken, TokenRequester,
-    expire_delegation_token, renew_delegation_token,
+    CreateDelegationToken, DelegationTokenConfig, TokenRequester, expire_delegation_token,
+    renew_delegation_token,
 };
-use klamm_metadata::{Operation, ResourceType};
 use klamm_protocol::Uuid;
 use klamm_protocol::messages::create_delegation_token::CreateDelegationTokenRequest;
 use klamm_protocol::messages::describe_delegation_token::DescribeDelegationTokenRequest;
@@ -16,7 +15,7 @@ use super::call::{Call, Handler, Outcome};
 use super::forward::forward;
 use crate::os::Clock;
 use crate::rpc::{
-    Authorization, ErrorResponse, Route, created_token_in, decode, described_tokens_in, respond,
+    Authorization, ErrorResponse, Route, created_token_in, decode, describe_tokens, respond,
 };
 
 /// Builds the route for an API that creates, renews or expires delegation tokens. The broker
@@ -71,18 +70,9 @@ impl Handler for ExpireDelegationTokenRequest {
 
 impl Handler for DescribeDelegationTokenRequest {
     async fn handle(self, call: Call) -> Outcome<Self> {
-        let access = call.access();
-        let describe = DescribeDelegationToken {
-            request: &self,
-            requester: requester(&call),
-            may_describe: &|id| {
-                access.allows_quietly(Operation::Describe, ResourceType::DelegationToken, id)
-            },
-            may_describe_of: &|owner| {
-                access.allows_quietly(Operation::DescribeTokens, ResourceType::User, owner)
-            },
-        };
-        call.with_view(|view| describe.answer(view, &call.broker.tokens))
-            .map(|response| described_tokens_in(call.version, response))
+        let (access, config) = (call.access(), &call.broker.tokens);
+        call.with_view(|view| {
+            describe_tokens(&self, call.version, requester(&call), &access, view, config)
+        })
     }
 }

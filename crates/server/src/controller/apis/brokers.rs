@@ -12,6 +12,7 @@ use klamm_protocol::messages::unregister_broker::{
 use klamm_protocol::{BrokerId, ErrorCode};
 
 use super::call::{ActiveHandler, Call, Outcome};
+use super::queued::{Context, Decided, Handler};
 use crate::controller::Active;
 use crate::rpc::ErrorResponse;
 
@@ -83,9 +84,8 @@ impl ActiveHandler for UnregisterBrokerRequest {
     }
 }
 
-impl ActiveHandler for AllocateProducerIdsRequest {
-    fn handle(&self, _: &Call, active: &mut Active<'_>) -> Outcome<Self> {
-        let decision = allocate_producer_ids(&active.view()?, self);
-        active.commit(decision)
+impl Handler for AllocateProducerIdsRequest {
+    fn decide(&self, context: &Context<'_>) -> Decided<Self> {
+        Ok(allocate_producer_ids(&context.view, self).into())
     }
 }

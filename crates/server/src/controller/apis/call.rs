@@ -1,4 +1,5 @@
-//! The path of a request through the controller.
+//! The context of a request, and the path of those that the controller's own task handles: Raft,
+//! the broker lifecycle and connection setup. They never wait in the decision queue.
 //!
 //! The connection's task decodes the request and queues it as a closure. The controller's task
 //! authorizes the request and runs the handler. The handler's records are appended and applied
@@ -9,15 +10,21 @@
 use std::convert::identity;
 
 use bytes::Bytes;
-use klamm_controller::View;
+use klamm_metadata::Image;
+use klamm_protocol::messages::request_header::RequestHeader;
 use klamm_protocol::{ErrorCode, Request};
 use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
 
-use crate::controller::{Active, CommitError, Controller, Handle, Pending};
+use crate::controller::{Active, CommitError, Controller, Handle, NodeInfo, Pending};
 use crate::rpc::{
-    Authorization, Client, ErrorResponse, Origin, RequestError, RequestResult, Route, decode,
-    respond,
+    Access, Authorization, Client, ErrorResponse, Origin, RequestError, RequestResult, Route,
+    decode, respond,
 };
+
+/// The largest request that is processed on a thread that also serves Raft traffic. Real Raft and
+/// broker lifecycle requests have a few kilobytes at most.
+const MAX_INLINE_BYTES: usize = 64 << 10;
 
 /// The context of a request.
 #[derive(Clone, Debug)]
@@ -38,21 +45,17 @@ pub(super) struct Call {
 /// once that offset is committed.
 pub(super) type Outcome<R> = Result<Pending<<R as Request>::Response>, CommitError>;
 
-/// An API that only the active controller serves.
+/// A broker lifecycle API, which only the active controller serves.
 pub(super) trait ActiveHandler: ErrorResponse {
     fn handle(&self, call: &Call, active: &mut Active<'_>) -> Outcome<Self>;
 }
 
-/// A read-only API that standby controllers serve too.
+/// A cheap read-only API that standby controllers serve too.
 pub(super) trait ReadHandler: ErrorResponse {
     /// Whether the handler reads uncommitted metadata, in which case the response is held until
     /// that metadata is committed. Must be false for APIs used during connection setup. Holding
     /// those responses would deadlock, because voters must connect before they can commit anything.
     const READS_UNCOMMITTED: bool = true;
-
-    /// Whether a loss of leadership fails the request with NOT_CONTROLLER. This applies while the
-    /// response is waiting for metadata to be committed.
-    const FAILS_ON_STEP_DOWN: bool = false;
 
     fn handle(&self, call: &Call, controller: &Controller) -> Self::Response;
 }
@@ -73,17 +76,50 @@ impl Call {
         self.envelope.is_some()
     }
 
-    /// Computes a response from the controller's metadata. Responds with NOT_CONTROLLER if a standby
-    /// has not replayed any metadata yet.
-    pub(super) fn with_view<R: ErrorResponse>(
+    /// Authorizes the client and any forwarding broker. Returns the request's result if either is
+    /// not authorized. While the metadata may still lack ACLs, only super users are.
+    pub(super) fn denial<R: ErrorResponse>(
         &self,
         request: &R,
-        controller: &Controller,
-        read: impl FnOnce(&View<'_>) -> R::Response,
-    ) -> R::Response {
-        match View::new(controller.image(), &controller.node.settings.controller) {
-            Some(view) => read(&view),
-            None => request.error_response(self.version, ErrorCode::NOT_CONTROLLER, None),
+        node: &NodeInfo,
+        image: &Image,
+        has_all_acls: bool,
+    ) -> Option<Result<R::Response, RequestError>> {
+        let authorizer = node.authorizer.as_ref()?;
+        let broker = self.envelope.iter().map(|(broker, _)| broker);
+        let mut clients = broker.chain(std::iter::once(&self.origin.client));
+        if self.authorization != Authorization::Open
+            && !has_all_acls
+            && !clients.all(|client| authorizer.admits_while_loading(client))
+        {
+            let text = Some("the controller has not loaded the ACLs yet");
+            return Some(self.fail(request, ErrorCode::NOT_CONTROLLER, text));
+        }
+        let allows = |client: &Client, operation| {
+            Access::new(Some(authorizer), client, || image).allows_on_cluster(operation)
+        };
+        if let Some((broker, Authorization::Cluster(operation))) = &self.envelope
+            && !allows(broker, *operation)
+        {
+            let error = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
+            return Some(Err(RequestError::Envelope(error)));
+        }
+        let is_allowed = |operation| allows(&self.origin.client, operation);
+        let denial = self.authorization.denial(request, self.version, is_allowed);
+        denial.map(Ok)
+    }
+
+    /// Decodes a request for [`Call::submit`]. Its size limits the time that it can take.
+    pub(super) fn decode_small<R: Request>(
+        &self,
+        frame: &Bytes,
+    ) -> Result<(RequestHeader, R), RequestError> {
+        match frame.len() <= MAX_INLINE_BYTES {
+            true => decode(frame),
+            false => Err(RequestError::TooLarge {
+                api: R::api_version(self.version),
+                limit: MAX_INLINE_BYTES,
+            }),
         }
     }
 
@@ -99,28 +135,9 @@ impl Call {
         let (reply, result) = oneshot::channel();
         let (reply, queue) = (Reply(reply), self.controller.clone());
         let queued = queue.run(move |controller| {
-            let broker = self.envelope.iter().map(|(broker, _)| broker);
-            let mut clients = broker.chain(std::iter::once(&self.origin.client));
-            if self.authorization != Authorization::Open
-                && !clients.all(|client| controller.can_authorize(client))
-            {
-                let text = Some("the controller has not loaded the ACLs yet");
-                let response = self.fail(&request, ErrorCode::NOT_CONTROLLER, text);
-                return reply.send(response.map(denied));
-            }
-            if let Some((broker, Authorization::Cluster(operation))) = &self.envelope
-                && !controller.access(broker).allows_on_cluster(*operation)
-            {
-                let error = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
-                return reply.send(Err(RequestError::Envelope(error)));
-            }
-            let access = controller.access(&self.origin.client);
-            let is_allowed = |operation| access.allows_on_cluster(operation);
-            match self
-                .authorization
-                .denial(&request, self.version, is_allowed)
-            {
-                Some(response) => reply.send(Ok(denied(response))),
+            let (node, image) = (controller.node(), controller.image());
+            match self.denial(&request, node, image, controller.has_all_acls()) {
+                Some(denial) => reply.send(denial.map(denied)),
                 None => work(controller, request, self, reply),
             }
         });
@@ -133,11 +150,11 @@ impl Call {
         frame: Bytes,
         work: fn(&mut Controller, R, Self, Reply<R::Response>),
     ) -> RequestResult {
-        let (header, request) = decode::<R>(&frame)?;
+        let (header, request) = self.decode_small::<R>(&frame)?;
         respond::<R>(&header, &self.submit(request, identity, work).await?)
     }
 
-    fn fail<R: ErrorResponse>(
+    pub(super) fn fail<R: ErrorResponse>(
         &self,
         request: &R,
         error: ErrorCode,
@@ -149,6 +166,19 @@ impl Call {
             _ => Ok(request.error_response(self.version, error, text)),
         }
     }
+}
+
+/// Runs `process`, whose cost grows with the size of the frame. A large frame is processed on
+/// another thread, because the threads of the async runtime also serve the Raft connections.
+pub(super) async fn with_frame<T: Send + 'static>(
+    frame: Bytes,
+    process: impl FnOnce(&Bytes) -> Result<T, RequestError> + Send + 'static,
+) -> Result<T, RequestError> {
+    if frame.len() <= MAX_INLINE_BYTES {
+        return process(&frame);
+    }
+    let processed = spawn_blocking(move || process(&frame)).await;
+    processed.unwrap_or(Err(RequestError::Close))
 }
 
 pub(super) const fn active<R: ActiveHandler>(authorization: Authorization) -> Route<Call> {
@@ -163,7 +193,7 @@ pub(super) const fn read<R: ReadHandler>(authorization: Authorization) -> Route<
     })
 }
 
-pub(super) fn run_active<R: ActiveHandler>(
+fn run_active<R: ActiveHandler>(
     controller: &mut Controller,
     request: R,
     call: Call,
@@ -181,8 +211,8 @@ pub(super) fn run_active<R: ActiveHandler>(
             });
         }),
         Err(error) => {
-            tracing::error!(api = %R::api_version(call.version), %error, "request failed");
-            reply.send(call.fail(&request, (&error).into(), Some(&error.to_string())));
+            let code = error.log(R::api_version(call.version));
+            reply.send(call.fail(&request, code, Some(&error.to_string())));
         }
     }
 }
@@ -195,12 +225,7 @@ fn run_read<R: ReadHandler>(
 ) {
     let response = request.handle(&call, controller);
     match R::READS_UNCOMMITTED && controller.runtime.is_active() {
-        true => controller.respond_after(controller.end(), move |is_committed| {
-            reply.send(match is_committed || !R::FAILS_ON_STEP_DOWN {
-                true => Ok(response),
-                false => call.fail(&request, ErrorCode::NOT_CONTROLLER, None),
-            });
-        }),
+        true => controller.respond_after(controller.end(), move |_| reply.send(Ok(response))),
         false => reply.send(Ok(response)),
     }
 }

@@ -11,8 +11,10 @@ use klamm_protocol::messages::update_features::UpdateFeaturesRequest;
 use klamm_protocol::{BrokerId, ErrorCode};
 
 use super::ROUTES;
-use super::call::{ActiveHandler, Call, Outcome, ReadHandler};
-use crate::controller::{Active, Controller};
+use super::call::{Call, ReadHandler};
+use super::queued::{Context, Decided, Handler};
+use crate::controller::Controller;
+use crate::controller::decisions::{KRaftUpgrade, Proposal};
 use crate::rpc::{ErrorResponse, NodeVersions};
 use crate::settings::supported_features;
 
@@ -73,38 +75,34 @@ impl ReadHandler for ApiVersionsRequest {
     }
 }
 
-impl ActiveHandler for UpdateFeaturesRequest {
-    fn handle(&self, call: &Call, active: &mut Active<'_>) -> Outcome<Self> {
+impl Handler for UpdateFeaturesRequest {
+    fn decide(&self, context: &Context<'_>) -> Decided<Self> {
         let update = UpdateFeatures {
             request: self,
-            version: call.version,
-            kraft_version: active.runtime.raft().kraft_version().0,
+            version: context.call.version,
+            kraft_version: context.kraft_version(),
         };
-        let decision = update.decide(&active.view()?);
-        if decision.response.error_code == 0
-            && let Some(level) = update.kraft_upgrade()
-            && let Err(error) = active
-                .runtime
-                .upgrade_kraft_version(level, self.validate_only)
-        {
-            let text = format!("Invalid update version {level} for feature kraft.version: {error}");
-            let code = ErrorCode::INVALID_UPDATE_VERSION;
-            return Ok(active.read(self.error_response(call.version, code, Some(&text))));
-        }
-        active.commit(decision)
+        let decision = update.decide(&context.view);
+        let is_valid = decision.response.error_code == 0;
+        let level = update.kraft_upgrade().filter(|_| is_valid);
+        Ok(Proposal {
+            kraft_upgrade: level.map(|level| KRaftUpgrade {
+                level,
+                validate_only: self.validate_only,
+            }),
+            ..decision.into()
+        })
     }
 }
 
-impl ActiveHandler for ControllerRegistrationRequest {
-    fn handle(&self, _: &Call, active: &mut Active<'_>) -> Outcome<Self> {
-        let decision = register_controller(&active.view()?, self);
-        active.commit(decision)
+impl Handler for ControllerRegistrationRequest {
+    fn decide(&self, context: &Context<'_>) -> Decided<Self> {
+        Ok(register_controller(&context.view, self).into())
     }
 }
 
-impl ActiveHandler for UnregisterControllerRequest {
-    fn handle(&self, _: &Call, active: &mut Active<'_>) -> Outcome<Self> {
-        let decision = unregister_controller(&active.view()?, self);
-        active.commit(decision)
+impl Handler for UnregisterControllerRequest {
+    fn decide(&self, context: &Context<'_>) -> Decided<Self> {
+        Ok(unregister_controller(&context.view, self).into())
     }
 }

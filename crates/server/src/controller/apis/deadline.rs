@@ -12,15 +12,16 @@ use bytes::Bytes;
 use klamm_protocol::ErrorCode;
 use klamm_protocol::messages::*;
 
-use super::call::{ActiveHandler, Call, run_active};
+use super::call::{Call, with_frame};
+use super::queued::{self, Handler};
 use crate::controller::Handle;
-use crate::rpc::{Authorization, RequestResult, Route, decode, respond};
+use crate::rpc::{Authorization, RequestResult, Route, decode};
 
-const MESSAGE: &str =
-    "a majority of controllers did not respond; the request may still take effect";
+const MESSAGE: &str = "the controller is busy, or a majority of controllers did not respond; the \
+                       request may still take effect";
 
 /// A request that has a timeout field.
-pub(super) trait Timed: ActiveHandler {
+pub(super) trait Timed: Handler {
     fn timeout_ms(&self) -> i32;
 }
 
@@ -51,17 +52,15 @@ pub(super) const fn timed<R: Timed>(authorization: Authorization) -> Route<Call>
 }
 
 async fn serve<R: Timed>(call: Call, frame: Bytes) -> RequestResult {
-    let (header, request) = decode::<R>(&frame)?;
-    let expired = expired(call.controller.clone(), request.timeout_ms());
-    let response = tokio::select! {
+    let timeout_ms = |frame: &Bytes| Ok(decode::<R>(frame)?.1.timeout_ms());
+    let timeout_ms = with_frame(frame.clone(), timeout_ms).await?;
+    tokio::select! {
         biased;
-        response = call.submit(request, std::convert::identity, run_active::<R>) => response?,
-        () = expired => {
-            let (version, error) = (header.request_api_version, ErrorCode::REQUEST_TIMED_OUT);
-            decode::<R>(&frame)?.1.error_response(version, error, Some(MESSAGE))
-        }
-    };
-    respond::<R>(&header, &response)
+        result = queued::serve::<R>(call.clone(), frame.clone()) => return result,
+        () = expired(call.controller.clone(), timeout_ms) => {}
+    }
+    let (error, text) = (ErrorCode::REQUEST_TIMED_OUT, MESSAGE.to_owned());
+    queued::fail::<R>(call, frame, error, Some(text)).await
 }
 
 /// Completes when a request's `timeout_ms` has elapsed. Never completes if `timeout_ms` is not

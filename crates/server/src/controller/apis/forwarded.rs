@@ -1,7 +1,7 @@
 //! Envelope (KIP-590): a request that a broker forwards for its client.
 //!
 //! The inner request is dispatched like any other, using the client principal from the Envelope.
-//! The controller task authorizes both the forwarding broker and that client in one step.
+//! The forwarding broker and that client are authorized in one step.
 
 use std::convert::identity;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -12,7 +12,7 @@ use klamm_protocol::messages::envelope::{EnvelopeRequest, EnvelopeResponse};
 use klamm_protocol::{ErrorCode, Message, decode as decode_message, frame};
 
 use super::ROUTES;
-use super::call::Call;
+use super::call::{Call, with_frame};
 use crate::rpc::{
     Client, ErrorResponse, RequestError, RequestResult, Response, ResponseFuture, decode, dispatch,
     is_forwardable, respond,
@@ -20,8 +20,12 @@ use crate::rpc::{
 
 pub(super) fn serve(call: Call, frame: Bytes) -> ResponseFuture {
     Box::pin(async move {
-        let (header, envelope) = decode::<EnvelopeRequest>(&frame)?;
-        let error = match serve_inner(call.clone(), &envelope).await {
+        let opened = with_frame(frame, |frame| {
+            let (header, envelope) = decode::<EnvelopeRequest>(frame)?;
+            Ok((header, client(&envelope), envelope.request_data))
+        });
+        let (header, client, inner) = opened.await?;
+        let error = match serve_inner(call.clone(), client, inner).await {
             Ok(inner) => {
                 let response = EnvelopeResponse {
                     response_data: inner.map(Response::into_payload),
@@ -34,6 +38,7 @@ pub(super) fn serve(call: Call, frame: Bytes) -> ResponseFuture {
         };
         // The request may have failed before the broker was authorized, and a denial takes
         // precedence.
+        let envelope = EnvelopeRequest::default();
         let response = call.submit(envelope, identity, |_, envelope, call, reply| {
             reply.send(Ok(envelope.error_response(
                 call.version,
@@ -45,9 +50,12 @@ pub(super) fn serve(call: Call, frame: Bytes) -> ResponseFuture {
     })
 }
 
-async fn serve_inner(mut call: Call, envelope: &EnvelopeRequest) -> RequestResult {
-    let client = client(envelope).map_err(RequestError::Envelope)?;
-    let frame = envelope.request_data.clone();
+async fn serve_inner(
+    mut call: Call,
+    client: Result<Client, ErrorCode>,
+    frame: Bytes,
+) -> RequestResult {
+    let client = client.map_err(RequestError::Envelope)?;
     let api = frame::peek_request(&frame).map_err(RequestError::NoHeader)?;
     if !is_forwardable(api.key) {
         tracing::debug!(%api, "API is not forwardable");

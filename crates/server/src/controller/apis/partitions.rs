@@ -1,7 +1,7 @@
 //! Leader elections, ISR changes and replica assignments.
 
 use klamm_controller::{
-    AlterPartition, ElectLeaders, alter_partition_reassignments, assign_replicas_to_dirs,
+    AlterPartition, Decision, ElectLeaders, alter_partition_reassignments, assign_replicas_to_dirs,
     list_partition_reassignments,
 };
 use klamm_metadata::Operation;
@@ -11,51 +11,46 @@ use klamm_protocol::messages::assign_replicas_to_dirs::AssignReplicasToDirsReque
 use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 use klamm_protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
 
-use super::call::{ActiveHandler, Call, Outcome};
-use crate::controller::Active;
+use super::queued::{Context, Decided, Handler};
 
-impl ActiveHandler for ElectLeadersRequest {
-    fn handle(&self, call: &Call, active: &mut Active<'_>) -> Outcome<Self> {
-        let access = active.access(&call.origin.client);
+impl Handler for ElectLeadersRequest {
+    fn decide(&self, context: &Context<'_>) -> Decided<Self> {
+        let access = &context.access;
         let elect = ElectLeaders {
             request: self,
-            version: call.version,
+            version: context.call.version,
             authorized: access.allows_on_cluster(Operation::Alter),
-            arrived: call.arrived,
+            arrived: context.call.arrived,
         };
-        let decision = elect.decide(&active.view()?, active.runtime.now());
-        active.commit(decision)
+        Ok(elect.decide(&context.view, context.now.into()).into())
     }
 }
 
-impl ActiveHandler for AlterPartitionRequest {
-    fn handle(&self, call: &Call, active: &mut Active<'_>) -> Outcome<Self> {
+impl Handler for AlterPartitionRequest {
+    fn decide(&self, context: &Context<'_>) -> Decided<Self> {
         let alter = AlterPartition {
             request: self,
-            version: call.version,
+            version: context.call.version,
         };
-        let decision = alter.decide(&active.view()?);
-        active.commit(decision)
+        Ok(alter.decide(&context.view).into())
     }
 }
 
-impl ActiveHandler for AlterPartitionReassignmentsRequest {
-    fn handle(&self, _: &Call, active: &mut Active<'_>) -> Outcome<Self> {
-        let decision = alter_partition_reassignments(&active.view()?, self);
-        active.commit(decision)
+impl Handler for AlterPartitionReassignmentsRequest {
+    fn decide(&self, context: &Context<'_>) -> Decided<Self> {
+        Ok(alter_partition_reassignments(&context.view, self).into())
     }
 }
 
-impl ActiveHandler for ListPartitionReassignmentsRequest {
-    fn handle(&self, _: &Call, active: &mut Active<'_>) -> Outcome<Self> {
-        let response = list_partition_reassignments(&active.view()?, self);
-        Ok(active.read(response))
+impl Handler for ListPartitionReassignmentsRequest {
+    fn decide(&self, context: &Context<'_>) -> Decided<Self> {
+        let response = list_partition_reassignments(&context.view, self);
+        Ok(Decision::answer(response).into())
     }
 }
 
-impl ActiveHandler for AssignReplicasToDirsRequest {
-    fn handle(&self, _: &Call, active: &mut Active<'_>) -> Outcome<Self> {
-        let decision = assign_replicas_to_dirs(&active.view()?, self);
-        active.commit(decision)
+impl Handler for AssignReplicasToDirsRequest {
+    fn decide(&self, context: &Context<'_>) -> Decided<Self> {
+        Ok(assign_replicas_to_dirs(&context.view, self).into())
     }
 }

@@ -7,9 +7,7 @@ use tokio::sync::oneshot;
 
 use super::call::Call;
 use crate::quorum::{RaftResponse, Records};
-use crate::rpc::{
-    Authorization, ErrorResponse, RequestError, RequestResult, Route, decode, respond,
-};
+use crate::rpc::{Authorization, ErrorResponse, RequestError, RequestResult, Route, respond};
 
 /// An API that Raft serves.
 pub(super) trait RaftHandler: ErrorResponse {
@@ -90,7 +88,7 @@ pub(super) const fn raft<R: RaftHandler>(authorization: Authorization) -> Route<
 }
 
 async fn serve<R: RaftHandler>(call: Call, frame: Bytes) -> RequestResult {
-    let (header, request) = decode::<R>(&frame)?;
+    let (header, request) = call.decode_small::<R>(&frame)?;
     let is_forwarded = call.is_forwarded();
     let (sender, receiver) = oneshot::channel();
     let denial = call.submit(request, Some, |controller, request, call, reply| {

@@ -1,23 +1,22 @@
 //! Creating and deleting topics and partitions.
 
-use klamm_controller::{CreatePartitions, CreateTopics, DeleteTopics};
+use klamm_controller::{CreatePartitions, CreateTopics, Decision, DeleteTopics};
 use klamm_metadata::{Operation, ResourceType};
 use klamm_protocol::ErrorCode;
 use klamm_protocol::messages::create_partitions::CreatePartitionsRequest;
 use klamm_protocol::messages::create_topics::CreateTopicsRequest;
 use klamm_protocol::messages::delete_topics::DeleteTopicsRequest;
 
-use super::call::{ActiveHandler, Call, Outcome};
-use crate::controller::Active;
+use super::queued::{Context, Decided, Handler};
 use crate::os::random_id;
 use crate::rpc::ErrorResponse;
 
 /// The first version of DeleteTopics that can return TOPIC_DELETION_DISABLED.
 const HAS_DELETION_DISABLED: i16 = 3;
 
-impl ActiveHandler for CreateTopicsRequest {
-    fn handle(&self, call: &Call, active: &mut Active<'_>) -> Outcome<Self> {
-        let access = active.access(&call.origin.client);
+impl Handler for CreateTopicsRequest {
+    fn decide(&self, context: &Context<'_>) -> Decided<Self> {
+        let access = &context.access;
         let creates_all = access.allows_on_cluster_quietly(Operation::Create);
         let create = CreateTopics {
             request: self,
@@ -28,21 +27,23 @@ impl ActiveHandler for CreateTopicsRequest {
                 access.allows_quietly(Operation::DescribeConfigs, ResourceType::Topic, name)
             },
         };
-        let decision = create.decide(&active.view()?, random_id, |bound| fastrand::usize(..bound));
-        active.commit(decision)
+        Ok(context.with_quota(|quota| {
+            create.decide_with_quota(&context.view, quota, random_id, random_index)
+        }))
     }
 }
 
-impl ActiveHandler for DeleteTopicsRequest {
-    fn handle(&self, call: &Call, active: &mut Active<'_>) -> Outcome<Self> {
-        if !active.node.settings.delete_topics {
-            let error = match call.version < HAS_DELETION_DISABLED {
+impl Handler for DeleteTopicsRequest {
+    fn decide(&self, context: &Context<'_>) -> Decided<Self> {
+        if !context.node.settings.delete_topics {
+            let error = match context.call.version < HAS_DELETION_DISABLED {
                 true => ErrorCode::INVALID_REQUEST,
                 false => ErrorCode::TOPIC_DELETION_DISABLED,
             };
-            return Ok(active.read(self.error_response(call.version, error, None)));
+            let response = self.error_response(context.call.version, error, None);
+            return Ok(Decision::answer(response).into());
         }
-        let access = active.access(&call.origin.client);
+        let access = &context.access;
         let deletes_all = access.allows_on_cluster_quietly(Operation::Delete);
         let allows = |operation, name: &str| {
             deletes_all || access.allows(operation, ResourceType::Topic, name)
@@ -52,19 +53,22 @@ impl ActiveHandler for DeleteTopicsRequest {
             may_describe: &|name| allows(Operation::Describe, name),
             may_delete: &|name| allows(Operation::Delete, name),
         };
-        let decision = delete.decide(&active.view()?);
-        active.commit(decision)
+        Ok(context.with_quota(|quota| delete.decide_with_quota(&context.view, quota)))
     }
 }
 
-impl ActiveHandler for CreatePartitionsRequest {
-    fn handle(&self, call: &Call, active: &mut Active<'_>) -> Outcome<Self> {
-        let access = active.access(&call.origin.client);
+impl Handler for CreatePartitionsRequest {
+    fn decide(&self, context: &Context<'_>) -> Decided<Self> {
+        let access = &context.access;
         let create = CreatePartitions {
             request: self,
             may_alter: &|name| access.allows(Operation::Alter, ResourceType::Topic, name),
         };
-        let decision = create.decide(&active.view()?, |bound| fastrand::usize(..bound));
-        active.commit(decision)
+        let view = &context.view;
+        Ok(context.with_quota(|quota| create.decide_with_quota(view, quota, random_index)))
     }
+}
+
+fn random_index(len: usize) -> usize {
+    fastrand::usize(..len)
 }

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::*;
-use crate::rpc::{Client, ConnectionId, Peer, RequestMemory, RequestResult};
+use crate::rpc::{Client, ConnectionId, Peer, RequestMemory, RequestResult, Response};
 
 const LIMIT: usize = 1 << 20;
 const SECOND: Duration = Duration::from_secs(1);
@@ -18,6 +18,8 @@ const SECOND: Duration = Duration::from_secs(1);
 const LONG_POLL: ApiKey = ApiKey(-1);
 /// A request whose response exceeds the stream's buffer.
 const LARGE_RESPONSE: ApiKey = ApiKey(-2);
+/// A request that throttles its client for a minute.
+const THROTTLED: ApiKey = ApiKey(-3);
 
 /// Responds with the length of the request, after a second.
 #[derive(Clone)]
@@ -26,7 +28,8 @@ struct EchoLength;
 impl Service for EchoLength {
     async fn serve(&self, _: Origin, frame: Bytes) -> RequestResult {
         sleep(SECOND).await;
-        let repeats = match ApiKey(i16::from_be_bytes([frame[0], frame[1]])) {
+        let api = ApiKey(i16::from_be_bytes([frame[0], frame[1]]));
+        let repeats = match api {
             LONG_POLL => pending().await,
             LARGE_RESPONSE => 4096,
             _ => 1,
@@ -37,7 +40,12 @@ impl Service for EchoLength {
             }
             writer
         });
-        Ok(Some(response.unwrap().into()))
+        let response = Response::from(response.unwrap());
+        Ok(Some(response.with_throttle(if api == THROTTLED {
+            60_000
+        } else {
+            0
+        })))
     }
 }
 
@@ -91,6 +99,23 @@ async fn stall(memory: &RequestMemory, len: usize, sent: usize) -> DuplexStream 
     stream.write_all(&request[..sent]).await.unwrap();
     sleep(SECOND).await;
     stream
+}
+
+#[tokio::test(start_paused = true)]
+async fn throttling_delays_the_next_request_but_not_the_response() {
+    let (mut stream, start) = (
+        connect(&RequestMemory::new(LIMIT)),
+        tokio::time::Instant::now(),
+    );
+    for (api, seconds) in [
+        (THROTTLED, 1),
+        (ApiKey::METADATA, 62),
+        (ApiKey::METADATA, 63),
+    ] {
+        stream.write_all(&request(api, 10)).await.unwrap();
+        stream.read_i32().await.unwrap();
+        assert_eq!(start.elapsed().as_secs(), seconds);
+    }
 }
 
 #[tokio::test(start_paused = true)]

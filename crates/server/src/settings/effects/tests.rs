@@ -43,6 +43,7 @@ fn read(role: &str, lines: &str) -> Result<(String, Vec<Warning>), klamm_config:
     let coordinators = broker.as_ref().map(|broker| broker.coordinators());
     let groups = broker.as_ref().map(|broker| broker.groups());
     let auto_join = controller.as_ref().map(|it| it.auto_join());
+    let quota_window = controller.as_ref().map(|it| it.mutation_quota_window());
     let mut memory = 0;
     if let Some(controller) = &mut controller {
         memory = max_request_memory(&controller.controller.properties);
@@ -61,7 +62,7 @@ fn read(role: &str, lines: &str) -> Result<(String, Vec<Warning>), klamm_config:
     Ok((
         format!(
             "{controller:?} {broker:?} {secret:?} {memory} {logs:?} {auto_creation:?} \
-             {coordinators:?} {groups:?} {auto_join:?}"
+             {coordinators:?} {groups:?} {auto_join:?} {quota_window:?}"
         ),
         warnings,
     ))
