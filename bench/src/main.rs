@@ -1,4 +1,5 @@
-//! klamm's benchmarks. `bench/run` starts them, and docs/benchmarks.md explains the results.
+//! klamm's benchmarks. `bench/run` starts them, and docs/development/benchmarks.md explains
+//! the results.
 
 mod broker;
 mod capture;

@@ -19,7 +19,7 @@ pub(crate) enum Scenario {
 }
 
 impl Args {
-    /// Parses the options that docs/safety.md lists.
+    /// Parses the options that docs/development/fault-injection.md lists.
     pub(crate) fn parse(mut args: impl Iterator<Item = String>) -> Result<Self, String> {
         let (mut seeds, mut first, mut one, mut times, mut jobs) = (10, 1, None, 1, 2);
         let mut scenario = Scenario::Faults;
@@ -36,7 +36,11 @@ impl Args {
                 ("--seed", _) => one = Some(number?),
                 ("--times", _) => times = number?,
                 ("--jobs", _) => jobs = number?,
-                _ => return Err(format!("unknown option {flag}; see docs/safety.md")),
+                _ => {
+                    return Err(format!(
+                        "unknown option {flag}; see docs/development/fault-injection.md"
+                    ));
+                }
             }
         }
         let seeds: Vec<u64> = match one {

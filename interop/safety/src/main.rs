@@ -1,7 +1,7 @@
 //! Runs klamm clusters under load and random faults, and checks that nothing is lost.
 //!
-//! Three controllers and three brokers run as separate processes. docs/safety.md describes the
-//! options, faults and invariants.
+//! Three controllers and three brokers run as separate processes.
+//! docs/development/fault-injection.md describes the options, faults and invariants.
 
 #![allow(clippy::print_stdout, reason = "it reports what it did and found")]
 

@@ -5,14 +5,14 @@ use std::fmt::Write as _;
 use crate::Context;
 use crate::clients::{CLIENTS, Can};
 
-const PAGE: &str = include_str!("../../../docs/clients.md");
+const PAGE: &str = include_str!("../../../docs/reference/tested-clients.md");
 
 /// Its table is what the suite does, no more and no less.
 pub(crate) fn tells_what_is_tested(_: &mut Context) {
     let table = table();
     assert!(
         PAGE.contains(&table),
-        "docs/clients.md lacks this table:\n{table}"
+        "docs/reference/tested-clients.md lacks this table:\n{table}"
     );
 }
 

@@ -1,4 +1,5 @@
-//! The rolling restart script of `docs/leadership.md`, verified with Apache Kafka's tools.
+//! The rolling restart script of `docs/guides/moving-leadership.md`, verified with Apache
+//! Kafka's tools.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
@@ -8,7 +9,7 @@ use serde_json::json;
 
 use crate::Context;
 
-const MANUAL: &str = include_str!("../../../docs/leadership.md");
+const MANUAL: &str = include_str!("../../../docs/guides/moving-leadership.md");
 const TOPIC: &str = "rolling";
 
 /// Stands in for the operator's restart command: hands the restart to the test and waits for it.

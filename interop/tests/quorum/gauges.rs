@@ -10,7 +10,7 @@ use klamm_harness::{Cluster, Program};
 use crate::{CONTROLLER, Context};
 
 /// What they are and what they are called.
-const REFERENCE: &str = include_str!("../../../docs/metrics.md");
+const REFERENCE: &str = include_str!("../../../docs/reference/metrics.md");
 
 /// While a broker is away, with partitions that only it has: the same numbers from both, under the same
 /// names; and every name of Kafka's that the reference lists for a controller.

@@ -1,5 +1,5 @@
 //! Intentional differences that generated histories can reach; see "Controller" in
-//! docs/differences.md. The generator avoids those that cause permanent divergence.
+//! docs/reference/differences.md. The generator avoids those that cause permanent divergence.
 
 mod factor;
 mod moves;
@@ -19,7 +19,7 @@ pub(crate) struct Excuse {
     pub(crate) topic: Option<String>,
 }
 
-/// The rows that histories meet; docs/twins.md has the reason of each.
+/// The rows that histories meet; docs/development/differential-tests.md has the reason of each.
 pub(crate) const ROWS: [&str; 9] = [
     FENCED_STOPS,
     LAST_DIR,
@@ -167,8 +167,9 @@ mod tests {
 
     #[test]
     fn the_documentation_has_the_rows() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/twins.md");
-        let text = std::fs::read_to_string(path).expect("docs/twins.md");
+        let path = Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("../../docs/development/differential-tests.md");
+        let text = std::fs::read_to_string(path).expect("docs/development/differential-tests.md");
         let table = text.lines().skip_while(|line| *line != "| --- | --- |");
         let rows = table.skip(1).take_while(|line| line.starts_with('|'));
         let rows: Vec<&str> = rows.filter_map(|line| line.split(" | ").next()).collect();

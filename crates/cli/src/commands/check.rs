@@ -32,7 +32,7 @@ Exit status:
   2         invalid arguments
   128+N     interrupted by signal N
 
-Reference: docs/leadership.md")]
+Reference: docs/guides/moving-leadership.md")]
 pub(crate) struct CheckArgs {
     /// Check instead that these brokers or controllers can stop together.
     ///

@@ -161,7 +161,7 @@ fn describe_problem(error: &ClientError) -> Problem {
             ))
             .next(
                 "check that a majority of the voters is running and connected; see \"Recovering\" \
-                 in docs/quorum.md",
+                 in docs/guides/quorum.md",
             ),
         _ => problem,
     }

@@ -29,7 +29,8 @@ pub(crate) struct ConnectionArgs {
 
     /// Client properties file, in the format of Apache Kafka's tools.
     ///
-    /// Holds the TLS and SASL settings (docs/security.md). Defaults to $KLAMM_COMMAND_CONFIG.
+    /// Holds the TLS and SASL settings (docs/guides/client-security.md). Defaults to
+    /// $KLAMM_COMMAND_CONFIG.
     #[arg(long, value_name = "FILE")]
     pub(crate) command_config: Option<PathBuf>,
 

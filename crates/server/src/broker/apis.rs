@@ -227,7 +227,7 @@ mod tests {
 
     #[test]
     fn docs_list_exactly_the_served_apis() {
-        let page = include_str!("../../../../docs/broker.md");
+        let page = include_str!("../../../../docs/reference/klamm-broker.md");
         let (_, table) = page.split_once("## Supported APIs").expect("a section");
         let (table, _) = table.split_once("\n## ").expect("another section");
         let rows = table.lines().filter(|line| line.starts_with("| "));

@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn docs_list_exactly_the_served_apis() {
-        let page = include_str!("../../../../docs/controller.md");
+        let page = include_str!("../../../../docs/reference/klamm-controller.md");
         let (_, table) = page.split_once("## APIs").expect("a section");
         let rows = table.lines().filter(|line| line.starts_with("| "));
         let words = rows.flat_map(|row| row.split(|c: char| !c.is_ascii_alphanumeric()));

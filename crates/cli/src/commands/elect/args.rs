@@ -37,7 +37,7 @@ Exit status:
   130  interrupted with Ctrl-C; partial results are reported
   143  the same with SIGTERM (129 with SIGHUP)
 
-Formats of --output json and plain: docs/elect.md")]
+Formats of --output json and plain: docs/reference/klamm-elect.md")]
 pub(crate) struct ElectArgs {
     /// Election type (case-insensitive).
     #[arg(long, value_name = "TYPE", ignore_case = true)]

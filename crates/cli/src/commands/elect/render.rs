@@ -287,7 +287,7 @@ fn result_code_and_name(row: &Row) -> (&'static str, Option<i16>, &'static str) 
     }
 }
 
-/// The top-level object of `--output json`, described in `docs/elect.md`.
+/// The top-level object of `--output json`, described in `docs/reference/klamm-elect.md`.
 #[derive(Serialize)]
 struct Document<'a> {
     election_type: &'static str,

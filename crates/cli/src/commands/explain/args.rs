@@ -51,7 +51,7 @@ Exit status:
   2    usage error
   130  --serve was stopped with Ctrl-C; 143 with SIGTERM
 
-Input notations, limits and JSON keys: docs/explain.md"
+Input notations, limits and JSON keys: docs/reference/klamm-explain.md"
 )]
 pub(crate) struct ExplainArgs {
     /// API name (ElectLeaders), API key (43) or record type (TopicRecord).

@@ -24,7 +24,7 @@ Examples:
   One topic, from a node's disk, with a timeline:
     klamm history --dir /var/lib/kafka --topic orders --html orders.html
 
-Causes and output formats: docs/history.md"
+Causes and output formats: docs/reference/klamm-history.md"
 )]
 pub(crate) struct HistoryArgs {
     /// Read this metadata log directory, or its __cluster_metadata-0. The node may be running.

@@ -33,7 +33,7 @@ Exit status:
   130  interrupted with Ctrl-C
   143  the same with SIGTERM (129 with SIGHUP)
 
-Formats of --output json and plain: docs/leaders.md")]
+Formats of --output json and plain: docs/reference/klamm-leaders.md")]
 pub(crate) struct LeadersArgs {
     /// Only topics that match this name or glob pattern. May be repeated.
     ///

@@ -162,7 +162,7 @@ fn ids(ids: &[BrokerId]) -> String {
         .join(",")
 }
 
-/// The top-level object of `--output json`, described in `docs/leaders.md`.
+/// The top-level object of `--output json`, described in `docs/reference/klamm-leaders.md`.
 #[derive(Serialize)]
 struct Document<'a> {
     counts: Totals,

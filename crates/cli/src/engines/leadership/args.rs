@@ -20,7 +20,7 @@ Exit status:
   2         invalid arguments or an unreadable plan file
   128+N     interrupted by signal N; run the command again to finish
 
-Reference: docs/leadership.md"
+Reference: docs/guides/moving-leadership.md"
     )
 }
 

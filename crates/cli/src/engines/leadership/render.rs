@@ -1,5 +1,5 @@
 //! Renders the results of `drain`, `restore`, `transfer`, `balance` and `apply`.
-//! `docs/leadership.md` specifies the JSON and plain output formats.
+//! `docs/guides/moving-leadership.md` specifies the JSON and plain output formats.
 
 use std::collections::BTreeMap;
 
