@@ -22,7 +22,10 @@ fn keys(value: &serde_json::Value, found: &mut BTreeSet<String>) {
 
 #[tokio::test]
 async fn every_key_of_json_is_documented() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/klamm-explain.md");
+    let path = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../docs/reference/klamm-explain.md"
+    );
     let documented = std::fs::read_to_string(path).expect("it is in the repository");
     let mut found = BTreeSet::new();
     for words in [
@@ -52,5 +55,8 @@ async fn every_key_of_json_is_documented() {
     }
     assert!(found.contains("tree") && found.contains("is_sound") && found.contains("stopped"));
     found.retain(|key| !documented.contains(&format!("`{key}`")));
-    assert!(found.is_empty(), "not in docs/reference/klamm-explain.md: {found:?}");
+    assert!(
+        found.is_empty(),
+        "not in docs/reference/klamm-explain.md: {found:?}"
+    );
 }

@@ -8,6 +8,7 @@ mod broker;
 mod client_metrics;
 mod group;
 mod node;
+mod table;
 mod topic;
 mod value;
 
@@ -19,10 +20,10 @@ pub use broker::{BrokerKey, broker_key, broker_keys};
 pub use client_metrics::{CLIENT_METRICS_KEYS, validate_client_metrics};
 pub use group::{GROUP_KEYS, validate_group};
 pub use node::{Explicit, NodeConfig, Scope};
+pub use table::{Flag, NodeKey, Roles, Support, UpdateMode, node_key, node_keys};
 pub use topic::{TOPIC_KEYS, topic_config, validate_topic};
 pub use value::ConfigValue;
 
-use broker::RETENTION_TIMES;
 use value::Check;
 
 #[cfg(test)]
@@ -124,8 +125,11 @@ impl Synonym {
     /// retention time becomes -1, which means unlimited. Text that is not a number is returned
     /// unchanged, so it stays invalid.
     pub fn convert<'a>(&self, value: &'a str) -> Cow<'a, str> {
+        let is_retention = |key: &NodeKey| matches!(key.check, Check::RetentionTime);
         match ConfigType::Long.parse(value) {
-            Ok(ConfigValue::Number(..0)) if RETENTION_TIMES.contains(&self.name) => "-1".into(),
+            Ok(ConfigValue::Number(..0)) if node_key(self.name).is_some_and(is_retention) => {
+                "-1".into()
+            }
             Ok(ConfigValue::Number(number)) if self.factor != 1 => {
                 number.saturating_mul(self.factor).to_string().into()
             }
@@ -193,6 +197,12 @@ pub fn config_key(kind: crate::ConfigResourceKind, name: &str) -> Option<&'stati
         _ => return None,
     };
     table.iter().find(|key| key.name == name)
+}
+
+/// The topic config that inherits from the broker config `name`.
+fn inheriting_topic_key(name: &str) -> Option<&'static ConfigKey> {
+    let mut keys = TOPIC_KEYS.iter();
+    keys.find(|key| key.synonyms.iter().any(|synonym| synonym.name == name))
 }
 
 /// Defines a non-internal config with a default value.

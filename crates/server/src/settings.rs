@@ -9,7 +9,6 @@
 mod authorization;
 mod auto_creation;
 mod broker;
-mod broker_keys;
 mod compat;
 mod connections;
 mod coordinators;
@@ -23,7 +22,6 @@ mod listeners;
 pub(crate) mod logs;
 mod metadata_log;
 mod node;
-mod other_keys;
 mod quorum;
 mod replicas;
 mod security;
@@ -37,7 +35,7 @@ use std::time::Duration;
 use klamm_config::{ConfigError, KeyTable, Properties, Reading, Values, Warning, is_secret};
 use klamm_controller::ControllerConfig;
 use klamm_metadata::AuthorizerConfig;
-use klamm_metadata::config_keys::broker_key;
+use klamm_metadata::config_keys::{Support, broker_key, node_keys};
 use klamm_net::ServerAddress;
 
 pub use authorization::TokenSettings;
@@ -149,12 +147,14 @@ impl ControllerSettings {
 
     /// How much unused `controller_mutation_rate` a client can save up for a burst.
     pub(crate) fn mutation_quota_window(&self) -> Duration {
-        let value = |key: &str, default: u32| {
-            let value = self.controller.properties.get(key);
-            u64::from(value.and_then(|it| it.parse().ok()).unwrap_or(default))
+        let value = |name: &str| {
+            let set = self.controller.properties.get(name);
+            let value = set.and_then(|it| it.parse::<u32>().ok());
+            let value = value.or_else(|| broker_key(name)?.default?.parse().ok());
+            u64::from(value.expect("the config key is an int with a default"))
         };
-        let windows = value("controller.quota.window.num", 11);
-        Duration::from_secs(windows * value("controller.quota.window.size.seconds", 1))
+        let windows = value("controller.quota.window.num");
+        Duration::from_secs(windows * value("controller.quota.window.size.seconds"))
     }
 }
 
@@ -192,25 +192,20 @@ fn controller_config(
 /// Rejects a configuration that names a Java policy class or has unresolved config providers.
 /// Silently ignoring these settings would be unsafe.
 fn refuse_plugins(reading: &mut Reading<'_>) {
-    const LACKS: [(&str, &str); 3] = [
-        (
-            "create.topic.policy.class.name",
-            "klamm cannot load a Java policy; remove the key to create topics without it",
-        ),
-        (
-            "alter.config.policy.class.name",
-            "klamm cannot load a Java policy; remove the key to alter configs without it",
-        ),
-        (
+    for key in node_keys()
+        .iter()
+        .filter(|it| it.support == Support::Refused)
+    {
+        let value = reading.values().string(key.name);
+        if value.is_some_and(|value| !value.is_empty()) {
+            reading.wrong(key.name, key.description);
+        }
+    }
+    if !reading.values().list("config.providers").is_empty() {
+        reading.wrong(
             "config.providers",
             "config providers are not resolved; load the file with klamm_client::properties::load",
-        ),
-    ];
-    for (key, what) in LACKS {
-        let values = reading.values();
-        if !values.string(key).unwrap_or_default().is_empty() || !values.list(key).is_empty() {
-            reading.wrong(key, what);
-        }
+        );
     }
 }
 

@@ -6,19 +6,10 @@ use klamm_protocol::BrokerId;
 
 use super::broker::listener_base;
 use super::topic::validate_retention_defaults;
-use super::{ConfigError, ConfigKey, ConfigValue, Synonym, broker_key};
+use super::{
+    ConfigError, ConfigKey, ConfigValue, Flag, Synonym, UpdateMode, broker_key, node_key, node_keys,
+};
 use crate::{ConfigResource, Configs};
-
-/// The configs that set thread pool sizes. A dynamic update must be between half and double the
-/// current value.
-const THREAD_POOLS: [&str; 6] = [
-    "background.threads",
-    "log.cleaner.threads",
-    "num.io.threads",
-    "num.network.threads",
-    "num.recovery.threads.per.data.dir",
-    "num.replica.fetchers",
-];
 
 /// The nodes that a dynamic broker config applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,8 +29,7 @@ impl Scope {
             if !key.dynamic && key.name == name {
                 return Err(ConfigError::NotDynamic(key.name));
             }
-            let stores = ["ssl.key.", "ssl.keystore.", "ssl.truststore."];
-            if stores.iter().any(|prefix| name.starts_with(prefix)) {
+            if node_key(name).is_some_and(|key| key.mode == UpdateMode::PerListener) {
                 return Err(ConfigError::NeedsListener(key.name));
             }
             key.parse(value)?;
@@ -58,8 +48,7 @@ fn is_per_node(name: &str) -> bool {
             "max.connections" | "max.connection.creation.rate" | "num.network.threads"
         );
     }
-    let prefixes = ["cordoned.", "listener", "principal.", "sasl.", "ssl."];
-    prefixes.iter().any(|prefix| name.starts_with(prefix)) && broker_key(name).is_some()
+    node_key(name).is_some_and(|key| key.mode == UpdateMode::PerBroker)
 }
 
 /// The result of resolving a topic config without falling back to the built-in default.
@@ -163,7 +152,8 @@ impl<'a> NodeConfig<'a> {
             }
             values.insert(name, value);
         }
-        for name in THREAD_POOLS {
+        let thread_pools = node_keys().iter().filter(|key| key.has(Flag::Threads));
+        for name in thread_pools.map(|key| key.name) {
             let (old, new) = (self.number(name), changed.number(name));
             if new < old / 2 || new > old * 2 {
                 return Err(ConfigError::Conflict(format!(

@@ -6,8 +6,11 @@ use klamm_config::{Reading, Values};
 use klamm_controller::DelegationTokenConfig;
 use klamm_metadata::AuthorizerConfig;
 
-use super::keys::STANDARD_AUTHORIZER;
 use super::{flag, long, long_millis};
+
+/// The authorizer class that klamm implements.
+pub(super) const STANDARD_AUTHORIZER: &str =
+    "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
 /// Delegation token settings (KIP-48).
 #[derive(Clone, Debug, PartialEq, Eq)]

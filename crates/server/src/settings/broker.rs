@@ -9,7 +9,7 @@ use klamm_net::ServerAddress;
 
 use super::authorization::authorizer;
 use super::auto_creation::AutoCreationSettings;
-use super::broker_keys::BROKER_KEYS;
+use super::keys::BROKER_KEYS;
 use super::{
     ConnectionSettings, Listener, MetadataLogSettings, NodeSettings, ReplicaSettings, Role,
     check_heartbeats, controller_config, effects, flag, http_listener, millis, refuse_plugins,

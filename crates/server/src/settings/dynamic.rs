@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use klamm_metadata::config_keys::{BrokerKey, Scope, broker_key};
+use klamm_metadata::config_keys::{BrokerKey, Flag, Scope, UpdateMode, broker_key, node_key};
 use klamm_metadata::{ConfigResource, Configs};
 use klamm_protocol::BrokerId;
 use klamm_security::server::ReloadableStores;
@@ -16,22 +16,6 @@ use super::{NodeSecurity, NodeSettings, Role, effects};
 
 /// The key that lists the stored security configs that a node ignores.
 pub(super) const IGNORED: &str = "klamm.ignored.dynamic.security.configs";
-
-/// The keys that affect trust and that klamm reads only from the file, each with the part of a
-/// security protocol's name that makes it relevant.
-const FILE_ONLY: &[(&str, &str)] = &[
-    ("principal.builder.class", "SASL"),
-    ("principal.builder.class", "SSL"),
-    ("sasl.enabled.mechanisms", "SASL"),
-    ("sasl.jaas.config", "SASL"),
-    ("sasl.server.callback.handler.class", "SASL"),
-    ("ssl.cipher.suites", "SSL"),
-    ("ssl.client.auth", "SSL"),
-    ("ssl.enabled.protocols", "SSL"),
-    ("ssl.endpoint.identification.algorithm", "SSL"),
-    ("ssl.engine.factory.class", "SSL"),
-    ("ssl.principal.mapping.rules", "SSL"),
-];
 
 /// Stored configs that affect trust cannot be applied.
 #[derive(Debug, thiserror::Error)]
@@ -95,13 +79,20 @@ impl StaticSecurity {
 
     /// Whether `key`, whose unprefixed name is `base`, affects trust on one of the listeners.
     fn is_in_effect(&self, key: &str, base: &str) -> bool {
+        if !node_key(base).is_some_and(|key| key.has(Flag::Trust)) {
+            return false;
+        }
         self.protocols.iter().any(|(name, protocol)| {
             let reaches_listener = match split_listener(key) {
                 Some((listener, _)) => listener == name,
                 None => !self.values.contains_key(&prefixed(name, key)),
             };
-            let is_relevant = |&(it, layer): &(&str, &str)| it == base && protocol.contains(layer);
-            reaches_listener && FILE_ONLY.iter().any(is_relevant)
+            let is_relevant = match base.split_once('.') {
+                Some(("ssl", _)) => protocol.contains("SSL"),
+                Some(("sasl", _)) => protocol.contains("SASL"),
+                _ => *protocol != "PLAINTEXT",
+            };
+            reaches_listener && is_relevant
         })
     }
 }
@@ -259,10 +250,8 @@ impl DynamicConfigs {
 
 /// Splits a listener's key store or trust store key into the listener's name and the base key.
 pub(super) fn split_store_key(key: &str) -> Option<(&str, &str)> {
-    const PREFIXES: [&str; 3] = ["ssl.key.", "ssl.keystore.", "ssl.truststore."];
-    split_listener(key).filter(|(_, base)| {
-        broker_key(base).is_some() && PREFIXES.iter().any(|prefix| base.starts_with(prefix))
-    })
+    let is_store = |base| node_key(base).is_some_and(|key| key.mode == UpdateMode::PerListener);
+    split_listener(key).filter(|(_, base)| is_store(*base))
 }
 
 fn split_listener(key: &str) -> Option<(&str, &str)> {

@@ -1,84 +1,16 @@
-//! Lists the Apache Kafka config keys that take effect in klamm, and warns when any other key is
-//! set.
+//! Warns about the configs that have no effect on a node, according to the table of node configs.
 
 use klamm_config::{KeyTable, Property, Reading, Warning};
-use klamm_metadata::config_keys::{ConfigError, Scope, TOPIC_KEYS, broker_key, config_key};
+use klamm_metadata::config_keys::{
+    ConfigError, Flag, Roles, Scope, Support, TOPIC_KEYS, broker_key, config_key, node_key,
+};
 use klamm_metadata::{ConfigResource, ConfigResourceKind};
 use klamm_security::server::SecurityReader;
 
-use super::broker_keys::BROKER_KEYS;
 use super::dynamic::split_store_key;
 use super::keys::KEYS;
 use super::logs::{CLEANER_RATE, REPLICA_SELECTOR, check_cleaner_rate, check_replica_selector};
-use super::other_keys::SILENT;
 use super::{NodeSettings, Role};
-
-/// The broker-level topic defaults that klamm applies. A topic config takes effect if and only if
-/// its broker-level synonym is in this list.
-pub(super) const TOPIC_DEFAULTS: &[&str] = &[
-    "compression.gzip.level",
-    "compression.type",
-    "compression.zstd.level",
-    "log.cleaner.delete.retention.ms",
-    "log.cleaner.max.compaction.lag.ms",
-    "log.cleaner.min.cleanable.ratio",
-    "log.cleaner.min.compaction.lag.ms",
-    "log.cleanup.policy",
-    "log.flush.interval.messages",
-    "log.flush.interval.ms",
-    "log.flush.scheduler.interval.ms",
-    "log.index.interval.bytes",
-    "log.index.size.max.bytes",
-    "log.message.timestamp.after.max.ms",
-    "log.message.timestamp.before.max.ms",
-    "log.message.timestamp.type",
-    "log.retention.bytes",
-    "log.retention.hours",
-    "log.retention.minutes",
-    "log.retention.ms",
-    "log.roll.hours",
-    "log.roll.ms",
-    "log.segment.bytes",
-    "max.decompressed.message.bytes",
-    "message.max.bytes",
-    "min.insync.replicas",
-];
-
-/// Keys that every node parses and only controllers apply.
-const CONTROLLER_KEYS: &[&str] = &[
-    "auto.leader.rebalance.enable",
-    "controller.quorum.auto.join.enable",
-    "controller.quota.window.num",
-    "controller.quota.window.size.seconds",
-    "delegation.token.expiry.check.interval.ms",
-    "delegation.token.expiry.time.ms",
-    "delegation.token.max.lifetime.ms",
-    "delegation.token.secret.key",
-    "delete.topic.enable",
-    "internal.metadata.max.batch.size.in.bytes",
-    "klamm.broker.connection.loss.grace.ms",
-    "klamm.broker.silence.timeout.ms",
-    "leader.imbalance.check.interval.seconds",
-    "metadata.max.idle.interval.ms",
-    UNCLEAN_ELECTION,
-    "unclean.leader.election.interval.ms",
-];
-
-/// Configuration keys that are parsed into the public settings structs but have no effect on
-/// brokers.
-const PARSED_ONLY: &[&str] = &[
-    "log.dir.failure.timeout.ms",
-    "num.recovery.threads.per.data.dir",
-];
-
-/// The group configs that take effect.
-const GROUP_KEYS: &[&str] = &[
-    "consumer.heartbeat.interval.ms",
-    "consumer.session.timeout.ms",
-];
-
-const AUTHORIZER_KEYS: &[&str] = &["allow.everyone.if.no.acl.found", "super.users"];
-const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 
 const UNSUPPORTED: &str = "is not supported by klamm's brokers";
 const NOT_ON_BROKER: &str = "has no effect on a broker: set it on the controllers";
@@ -103,30 +35,29 @@ pub(super) fn check_file(node: &NodeSettings, table: &KeyTable, reading: &mut Re
         } else if key == REPLICA_SELECTOR {
             check_replica_selector(entry, reading);
         }
-        if PARSED_ONLY.contains(&key) {
+        let Some(definition) = node_key(key) else {
+            if let Some(default) = broker_key_of_topic_key(key) {
+                let what = format!("is a topic key: the broker key is {default}");
+                reading.warn(entry, &what);
+            }
+            continue;
+        };
+        if definition.support == Support::Validated {
             reading.warn(entry, "has no effect here: ignored");
-        } else if !is_broker && SILENT.contains(&key) {
+        } else if definition.roles == Roles::Broker && !is_broker {
             reading.warn(entry, NOT_ON_CONTROLLER);
-        } else if !node.is_controller() && CONTROLLER_KEYS.contains(&key) {
+        } else if definition.roles == Roles::Controller && !node.is_controller() {
             reading.warn(entry, NOT_ON_BROKER);
-        } else if let Some(default) = broker_key_of_topic_key(key) {
-            reading.warn(
-                entry,
-                &format!("is a topic key: the broker key is {default}"),
-            );
-        } else if !has_authorizer && AUTHORIZER_KEYS.contains(&key) {
+        } else if definition.has(Flag::Authorizer) && !has_authorizer {
             reading.warn(entry, "has no effect without authorizer.class.name");
         }
     }
 }
 
-/// Returns the broker-level synonym of topic config `name`. Returns `None` if there is none, or if
-/// `name` is itself a valid broker config.
+/// Returns the broker-level synonym of topic config `name`, if there is one.
 fn broker_key_of_topic_key(name: &str) -> Option<&'static str> {
-    let synonym = config_key(ConfigResourceKind::TOPIC, name)?
-        .synonyms
-        .first()?;
-    broker_key(name).is_none().then_some(synonym.name)
+    let key = config_key(ConfigResourceKind::TOPIC, name)?;
+    Some(key.synonyms.first()?.name)
 }
 
 fn check_topic_default(entry: &Property, reading: &mut Reading<'_>) {
@@ -166,9 +97,12 @@ pub(crate) fn is_for_other_role(warning: &Warning) -> bool {
 /// contains a secret.
 pub(crate) fn ignored_reason(resource: &ConfigResource, key: &str, value: &str) -> Option<String> {
     if resource.kind == ConfigResourceKind::GROUP {
-        return (!GROUP_KEYS.contains(&key)).then(|| format!("{key} {UNSUPPORTED}"));
+        let default = config_key(resource.kind, key).and_then(|key| key.synonyms.first());
+        let default = default.and_then(|it| node_key(it.name));
+        let is_applied = default.is_some_and(|it| it.support == Support::Applied);
+        return (!is_applied).then(|| format!("{key} {UNSUPPORTED}"));
     }
-    let (validated, node_key) = if resource.kind == ConfigResourceKind::TOPIC {
+    let (validated, broker_name) = if resource.kind == ConfigResourceKind::TOPIC {
         let Some(key) = config_key(resource.kind, key) else {
             return Some(ConfigError::UnknownTopicKey(key.to_owned()).to_string());
         };
@@ -185,14 +119,14 @@ pub(crate) fn ignored_reason(resource: &ConfigResource, key: &str, value: &str) 
         return Some(error.to_string());
     }
     let is_per_node = resource.kind == ConfigResourceKind::BROKER && !resource.name.is_empty();
-    let reason = match node_key {
-        Some(UNCLEAN_ELECTION) if is_per_node => {
+    let definition = broker_name.and_then(node_key);
+    let reason = match definition.map(|it| (it.support, it.roles)) {
+        Some((Support::Topic, Roles::Controller)) if is_per_node => {
             "applies only while this node is the active controller"
         }
-        Some(UNCLEAN_ELECTION) => return None,
-        Some(name) if TOPIC_DEFAULTS.contains(&name) => return None,
+        Some((Support::Topic, _)) => return None,
         _ if split_store_key(key).is_some() => return None,
-        _ if BROKER_KEYS.key(key).is_some() && !PARSED_ONLY.contains(&key) => STATIC_ONLY,
+        Some((Support::Applied | Support::Refused, _)) if broker_name == Some(key) => STATIC_ONLY,
         _ if SecurityReader::reads_key(key) => SECURITY_FROM_FILE,
         _ => UNSUPPORTED,
     };
@@ -211,9 +145,11 @@ pub(super) fn report_on_controller(scope: Scope, key: &str, value: &str) {
 }
 
 fn controller_reason(scope: Scope, key: &str, value: &str) -> Option<String> {
+    let is_applied =
+        node_key(key).is_some_and(|it| it.support == Support::Topic && it.roles != Roles::Broker);
     match scope.validate(key, value) {
         Err(error) => Some(error.to_string()),
-        Ok(()) if matches!(key, UNCLEAN_ELECTION | "min.insync.replicas") => None,
+        Ok(()) if is_applied => None,
         Ok(()) if split_store_key(key).is_some() => None,
         Ok(()) if scope == Scope::Node && SecurityReader::reads_key(key) => {
             Some(format!("{key} {SECURITY_FROM_FILE}"))

@@ -7,7 +7,6 @@ use klamm_config::{ConfigError, Properties, Reading, Warning};
 use klamm_protocol::BrokerId;
 use klamm_security::server::SecurityReader;
 
-use super::broker_keys::BROKER_KEYS;
 use super::listeners::listeners;
 use super::{Listener, QuorumSettings, flag, keys};
 
@@ -54,7 +53,7 @@ impl NodeSettings {
         let values = reading.finish()?;
         let is_read_at_startup = |key: &str| {
             SecurityReader::reads_key(key)
-                || node.roles.contains(&Role::Broker) && BROKER_KEYS.key(key).is_some()
+                || node.roles.contains(&Role::Broker) && keys::BROKER_KEYS.key(key).is_some()
         };
         let mut warnings = values.warnings().to_vec();
         warnings.retain(|Warning { key, .. }| {

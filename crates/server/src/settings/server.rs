@@ -6,7 +6,7 @@ use klamm_config::{ConfigError, Properties, Warning};
 
 use super::authorization::authorizer;
 use super::broker::{self, inter_broker_listener};
-use super::broker_keys::BROKER_KEYS;
+use super::keys::BROKER_KEYS;
 use super::{
     BrokerSettings, Checked, ConnectionSettings, ControllerSettings, NodeSettings, Role,
     check_heartbeats, effects, http_listener, keys, refuse_plugins,

@@ -382,7 +382,7 @@ fn broker_file_is_valid_only_as_node_settings() {
 fn super_users_are_parsed() {
     let settings = read(&format!(
         "authorizer.class.name={}\nsuper.users= User:a;User:CN=b,OU=c ;;Group:d\n",
-        keys::STANDARD_AUTHORIZER
+        authorization::STANDARD_AUTHORIZER
     ));
     let authorizer = settings.authorizer.expect("named");
     let users: Vec<&str> = authorizer.super_users.iter().map(|user| &**user).collect();

@@ -1,5 +1,5 @@
 use klamm_config::Properties;
-use klamm_metadata::config_keys::{ConfigType, broker_keys};
+use klamm_metadata::config_keys::{ConfigType, broker_keys, node_keys};
 
 use super::*;
 use crate::settings::{ServerSettings, max_request_memory};
@@ -75,7 +75,9 @@ fn every_static_key_is_honoured_refused_or_reported() {
         let (defaults, _) = read(role, "").unwrap();
         for key in broker_keys() {
             // The tests of `TopicSettings` show the effect of these.
-            if role != CONTROLLER && TOPIC_DEFAULTS.contains(&key.name) {
+            let row = node_key(key.name).unwrap();
+            if role != CONTROLLER && row.support == Support::Topic && row.roles != Roles::Controller
+            {
                 continue;
             }
             let value = match key.name {
@@ -96,6 +98,30 @@ fn every_static_key_is_honoured_refused_or_reported() {
         }
     }
     assert_eq!(ignored, []);
+}
+
+#[test]
+fn klamm_keys_are_known_to_every_role() {
+    let own_keys = node_keys()
+        .iter()
+        .filter(|key| key.name.starts_with("klamm."));
+    for key in own_keys {
+        for role in [BROKER, CONTROLLER, COMBINED] {
+            let line = format!("{}={}", key.name, key.default.unwrap_or("0"));
+            let warnings = read(role, &line).map(|(_, it)| it).unwrap_or_default();
+            let is_unknown = |it: &Warning| it.what.contains("known key");
+            assert!(!warnings.iter().any(is_unknown), "{warnings:?}");
+        }
+    }
+}
+
+#[test]
+fn authorizer_keys_need_an_authorizer() {
+    for line in ["super.users=User:a", "allow.everyone.if.no.acl.found=true"] {
+        let (_, warnings) = read(BROKER, line).unwrap();
+        let reasons = Vec::from_iter(warnings.iter().map(|it| &it.what));
+        assert_eq!(reasons, ["has no effect without authorizer.class.name"]);
+    }
 }
 
 #[test]
@@ -184,7 +210,10 @@ fn controller_reports_every_dynamic_key_except_the_election_settings() {
         controller_reason(Scope::Node, key.name, value).is_none()
     });
     let applied: Vec<_> = applied.map(|key| key.name).collect();
-    assert_eq!(applied, ["min.insync.replicas", UNCLEAN_ELECTION]);
+    assert_eq!(
+        applied,
+        ["min.insync.replicas", "unclean.leader.election.enable"]
+    );
     let of_cluster = |key, value| controller_reason(Scope::Cluster, key, value);
     assert!(of_cluster("min.insync.replicas", "two").is_some());
     assert!(of_cluster("max.connections", "5").is_some());

@@ -1,0 +1,151 @@
+use super::super::{GROUP_KEYS, TOPIC_KEYS, row};
+use super::*;
+
+const INTRODUCTION: &str = "\
+# Configuration keys
+
+<!-- Generated from crates/metadata/facts/node-configs.tsv: UPDATE_EXPECT=1 cargo test -p klamm-metadata reference -->
+
+These are all the keys of `server.properties`. [Configuration](configuration.md) explains precedence, errors and warnings.
+The update mode says where a dynamic value may be stored. klamm's nodes apply dynamic values only of topic defaults, key stores and
+trust stores; they read the other keys from the file, at startup.
+";
+
+const SECTIONS: [(&[Support], &str); 5] = [
+    (&[Support::Applied], "Node settings"),
+    (
+        &[Support::Topic],
+        "Topic defaults\n\nA topic inherits these unless it sets \
+         [its own config](configuration.md#topic-keys).",
+    ),
+    (
+        &[Support::Security],
+        "TLS and SASL\n\n[The guide](../guides/node-security.md) lists the ones that klamm \
+         supports. A node warns about each one that it does not use.",
+    ),
+    (
+        &[Support::Refused],
+        "Refused keys\n\nA node does not start if one of these has a value.",
+    ),
+    (
+        &[Support::Validated, Support::Ignored],
+        "Keys without effect\n\nA node warns if its file sets one of these.",
+    ),
+];
+
+fn range(key: &NodeKey) -> String {
+    match key.check {
+        Check::AtLeast(min) => format!("{min} or more"),
+        Check::Between(min, max) => format!("{min} to {max}"),
+        Check::RetentionTime => "not 0; negative is unlimited".to_owned(),
+        Check::GzipLevel => "-1, or 1 to 9".to_owned(),
+        Check::OneOf(words) | Check::ItemsOf(words) => format!("`{}`", words.join("`, `")),
+        _ => String::new(),
+    }
+}
+
+fn reference_row(key: &NodeKey, has_details: bool) -> String {
+    let name = key.name;
+    let kind = key.kind.name().to_lowercase();
+    let default = match key.default {
+        None => String::new(),
+        Some("") => "empty".to_owned(),
+        Some(default) => format!("`{default}`"),
+    };
+    let mode = match key.mode {
+        UpdateMode::ReadOnly => "read-only",
+        UpdateMode::PerListener => "per-listener",
+        UpdateMode::PerBroker => "per-broker",
+        UpdateMode::ClusterWide => "cluster-wide",
+    };
+    let common = format!(
+        "| `{name}` | {kind} | {default} | {} | {mode} |",
+        range(key)
+    );
+    if !has_details {
+        return common + "\n";
+    }
+    let roles = format!("{:?}", key.roles).to_lowercase();
+    let description = match inheriting_topic_key(name) {
+        Some(topic) if key.description.is_empty() => format!("Default of `{}`.", topic.name),
+        _ => key.description.to_owned(),
+    };
+    format!("{common} {roles} | {description} |\n")
+}
+
+#[test]
+fn key_reference_matches_the_table() {
+    let mut page = INTRODUCTION.to_owned();
+    for (supports, heading) in SECTIONS {
+        let has_details = matches!(supports, [Support::Applied | Support::Topic]);
+        let (titles, rules) = if has_details {
+            (" Roles | Description |", " --- | --- |")
+        } else {
+            ("", "")
+        };
+        page += &format!(
+            "\n## {heading}\n\n| Key | Type | Default | Valid values | Update mode |{titles}\n\
+             | --- | --- | --- | --- | --- |{rules}\n"
+        );
+        let keys = node_keys().iter();
+        let keys = keys.filter(|key| supports.contains(&key.support));
+        page.extend(keys.map(|key| reference_row(key, has_details)));
+    }
+    expect_test::expect_file!["../../../../../docs/reference/configuration-keys.md"]
+        .assert_eq(&page);
+}
+
+#[test]
+fn rows_are_sorted_and_unique() {
+    for pair in node_keys().windows(2) {
+        assert!(pair[0].name < pair[1].name, "{}", pair[1].name);
+    }
+}
+
+#[test]
+fn rows_are_consistent() {
+    for key in node_keys() {
+        let name = key.name;
+        if let Some(default) = key.default.filter(|_| !key.has(Flag::Optional)) {
+            let parsed = row(name, key.kind, "", key.check, &[]).parse(default);
+            assert!(parsed.is_ok(), "{parsed:?}");
+        }
+        match key.support {
+            Support::Applied => assert!(key.description.ends_with('.'), "{name}"),
+            Support::Topic => assert!(inheriting_topic_key(name).is_some(), "{name}"),
+            _ => {}
+        }
+        if key.has(Flag::Millis) {
+            assert_eq!(key.kind, ConfigType::Int, "{name}");
+            assert!(*key.bounds().start() >= 0, "{name}");
+        }
+    }
+}
+
+#[test]
+fn topics_and_groups_have_the_defaults_of_their_node_keys() {
+    for key in TOPIC_KEYS.iter().chain(GROUP_KEYS) {
+        let mut synonyms = key.synonyms.iter();
+        let inherited = synonyms.find_map(|it| Some(it.convert(node_key(it.name)?.default?)));
+        if let Some(inherited) = inherited {
+            assert_eq!(key.default, Some(&*inherited), "{}", key.name);
+        }
+    }
+}
+
+#[test]
+fn malformed_rows_are_rejected() {
+    const ROW: &str = "a\tINT\t1\t0..\tread-only\tboth\tapplied\tmillis\tText.";
+    assert!(parse_row(ROW).is_some());
+    for cell in [
+        "INT",
+        "0..",
+        "read-only",
+        "both",
+        "applied",
+        "millis",
+        "\tText.",
+    ] {
+        assert!(parse_row(ROW.replace(cell, "x").leak()).is_none(), "{cell}");
+    }
+}
