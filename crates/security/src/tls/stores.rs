@@ -12,6 +12,7 @@ use openssl::pkey::{PKey, Private};
 use openssl::provider::Provider;
 use openssl::sha::sha1;
 use openssl::x509::X509;
+use p12_keystore::Pkcs12Archive;
 
 use super::{is_issuer, reason};
 use crate::error::Invalid;
@@ -64,7 +65,7 @@ pub(super) fn trusted(options: &Options) -> Result<Option<Vec<X509>>, Invalid> {
             let leaves = jks.keys.iter().filter_map(|key| key.chain.first());
             store.certificates(jks.certificates.iter().chain(leaves))?
         }
-        Contents::Pkcs12 { certificates, .. } => certificates,
+        Contents::Pkcs12 { .. } => store.pkcs12_trusted()?,
         Contents::Pem(text) => pem_certificates(&text, store.origin)?,
     };
     if certificates.is_empty() {
@@ -112,9 +113,7 @@ pub(super) fn identity(options: &Options) -> Result<Option<Identity>, Invalid> {
         ),
     };
     let mut chain = chain.into_iter();
-    let leaf = chain
-        .next()
-        .filter(|leaf| leaf.public_key().is_ok_and(|public| public.public_eq(&key)));
+    let leaf = chain.next().filter(|leaf| certifies(leaf, &key));
     let leaf = leaf.ok_or_else(|| {
         store.invalid("the certificate chain must start with the private key's certificate")
     })?;
@@ -125,6 +124,12 @@ pub(super) fn identity(options: &Options) -> Result<Option<Identity>, Invalid> {
         issuers: chain.collect(),
         origin: store.origin,
     }))
+}
+
+fn certifies(certificate: &X509, key: &PKey<Private>) -> bool {
+    certificate
+        .public_key()
+        .is_ok_and(|public| public.public_eq(key))
 }
 
 /// Selects the chain of the first certificate. PKCS#12 keeps the certificates of all entries in one
@@ -262,6 +267,38 @@ impl<'a> Store<'a> {
             key: parsed.pkey,
             certificates,
         })
+    }
+
+    /// The certificates that Java trusts in a PKCS#12 file: the trusted certificate entries, and
+    /// the leaf of each key entry. OpenSSL drops the attribute that marks the former, so another
+    /// parser reads the file again.
+    fn pkcs12_trusted(&self) -> Result<Vec<X509>, Invalid> {
+        let decode = |password| Pkcs12Archive::from_pkcs12(&self.bytes, password);
+        let archive = decode(self.password(self.keys.password)?)
+            .or_else(|error| decode("").map_err(|_| error))
+            .map_err(|error| {
+                self.invalid(&format!(
+                    "failed to read the entries of the PKCS#12 file ({error}); convert it with \
+                     keytool -importkeystore"
+                ))
+            })?;
+        let certificates = |is_trusted| {
+            let bags = archive.certs.iter().filter(|bag| bag.trusted == is_trusted);
+            self.certificates(&Vec::from_iter(bags.map(|bag| bag.cert.as_der())))
+        };
+        let (mut trusted, chains) = (certificates(true)?, certificates(false)?);
+        for bag in &archive.keys {
+            let key = PKey::private_key_from_pkcs8(bag.key.as_der())
+                .map_err(|error| self.undecodable("a private key", &error))?;
+            trusted.extend(chains.iter().find(|it| certifies(it, &key)).cloned());
+        }
+        if trusted.is_empty() {
+            return Err(self.invalid(
+                "the PKCS#12 file has no trusted certificate entry; import the CA with keytool \
+                 -importcert, or use a PEM file",
+            ));
+        }
+        Ok(trusted)
     }
 
     fn pem_key(&self, text: &str) -> Result<PKey<Private>, Invalid> {

@@ -13,6 +13,7 @@ use openssl::ssl::SslStream;
 use openssl::stack::Stack;
 use openssl::x509::extension::{BasicConstraints, ExtendedKeyUsage, SubjectAlternativeName};
 use openssl::x509::{X509, X509Name};
+use p12_keystore::{Certificate, KeyStore, KeyStoreEntry, PrivateKey, PrivateKeyChain};
 use tempfile::NamedTempFile;
 
 use super::*;
@@ -220,6 +221,44 @@ fn pkcs12_key_store_sends_only_the_chain_of_its_key() {
     let stream = connect(&client, HOST, &server).unwrap();
     let sent = stream.ssl().peer_cert_chain().unwrap().iter();
     assert_eq!(Vec::from_iter(sent.map(ToOwned::to_owned)), node.chain);
+}
+
+#[test]
+fn pkcs12_trust_store_trusts_only_trusted_entries_and_the_leaves_of_keys() {
+    let (root, trusted) = (ca().issue("root", None), ca().issue("trusted", None));
+    let [first, second, sibling] = ["a", "b", "c"].map(|name| leaf().issue(name, Some(&root)));
+    let customer = leaf().issue("customer", Some(&trusted));
+    let convert = |it: &X509| Certificate::from_der(&it.to_der().unwrap()).unwrap();
+    let mut entries = KeyStore::new();
+    entries.add_entry("ca", KeyStoreEntry::Certificate(convert(&trusted.chain[0])));
+    for (alias, issued) in [("a", &first), ("b", &second)] {
+        let key = PrivateKey::from_der(&issued.key.private_key_to_pkcs8().unwrap()).unwrap();
+        let chain = PrivateKeyChain::new(alias, key, issued.chain.iter().map(convert));
+        entries.add_entry(alias, KeyStoreEntry::PrivateKeyChain(chain));
+    }
+    let writer = entries.writer("hunter2").encryption_iterations(1);
+    let keytool = file(&writer.mac_iterations(1).write().unwrap());
+    let openssl = openssl_pkcs12(Some(&first), &[&root, &trusted]);
+
+    for (file, expected) in [
+        (keytool, [true, true, false, true]),
+        (openssl, [true, false, false, false]),
+    ] {
+        let server = listener([presenting(&first), store("truststore", &file)]);
+        let admitted = [&first, &second, &sibling, &customer].map(|peer| {
+            let client = client([presenting(peer), trusting(&[&root])]);
+            connect(&client, HOST, &server).is_ok()
+        });
+        assert_eq!(admitted, expected);
+    }
+
+    let file = openssl_pkcs12(None, &[&root]);
+    let unmarked = options([store("truststore", &file)]);
+    let error = TlsClient::new(&unmarked, &Environment::for_test(&[])).unwrap_err();
+    assert!(
+        error.message.contains("no trusted certificate entry"),
+        "{error:?}"
+    );
 }
 
 #[test]
