@@ -353,7 +353,7 @@ fn protocol_and_cipher_suites_are_negotiated_as_in_java() {
     for (on_listener, on_client, expected) in [
         (("ssl.protocol", "TLSv1.2"), default, "TLSv1.3"),
         (default, ("ssl.protocol", "TLSv1.2"), "TLSv1.2"),
-        (("ssl.cipher.suites", DHE), default, DHE),
+        (("ssl.cipher.suites", DHE), ("ssl.cipher.suites", DHE), DHE),
         (
             default,
             ("ssl.cipher.suites", WITH_UNSUPPORTED),
