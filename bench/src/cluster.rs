@@ -54,7 +54,7 @@ impl Cluster {
 
     /// Connects to the first broker.
     pub(crate) async fn connect(&self) -> Result<Client> {
-        Client::connect(self.bootstrap().split(',').next().unwrap_or_default()).await
+        crate::connect(self.bootstrap().split(',').next().unwrap_or_default()).await
     }
 
     /// Returns the total CPU time of the processes.

@@ -1,6 +1,5 @@
 //! Runs klamm's controller and Apache Kafka's in turns, on the same requests of the same driver.
 
-mod broker;
 mod failover;
 mod scale;
 mod scripted;

@@ -20,9 +20,10 @@ use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand};
 use klamm_harness::Program;
+use klamm_testkit::Client;
 use tokio::runtime::{Builder, Runtime};
 
-use client::{Client, check};
+use client::{call_until, check, connect};
 use partitions::{TOPIC_PARTITIONS, Topics};
 use report::{Report, Row, Samples, Target, Unit};
 

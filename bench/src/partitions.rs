@@ -43,7 +43,7 @@ impl Topics {
         let requests: Vec<_> = names.chunks(at_once).map(creation).collect();
         let start = Instant::now();
         for request in &requests {
-            for topic in client.call(request).await?.topics {
+            for topic in client.try_call(request).await?.topics {
                 check(
                     &topic.name,
                     topic.error_code,
@@ -82,7 +82,7 @@ impl Topics {
                 topics: names.iter().map(topic).collect(),
                 ..AlterPartitionReassignmentsRequest::default()
             };
-            let response = client.call(&request).await?;
+            let response = client.try_call(&request).await?;
             check("AlterPartitionReassignments", response.error_code, None)?;
             for partition in response
                 .responses
@@ -104,7 +104,7 @@ impl Topics {
         let start = Instant::now();
         let mut answers = Vec::with_capacity(requests.len());
         for request in &requests {
-            answers.push(client.call(request).await?);
+            answers.push(client.try_call(request).await?);
         }
         let took = start.elapsed();
         for answer in answers {
@@ -134,7 +134,7 @@ impl Topics {
                 timeout_ms: TIMEOUT_MS,
                 ..DeleteTopicsRequest::default()
             };
-            for topic in client.call(&request).await?.responses {
+            for topic in client.try_call(&request).await?.responses {
                 let text = topic.error_message.as_deref();
                 check("DeleteTopics", topic.error_code, text)?;
             }

@@ -1,20 +1,15 @@
 //! The topics that are written to, and those that only have to be there.
 
-use std::time::{Duration, Instant};
-
 use klamm_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use klamm_protocol::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use klamm_protocol::messages::metadata::{MetadataRequest, MetadataRequestTopic};
-use tokio::time::sleep;
+use klamm_testkit::Poll;
 
 use crate::{Client, Result, check};
 
 /// Every partition has so many replicas.
 pub(crate) const REPLICAS: usize = 3;
-/// How long a server may take for a request, and a cluster until all replicas are in the ISR.
-const PATIENCE: Duration = Duration::from_secs(120);
-/// Between two looks.
-const INTERVAL: Duration = Duration::from_millis(10);
+const TIMEOUT_MS: i32 = 120_000;
 
 /// Creates a topic, and waits until every replica of it is in its ISR.
 pub(crate) async fn create(client: &Client, name: &str, partitions: usize) -> Result<()> {
@@ -25,10 +20,10 @@ pub(crate) async fn create(client: &Client, name: &str, partitions: usize) -> Re
             replication_factor: REPLICAS as i16,
             ..CreatableTopic::default()
         }],
-        timeout_ms: i32::try_from(PATIENCE.as_millis()).unwrap_or(i32::MAX),
+        timeout_ms: TIMEOUT_MS,
         ..CreateTopicsRequest::default()
     };
-    for topic in client.call(&request).await?.topics {
+    for topic in client.try_call(&request).await?.topics {
         check(name, topic.error_code, topic.error_message.as_deref())?;
     }
     in_sync(client, name, partitions, REPLICAS).await
@@ -49,17 +44,13 @@ pub(crate) async fn in_sync(
         allow_auto_topic_creation: false,
         ..MetadataRequest::default()
     };
-    let start = Instant::now();
-    while start.elapsed() < PATIENCE {
-        let response = client.call(&request).await?;
+    let what = format!("ISRs of {replicas} in topic {name}");
+    let response = crate::call_until(client, &request, Poll::default(), &what, |response| {
         let all = response.topics.iter().flat_map(|topic| &topic.partitions);
-        let such = all.filter(|one| one.leader_id >= 0 && one.isr_nodes.len() == replicas);
-        if such.count() == partitions {
-            return Ok(());
-        }
-        sleep(INTERVAL).await;
-    }
-    Err(format!("topic {name} does not get ISRs of {replicas}").into())
+        let in_sync = all.filter(|one| one.leader_id >= 0 && one.isr_nodes.len() == replicas);
+        in_sync.count() == partitions
+    });
+    response.await.map(drop)
 }
 
 /// Deletes a topic.
@@ -69,10 +60,10 @@ pub(crate) async fn delete(client: &Client, name: &str) -> Result<()> {
             name: Some(name.into()),
             ..DeleteTopicState::default()
         }],
-        timeout_ms: i32::try_from(PATIENCE.as_millis()).unwrap_or(i32::MAX),
+        timeout_ms: TIMEOUT_MS,
         ..DeleteTopicsRequest::default()
     };
-    for topic in client.call(&request).await?.responses {
+    for topic in client.try_call(&request).await?.responses {
         check(name, topic.error_code, topic.error_message.as_deref())?;
     }
     Ok(())

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 use klamm_harness::{KLAMM_LEVELS, Program, Spec};
 use tokio::runtime::Runtime;
 
+use crate::Result;
 use crate::cluster::HEAP_MIB;
 use crate::topics::{self, REPLICAS};
-use crate::{Client, Result};
 
 const BROKERS: [u32; 3] = [1, 2, 3];
 /// The one that is killed.
@@ -32,7 +32,7 @@ pub(crate) fn measure(
     }
     let cluster = spec.start();
     let taken: Result<_> = runtime.block_on(async {
-        let client = Client::connect(&cluster.broker(BROKERS[0])).await?;
+        let client = crate::connect(&cluster.broker(BROKERS[0])).await?;
         topics::create(&client, TOPIC, partitions).await?;
         let mut taken = Vec::new();
         for _ in 0..samples {

@@ -7,19 +7,15 @@ use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 use klamm_protocol::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponsePartition,
 };
+use klamm_testkit::Poll;
 use tokio::runtime::Runtime;
-use tokio::time::sleep;
 
 use crate::{Client, Result, check};
 
 const TOPIC: &str = "led";
 const BROKERS: [u32; 3] = [1, 2, 3];
-/// How long the others may take.
-const DEADLINE: Duration = Duration::from_secs(120);
 /// The time in which klamm's controller validates the listener of a broker that has just started.
 const SETTLE: Duration = Duration::from_secs(2);
-/// Between two looks at what a broker knows.
-const INTERVAL: Duration = Duration::from_millis(1);
 
 /// Three Apache Kafka brokers and a controller, with Kafka's defaults for sessions and heartbeats.
 pub(crate) struct Failover {
@@ -53,7 +49,7 @@ impl Failover {
         let others = BROKERS.iter().filter(|id| **id != killed);
         let mut clients = Vec::new();
         for id in others {
-            clients.push(runtime.block_on(Client::connect(&self.cluster.broker(*id)))?);
+            clients.push(runtime.block_on(crate::connect(&self.cluster.broker(*id)))?);
         }
         std::thread::sleep(SETTLE);
         let start = Instant::now();
@@ -80,13 +76,13 @@ impl Failover {
                 .all(|partition| partition.isr.len() == BROKERS.len())
         });
         runtime.block_on(async {
-            let controller = Client::connect(&self.cluster.controllers()).await?;
+            let controller = crate::connect(&self.cluster.controllers()).await?;
             let request = ElectLeadersRequest {
                 topic_partitions: None,
                 timeout_ms: 30_000,
                 ..ElectLeadersRequest::default()
             };
-            let answer = controller.call(&request).await?;
+            let answer = controller.try_call(&request).await?;
             check("ElectLeaders", answer.error_code, None)?;
             for client in clients {
                 let is_home = |partition: &MetadataResponsePartition| {
@@ -111,16 +107,13 @@ impl Failover {
             }]),
             ..MetadataRequest::default()
         };
-        let start = Instant::now();
-        while start.elapsed() < DEADLINE {
-            let response = client.call(&request).await?;
+        let poll = Poll::default().every(Duration::from_millis(1));
+        let response = crate::call_until(client, &request, poll, "new leaders", |response| {
             let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-            if partitions.filter(|one| is_wanted(one)).count() == self.partitions {
-                return Ok(());
-            }
-            sleep(INTERVAL).await;
-        }
-        let tails = self.cluster.tails();
-        Err(format!("a broker does not learn of new leaders\n{tails}").into())
+            partitions.filter(|one| is_wanted(one)).count() == self.partitions
+        });
+        let with_tails = |error| format!("{error}\n{}", self.cluster.tails());
+        response.await.map_err(with_tails)?;
+        Ok(())
     }
 }

@@ -7,10 +7,10 @@ use klamm_protocol::ErrorCode;
 use klamm_protocol::messages::create_topics::{
     CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest,
 };
+use klamm_testkit::{BackgroundBroker, Poll};
 use tokio::time::sleep;
 
-use super::broker::Broker;
-use super::server::Server;
+use super::server::{CLUSTER, Server};
 use crate::{Client, Report, Result, Row, Samples, Target, Unit, check, usage};
 
 /// The broker ids, which start above the controller's.
@@ -42,9 +42,12 @@ pub(crate) async fn measure(klamm: &Program, report: &mut Report) -> Result<()> 
 async fn measure_size(server: &Server, partitions: i32, label: &str) -> Result<[Row; 3]> {
     let mut brokers = Vec::new();
     for id in BROKERS {
-        brokers.push((id, Broker::start(&server.address, id).await?));
+        brokers.push((
+            id,
+            BackgroundBroker::start(&server.address.parse()?, CLUSTER, id).await,
+        ));
     }
-    let client = Client::connect(&server.address).await?;
+    let client = crate::connect(&server.address).await?;
     create_topics(&client, partitions / TOPIC_PARTITIONS).await?;
     let mut fencing = Samples::default();
     for nth in 0..FENCING_SAMPLES {
@@ -89,7 +92,7 @@ async fn create_topics(client: &Client, count: i32) -> Result<()> {
             timeout_ms: 120_000,
             ..CreateTopicsRequest::default()
         };
-        for topic in client.call(&request).await?.topics {
+        for topic in client.try_call(&request).await?.topics {
             check(
                 &topic.name,
                 topic.error_code,
@@ -118,15 +121,13 @@ async fn wait_until_fenced(client: &Client, id: i32) -> Result<()> {
         validate_only: true,
         ..CreateTopicsRequest::default()
     };
-    let start = Instant::now();
-    while start.elapsed() < FENCING_TIMEOUT {
-        for topic in client.call(&request).await?.topics {
-            if ErrorCode(topic.error_code) == ErrorCode::INVALID_REPLICA_ASSIGNMENT {
-                return Ok(());
-            }
-            check("CreateTopics", topic.error_code, None)?;
-        }
-        sleep(Duration::from_millis(1)).await;
+    let poll = Poll::within(FENCING_TIMEOUT).every(Duration::from_millis(1));
+    let what = format!("the early fencing of broker {id}");
+    let response = crate::call_until(client, &request, poll, &what, |response| {
+        response.topics.iter().any(|topic| topic.error_code != 0)
+    });
+    match ErrorCode(response.await?.topics[0].error_code) {
+        ErrorCode::INVALID_REPLICA_ASSIGNMENT => Ok(()),
+        code => check("CreateTopics", code.0, None),
     }
-    Err(format!("broker {id} was not fenced early").into())
 }

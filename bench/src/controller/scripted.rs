@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use klamm_harness::Program;
+use klamm_testkit::BackgroundBroker;
 use tokio::time::sleep;
 
-use super::broker::Broker;
-use super::server::Server;
+use super::server::{CLUSTER, Server};
 use crate::{Client, Report, Result, Samples, TOPIC_PARTITIONS, Target, Topics, Unit, usage};
 
 /// The brokers' ids.
@@ -43,7 +43,7 @@ impl Size {
 struct Side {
     server: Server,
     client: Option<Client>,
-    brokers: Vec<Broker>,
+    brokers: Vec<BackgroundBroker>,
 }
 
 impl Side {
@@ -57,14 +57,14 @@ impl Side {
     }
 
     async fn connect(&mut self) -> Result<()> {
-        self.client = Some(Client::connect(&self.server.address).await?);
+        self.client = Some(crate::connect(&self.server.address).await?);
         Ok(())
     }
 
     async fn start_brokers(&mut self) -> Result<()> {
         for id in BROKERS {
             self.brokers
-                .push(Broker::start(&self.server.address, id).await?);
+                .push(BackgroundBroker::start(&self.server.address.parse()?, CLUSTER, id).await);
         }
         Ok(())
     }

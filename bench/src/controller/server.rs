@@ -6,16 +6,14 @@ use klamm_harness::{Launch, Node, Program, Role, free_ports};
 use klamm_protocol::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
+use klamm_testkit::Poll;
 use tempfile::TempDir;
-use tokio::time::sleep;
 
+use crate::Result;
 use crate::cluster::HEAP_MIB;
-use crate::{Client, Result};
 
 pub(crate) const CLUSTER: &str = "AAAAAAAAAAAAAAAAAAAAAQ";
 const NODE: u32 = 100;
-const START_TIMEOUT: Duration = Duration::from_secs(120);
-const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 #[derive(Debug)]
 pub(crate) struct Server {
@@ -63,13 +61,15 @@ impl Server {
     pub(crate) async fn start(&mut self) -> Result<Duration> {
         let start = Instant::now();
         self.node.start();
-        while !self.commits_change().await {
-            if self.node.exit_status().is_some() || start.elapsed() > START_TIMEOUT {
-                return Err(format!("the controller failed to start\n{}", self.node.tail()).into());
-            }
-            sleep(POLL_INTERVAL).await;
+        let check = async || {
+            let is_ready = self.commits_change().await;
+            (is_ready || self.node.exit_status().is_some()).then_some(is_ready)
+        };
+        let poll = Poll::default().every(Duration::from_millis(1));
+        match poll.until("the controller", check).await {
+            Ok(true) => Ok(start.elapsed()),
+            _ => Err(format!("the controller failed to start\n{}", self.node.tail()).into()),
         }
-        Ok(start.elapsed())
     }
 
     pub(crate) fn process_id(&self) -> Result<u32> {
@@ -79,7 +79,7 @@ impl Server {
     async fn commits_change(&self) -> bool {
         /// The type of a config resource.
         const BROKER: i8 = 4;
-        let Ok(client) = Client::connect(&self.address).await else {
+        let Ok(client) = crate::connect(&self.address).await else {
             return false;
         };
         let request = IncrementalAlterConfigsRequest {
@@ -94,7 +94,7 @@ impl Server {
             }],
             ..IncrementalAlterConfigsRequest::default()
         };
-        let response = client.call(&request).await;
+        let response = client.try_call(&request).await;
         response.is_ok_and(|response| response.responses.iter().all(|one| one.error_code == 0))
     }
 }

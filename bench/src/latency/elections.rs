@@ -9,10 +9,11 @@ use klamm_protocol::messages::alter_partition_reassignments::{
 };
 use klamm_protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use klamm_protocol::messages::metadata::{
-    MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponsePartition as Partition,
+    MetadataRequest, MetadataRequestTopic, MetadataResponsePartition as Partition,
 };
 use klamm_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use klamm_protocol::records::{BatchBuilder, BatchOptions, NewRecord};
+use klamm_testkit::Poll;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -22,7 +23,10 @@ use crate::{Client, Result, check};
 
 const TOPIC: &str = "elected";
 const PARTITIONS: usize = 1_000;
-const TIMEOUT_MS: i32 = 60_000;
+const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT_MS: i32 = TIMEOUT.as_millis() as i32;
+const INTERVAL: Duration = Duration::from_millis(1);
+const POLL: Poll = Poll::within(TIMEOUT).every(INTERVAL);
 
 /// A topic with three replicas per partition, and a connection to each broker.
 pub(crate) struct Elections {
@@ -45,11 +49,11 @@ impl Elections {
     pub(crate) async fn prepare(cluster: &Cluster) -> Result<Self> {
         let admin = cluster.connect().await?;
         topics::create(&admin, TOPIC, PARTITIONS).await?;
-        let metadata = metadata(&admin).await?;
+        let metadata = admin.try_call(&metadata_request()).await?;
         let mut brokers = BTreeMap::new();
         for broker in &metadata.brokers {
             let address = format!("{}:{}", broker.host, broker.port);
-            brokers.insert(broker.node_id, Client::connect(&address).await?);
+            brokers.insert(broker.node_id, crate::connect(&address).await?);
         }
         Ok(Self {
             topic_id: metadata.topics[0].topic_id,
@@ -74,7 +78,7 @@ impl Elections {
         let start = Instant::now();
         check(
             "ElectLeaders",
-            self.admin.call(&request).await?.error_code,
+            self.admin.try_call(&request).await?.error_code,
             None,
         )?;
         let elected = self
@@ -112,7 +116,7 @@ impl Elections {
         };
         check(
             "reassignment",
-            self.admin.call(&request).await?.error_code,
+            self.admin.try_call(&request).await?.error_code,
             None,
         )?;
         self.wait_for(|it| it.leader_id != it.replica_nodes[0])
@@ -122,16 +126,13 @@ impl Elections {
 
     /// Polls Metadata until `condition` holds for every partition on every broker.
     async fn wait_for(&self, condition: fn(&Partition) -> bool) -> Result<Vec<Partition>> {
-        let start = Instant::now();
-        let mut partitions = Vec::new();
+        let (request, mut partitions) = (metadata_request(), Vec::new());
         for broker in self.brokers.values() {
-            loop {
-                partitions = metadata(broker).await?.topics.swap_remove(0).partitions;
-                if partitions.len() == PARTITIONS && partitions.iter().all(condition) {
-                    break;
-                }
-                pause(start, "Metadata").await?;
-            }
+            let response = crate::call_until(broker, &request, POLL, "Metadata", |response| {
+                let partitions = &response.topics[0].partitions;
+                partitions.len() == PARTITIONS && partitions.iter().all(condition)
+            });
+            partitions = response.await?.topics.swap_remove(0).partitions;
         }
         Ok(partitions)
     }
@@ -174,7 +175,7 @@ async fn produce(leader: Client, mut topic: TopicProduceData) -> Result<()> {
             ..Default::default()
         };
         let mut failed = leader
-            .call(&request)
+            .try_call(&request)
             .await?
             .responses
             .swap_remove(0)
@@ -184,30 +185,23 @@ async fn produce(leader: Client, mut topic: TopicProduceData) -> Result<()> {
             .partition_data
             .retain(|data| failed.iter().any(|it| it.index == data.index));
         if !failed.is_empty() {
-            pause(start, "Produce").await?;
+            if start.elapsed() > TIMEOUT {
+                return Err(format!("Produce still fails after {TIMEOUT:?}: {failed:?}").into());
+            }
+            sleep(INTERVAL).await;
         }
     }
     Ok(())
 }
 
-async fn metadata(broker: &Client) -> Result<MetadataResponse> {
+fn metadata_request() -> MetadataRequest {
     let topic = MetadataRequestTopic {
         name: Some(TOPIC.into()),
         ..Default::default()
     };
-    let request = MetadataRequest {
+    MetadataRequest {
         topics: Some(vec![topic]),
         allow_auto_topic_creation: false,
         ..Default::default()
-    };
-    broker.call(&request).await
-}
-
-/// Sleeps between two attempts, or fails once the timeout has passed.
-async fn pause(start: Instant, api: &str) -> Result<()> {
-    if start.elapsed().as_millis() > TIMEOUT_MS as u128 {
-        return Err(format!("timed out waiting for the expected {api} response").into());
     }
-    sleep(Duration::from_millis(1)).await;
-    Ok(())
 }

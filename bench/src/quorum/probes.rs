@@ -113,7 +113,7 @@ pub(crate) async fn all_partitions(
         topics: None,
         ..Default::default()
     };
-    let response = broker.call(&request).await?;
+    let response = broker.try_call(&request).await?;
     let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     Ok(partitions.filter(|partition| condition(partition)).count() == PARTITIONS)
 }
@@ -137,7 +137,7 @@ async fn poll<R: Request>(
     accept: impl Fn(&R::Response) -> bool,
 ) -> Result<()> {
     let start = Instant::now();
-    while !accept(&node.call(request).await?) {
+    while !accept(&node.try_call(request).await?) {
         pause(start, R::NAME).await?;
     }
     Ok(())

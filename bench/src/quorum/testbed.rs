@@ -113,7 +113,7 @@ impl Testbed {
             };
             self.connect(self.leader().await?)
                 .await?
-                .call(&request)
+                .try_call(&request)
                 .await?;
             sleep(RETRY_INTERVAL).await;
         }
@@ -180,7 +180,7 @@ impl Testbed {
             self.nodes.broker(id)
         };
         loop {
-            if let Ok(client) = Client::connect(&address).await {
+            if let Ok(client) = crate::connect(&address).await {
                 return Ok(client);
             }
             if let Some(exit) = self.nodes.ended() {

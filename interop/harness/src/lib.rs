@@ -43,8 +43,11 @@ mod spec;
 mod stall;
 mod topics;
 mod up;
-mod wait;
 mod wire;
+
+use std::time::Duration;
+
+use klamm_testkit::Poll;
 
 pub use cluster::Cluster;
 pub use dirs::directory_id;
@@ -65,5 +68,9 @@ pub use runner::{Test, is_full, run};
 pub use spec::Spec;
 pub use topics::Partition;
 pub use up::Up;
-pub use wait::wait_until;
 pub use wire::Wire;
+
+/// Polls every 50 ms until the timeout. Many conditions cost a request to a JVM.
+pub const fn poll(timeout: Duration) -> Poll {
+    Poll::within(timeout).every(Duration::from_millis(50))
+}

@@ -7,7 +7,7 @@ use std::process::{Command, ExitStatus, Stdio};
 use crate::java::{Java, Release};
 use crate::kinds::{Program, Role};
 use crate::nodes::DEADLINE;
-use crate::{Process, wait_until};
+use crate::{Process, poll};
 
 const WRITABLE: &str = "the temporary directory is writable";
 
@@ -128,7 +128,7 @@ impl Node {
     /// # Panics
     /// If the process exits first, or on a timeout.
     pub fn wait_for_log(&mut self, text: &str) {
-        wait_until(DEADLINE, || {
+        let _ = poll(DEADLINE).until_blocking(text, || {
             self.log_contains(text) || self.exit_status().is_some()
         });
         assert!(self.log_contains(text), "no {text:?}\n{}", self.tail());

@@ -11,7 +11,7 @@ use crate::node::Node;
 use crate::ports::free_ports;
 use crate::proxy::Proxy;
 use crate::spec::{Address, Spec};
-use crate::{stall, wait_until};
+use crate::{poll, stall};
 
 /// A start takes 15 s on two idle cores; a busy machine has taken two minutes.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(300);
@@ -107,7 +107,7 @@ impl Nodes {
     /// Waits until they are ready; false if a port was taken by someone else meanwhile.
     fn is_in_service(&self, mut is_ready: impl FnMut(&Self) -> bool) -> bool {
         let mut ended = None;
-        let ready = wait_until(DEADLINE, || {
+        let ready = poll(DEADLINE).until_blocking("readiness", || {
             ended = self.ended();
             ended.is_some() || is_ready(self)
         });
@@ -118,7 +118,7 @@ impl Nodes {
             panic!("{ended} while starting\n{}", self.tails());
         }
         assert!(
-            ready,
+            ready.is_ok(),
             "the cluster is not in service after {DEADLINE:?}\n{}",
             self.tails()
         );
@@ -244,7 +244,7 @@ impl Nodes {
     /// If a node ends by itself, or the condition does not hold in time.
     pub fn wait(&self, what: &str, mut done: impl FnMut() -> bool) {
         let mut ended = None;
-        let held = wait_until(DEADLINE, || {
+        let held = poll(DEADLINE).until_blocking(what, || {
             if done() {
                 return true;
             }
@@ -255,7 +255,7 @@ impl Nodes {
             panic!("{ended} while waiting for {what}\n{}", self.tails());
         }
         assert!(
-            held,
+            held.is_ok(),
             "waited {DEADLINE:?} in vain for {what}\n{}",
             self.tails()
         );

@@ -3,7 +3,7 @@ use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, ExitStatus};
 use std::time::Duration;
 
-use crate::wait_until;
+use crate::poll;
 
 /// A child process that is killed on drop.
 #[derive(Debug)]
@@ -42,7 +42,9 @@ impl Process {
     /// Returns whether the process exits in time. Apache Kafka gives up on a controlled shutdown
     /// well before that.
     pub(crate) fn wait_for_exit(&mut self) -> bool {
-        wait_until(Duration::from_secs(120), || self.exit_status().is_some())
+        let poll = poll(Duration::from_secs(120));
+        poll.until_blocking("an exit", || self.exit_status())
+            .is_ok()
     }
 
     pub(crate) fn kill(&mut self) {

@@ -84,8 +84,9 @@ mod tests {
     use std::process::Child;
     use std::time::Instant;
 
+    use klamm_testkit::eventually_blocking;
+
     use super::*;
-    use crate::wait_until;
 
     /// Starts a process that writes one byte to a log file and then one to a segment.
     fn start_writer(cluster_dir: &Path) -> Child {
@@ -123,8 +124,7 @@ mod tests {
         std::fs::write(flag(dir.path(), 1), "").expect("the directory is writable");
         let mut writer = start_writer(dir.path());
         let size = |name| node.join(name).metadata().ok().map(|file| file.len());
-        let is_open = wait_until(Duration::from_secs(60), || size("data/segment").is_some());
-        assert!(is_open);
+        eventually_blocking("the segment", || size("data/segment"));
         assert_eq!(
             [size("server.log"), size("data/segment")],
             [Some(1), Some(0)]

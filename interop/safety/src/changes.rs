@@ -16,12 +16,12 @@ use klamm_protocol::messages::incremental_alter_configs::{
 };
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use crate::check::Fault;
 use crate::joined;
 use crate::load::TOPIC;
-use crate::patience::{LIMIT, LOOK};
+use crate::patience::POLL;
 use crate::plan::{BROKERS, CONTROLLERS};
 use crate::witness::{call, connect};
 
@@ -67,27 +67,23 @@ impl Writers {
         for task in self.tasks {
             changes.acked.push(joined(task.await));
         }
-        let deadline = Instant::now() + LIMIT;
         for id in CONTROLLERS.into_iter().chain(BROKERS) {
-            let list = loop {
+            let check = async || {
                 let error = match read(&address(nodes, id)).await {
-                    Ok(list) => break list,
+                    Ok(list) => return Ok(Ok(list)),
                     Err(error) => error,
                 };
                 if let Some(exit) = nodes.ended() {
-                    return Err(Fault::Other(exit));
-                }
-                if Instant::now() > deadline {
-                    return Err(Fault::Other(format!(
-                        "node {id}, {LIMIT:?} after healing: {error}"
-                    )));
+                    return Ok(Err(Fault::Other(exit)));
                 }
                 for controller in CONTROLLERS {
                     // Only the leader succeeds, and a repeated append changes nothing.
                     let _ = append(&address(nodes, controller), MARKER).await;
                 }
-                sleep(LOOK).await;
+                Err(error)
             };
+            let list = POLL.until(&format!("the marker on node {id}"), check).await;
+            let list = list.map_err(|error| Fault::Other(error.to_string()))??;
             changes.lists.insert(id, list);
         }
         Ok(changes)

@@ -1,32 +1,20 @@
-//! Waiting for what may fail for a while.
+//! The campaign's timeout and polling interval.
 
-use std::fmt::Display;
+use std::fmt::Debug;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use klamm_testkit::Poll;
 
-/// How long anything may take that is waited for: sessions are short, and on a machine that is busy
-/// with other things brokers lose them again and again.
+/// Long, because sessions are short and brokers lose them repeatedly on a busy machine.
 pub(crate) const LIMIT: Duration = Duration::from_secs(300);
-/// How often it is looked at.
 pub(crate) const LOOK: Duration = Duration::from_millis(20);
+pub(crate) const POLL: Poll = Poll::within(LIMIT).every(LOOK);
 
-/// Tries until it works: on a busy machine any answer may come too late.
-///
-/// # Panics
-/// If it does not work in time.
-pub(crate) async fn eventually<T, E: Display>(
+/// Retries an attempt until it succeeds. Panics after [`LIMIT`].
+pub(crate) async fn eventually<T, E: Debug>(
     what: &str,
-    mut attempt: impl AsyncFnMut() -> Result<T, E>,
+    attempt: impl AsyncFnMut() -> Result<T, E>,
 ) -> T {
-    let deadline = Instant::now() + LIMIT;
-    loop {
-        match attempt().await {
-            Ok(done) => return done,
-            Err(error) if Instant::now() > deadline => {
-                panic!("timed out after {LIMIT:?} while {what}: {error}")
-            }
-            Err(_) => sleep(LOOK).await,
-        }
-    }
+    let result = POLL.until(what, attempt).await;
+    result.unwrap_or_else(|error| panic!("{error}"))
 }

@@ -6,13 +6,13 @@ use klamm_client::ServerAddress;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::changes::Writers;
 use crate::check::{Fault, History, faults};
 use crate::joined;
 use crate::load::{Outcome, Running};
-use crate::patience::{LIMIT, LOOK, eventually};
+use crate::patience::{LIMIT, POLL, eventually};
 use crate::plan::{BROKERS, Plan};
 use crate::reader::{Read, Reader};
 use crate::report::{Report, catch};
@@ -145,18 +145,14 @@ async fn disturb(plan: &Plan, stage: &mut Stage, is_verbose: bool) -> Vec<Fault>
 /// Every partition acknowledges records that are sent from now on.
 async fn until_all_take_records(load: &Running) -> Option<Fault> {
     const ENOUGH: u64 = 5;
-    let deadline = Instant::now() + LIMIT;
     let before = load.acked();
-    loop {
+    let check = async || {
         let mut counts = load.acked().into_iter().zip(&before);
-        let stuck = counts.position(|(now, before)| now < before + ENOUGH)?;
-        if Instant::now() > deadline {
-            let what =
-                format!("partition {stuck} takes no records {LIMIT:?} after all was in sync");
-            return Some(Fault::Other(what));
-        }
-        sleep(LOOK).await;
-    }
+        let stuck = counts.position(|(now, before)| now < before + ENOUGH);
+        stuck.map_or(Ok(()), |stuck| Err(format!("partition {stuck} is stuck")))
+    };
+    let result = POLL.until("writes to all partitions", check).await;
+    result.err().map(|error| Fault::Other(error.to_string()))
 }
 
 async fn reader(servers: &[ServerAddress], partitions: usize) -> Reader {

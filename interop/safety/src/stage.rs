@@ -11,12 +11,11 @@ use klamm_harness::{KLAMM_LEVELS, Nodes, Program, Spec, unlike};
 use klamm_protocol::messages::metadata::MetadataResponsePartition;
 use klamm_protocol::records::Batches;
 use tokio::runtime::Runtime;
-use tokio::time::{Instant, sleep};
 
 use crate::check::Fault;
 use crate::disk::{forget, has_pending_segment};
 use crate::load::TOPIC;
-use crate::patience::{LIMIT, LOOK, eventually};
+use crate::patience::{POLL, eventually};
 use crate::plan::{Action, BROKERS, CONTROLLERS, LinkState, Plan, link_state};
 use crate::transactions;
 use crate::witness::metadata;
@@ -140,15 +139,10 @@ impl Stage {
 
     /// Waits until every broker says that all of them serve, and that all replicas are in sync.
     pub(crate) async fn until_in_sync(&self) -> Result<(), Fault> {
-        let deadline = Instant::now() + LIMIT;
         for server in &self.servers {
-            while let Err(state) = self.in_sync(server).await {
-                if Instant::now() > deadline {
-                    let what = format!("not in sync after {LIMIT:?}: {server}: {state}");
-                    return Err(Fault::Other(what));
-                }
-                sleep(LOOK).await;
-            }
+            let what = format!("full ISRs on {server}");
+            let result = POLL.until(&what, async || self.in_sync(server).await).await;
+            result.map_err(|error| Fault::Other(error.to_string()))?;
         }
         Ok(())
     }
@@ -174,17 +168,17 @@ impl Stage {
 
     /// Waits until the replicas of every partition have the same bytes.
     pub(crate) async fn until_alike(&self) -> Vec<Fault> {
-        let deadline = Instant::now() + LIMIT;
+        let mut pending: Vec<usize> = (0..self.partitions).collect();
         let mut faults = Vec::new();
-        for partition in 0..self.partitions {
-            while let Some(fault) = self.unlike(partition) {
-                if Instant::now() > deadline {
-                    faults.push(fault);
-                    break;
-                }
-                sleep(LOOK).await;
-            }
-        }
+        let check = async || {
+            let differing = pending
+                .iter()
+                .filter_map(|&it| Some((it, self.unlike(it)?)));
+            (pending, faults) = differing.unzip();
+            faults.is_empty()
+        };
+        // After a timeout, `faults` has the remaining differences.
+        let _ = POLL.until("identical replicas", check).await;
         faults
     }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use klamm_harness::java::{PeerError, Value, json};
-use klamm_harness::{is_full, wait_until};
+use klamm_harness::{is_full, poll};
 use klamm_protocol::records::{Batches, DecompressLimit};
 
 use crate::Context;
@@ -130,11 +130,11 @@ fn wait_for(
     ready: impl Fn(&[Value]) -> bool,
 ) -> Vec<Value> {
     let mut last = Ok(Vec::new());
-    let held = wait_until(DEADLINE, || {
+    let held = poll(DEADLINE).until_blocking(what, || {
         last = topics(context, wanted);
         last.as_ref().is_ok_and(|rows| ready(rows))
     });
-    assert!(held, "{wanted} are not {what}: {last:?}");
+    assert!(held.is_ok(), "{wanted} are not {what}: {last:?}");
     last.unwrap()
 }
 

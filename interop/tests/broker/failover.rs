@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use klamm_harness::{Cluster, Program, Spec, Wire, wait_until};
+use klamm_harness::{Cluster, Program, Spec, Wire, poll};
 use klamm_protocol::messages::offset_fetch::OffsetFetchRequest;
 
 use crate::clients::CLIENTS;
@@ -103,7 +103,7 @@ impl Subscriber {
         let mut wires =
             Vec::from_iter(brokers.iter().map(|id| Wire::connect(&cluster.broker(*id))));
         let mut committed = 0;
-        let has_committed = wait_until(DEADLINE, || {
+        let has_committed = poll(DEADLINE).until_blocking("the offsets", || {
             let topics = wires.iter_mut().flat_map(|it| it.call(7, &request).topics);
             committed = topics
                 .flat_map(|it| it.partitions)
@@ -114,7 +114,7 @@ impl Subscriber {
         let output = self.output();
         let log = Vec::from_iter(output.lines().filter(|line| !line.contains("record-")));
         assert!(
-            has_committed,
+            has_committed.is_ok(),
             "{} committed {committed} of {records} records: {log:#?}",
             self.group
         );

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use klamm_harness::java::{Peer, json};
-use klamm_harness::{Program, Spec, wait_until};
+use klamm_harness::{Program, Spec, poll};
 
 use crate::Context;
 
@@ -44,18 +44,23 @@ fn count_words(peer: &mut Peer, bootstrap: &str, fault: impl FnOnce()) {
     let mut lines = 0;
     let mut feed = || {
         let target = lines + 20;
-        let has_progressed = wait_until(DEADLINE, || {
+        let has_progressed = poll(DEADLINE).until_blocking("progress", || {
             lines += 1;
             let line = json!({ "key": lines, "line": "to be or not to be" });
             call("word_count_send", line)["or"].as_u64() >= Some(target)
         });
-        assert!(has_progressed, "the counts did not reach line {target}");
+        assert!(
+            has_progressed.is_ok(),
+            "the counts did not reach line {target}"
+        );
     };
     feed();
     fault();
     feed();
 
     let expected = json!({ "to": 2 * lines, "be": 2 * lines, "or": lines, "not": lines });
-    wait_until(DEADLINE, || call("word_count_poll", json!({})) == expected);
+    let _ = poll(DEADLINE).until_blocking("the counts", || {
+        call("word_count_poll", json!({})) == expected
+    });
     assert_eq!(call("word_count_stop", json!({})), expected);
 }

@@ -5,7 +5,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use klamm_harness::java::Java;
-use klamm_harness::wait_until;
+use klamm_harness::poll;
 
 use crate::Context;
 use crate::java::{self, bare_tool};
@@ -29,13 +29,13 @@ impl Context {
         done: impl Fn(&str) -> bool,
     ) -> String {
         let mut said = String::new();
-        let held = wait_until(DEADLINE, || {
+        let held = poll(DEADLINE).until_blocking(name, || {
             let args = [&["--bootstrap-server", &self.up.bootstrap], args].concat();
             let (status, output) = self.peer.tool(name, &args).unwrap();
             said = output;
             status == 0 && done(&said)
         });
-        assert!(held, "{name} {args:?} said at last: {said}");
+        assert!(held.is_ok(), "{name} {args:?} said at last: {said}");
         said
     }
 
@@ -292,12 +292,12 @@ pub(crate) fn files(context: &mut Context) {
     for broker in 1..=3 {
         let dir = context.up.partition_dir(broker, "files-0");
         // A new segment is named `.log.pending` until its predecessor has been fsynced.
-        let rolled = wait_until(DEADLINE, || {
+        let rolled = poll(DEADLINE).until_blocking("a roll", || {
             let entries = std::fs::read_dir(&dir).unwrap();
             let mut names = entries.map(|entry| entry.unwrap().file_name());
             names.all(|name| !name.to_string_lossy().ends_with(".pending"))
         });
-        assert!(rolled, "a segment roll is still pending in {dir:?}");
+        assert!(rolled.is_ok(), "a segment roll is still pending in {dir:?}");
         let mut segments: Vec<(String, Vec<u8>)> = Vec::new();
         for entry in std::fs::read_dir(&dir).unwrap() {
             let path = entry.unwrap().path();

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use klamm_harness::wait_until;
+use klamm_harness::poll;
 
 use crate::pcap::Pcap;
 
@@ -68,7 +68,7 @@ impl Tcpdump {
         let mut response = vec![0; u32::from_be_bytes(size) as usize];
         stream.read_exact(&mut response).unwrap();
         // The response follows the request at once.
-        let has_all = wait_until(DEADLINE, || {
+        let has_all = poll(DEADLINE).until_blocking("the last packet", || {
             let bytes = std::fs::read(&self.file).unwrap();
             bytes
                 .windows(response.len())
@@ -78,7 +78,7 @@ impl Tcpdump {
                     .any(|window| window == LAST.as_bytes())
         });
         assert!(
-            has_all,
+            has_all.is_ok(),
             "tcpdump has not written all packets after {DEADLINE:?}"
         );
         let file = self.file.clone();

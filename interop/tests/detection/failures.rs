@@ -1,7 +1,7 @@
 //! Broker failures that must be detected before the session expires. The tests assert the evidence,
 //! and only print the time.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use klamm_harness::{Cluster, Wire, is_full};
 use klamm_protocol::messages::metadata::MetadataRequest;
@@ -24,21 +24,17 @@ fn assert_detected(cluster: &Cluster, evidence: &str, fail: impl FnOnce(), repai
     fail();
     let line = format!("broker={VICTIM} evidence={evidence}");
     let mut detected_after = None;
-    let detected_after = loop {
+    let check = || {
         let is_fenced = !is_victim_listed();
         detected_after =
             detected_after.or_else(|| (logs.count(&line) > 0).then(|| start.elapsed()));
         // The controller logs asynchronously, so the line may appear after the fencing.
-        if is_fenced && let Some(elapsed) = detected_after {
-            break elapsed;
-        }
-        assert!(
-            start.elapsed().as_secs() < 120,
-            "fenced: {is_fenced}; {line} logged after {detected_after:?}\n{}",
-            cluster.tails()
-        );
-        std::thread::sleep(Duration::from_millis(10));
+        let state = format!("fenced: {is_fenced}; logged after {detected_after:?}");
+        detected_after.filter(|_| is_fenced).ok_or(state)
     };
+    let detected_after = klamm_testkit::Poll::default()
+        .until_blocking(&line, check)
+        .unwrap_or_else(|error| panic!("{error}\n{}", cluster.tails()));
     println!(
         "{evidence} after {detected_after:.2?}, in Metadata after {:.2?}",
         start.elapsed()

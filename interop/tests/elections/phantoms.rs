@@ -97,12 +97,12 @@ impl Phantoms {
     pub(crate) fn set_isr(&mut self, leader: i32, topic_id: Uuid, partition: i32, isr: &[i32]) {
         let brokers = isr.iter().map(|&broker_id| BrokerState {
             broker_id,
-            broker_epoch: self.brokers[&broker_id].epoch,
+            broker_epoch: self.brokers[&broker_id].0.epoch,
             ..Default::default()
         });
         let mut request = AlterPartitionRequest {
             broker_id: leader,
-            broker_epoch: self.brokers[&leader].epoch,
+            broker_epoch: self.brokers[&leader].0.epoch,
             topics: vec![RequestTopicData {
                 topic_id,
                 partitions: vec![RequestPartitionData {

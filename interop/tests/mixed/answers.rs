@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 use std::time::Duration;
 
-use klamm_harness::{Cluster, Wire, wait_until};
+use klamm_harness::{Cluster, Wire, poll};
 use klamm_protocol::Request;
 use klamm_protocol::messages::describe_topic_partitions::{
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, TopicRequest,
@@ -84,13 +84,13 @@ pub(crate) fn alike<R: Request, T: PartialEq + Debug>(
     plain: impl Fn(R::Response) -> T,
 ) {
     let mut answers = Vec::new();
-    let equal = wait_until(DEADLINE, || {
+    let equal = poll(DEADLINE).until_blocking("equality", || {
         let ask = |broker| plain(ask(cluster, broker, version, request));
         answers = [APACHE, KLAMM].map(ask).into();
         answers[0] == answers[1]
     });
     assert!(
-        equal,
+        equal.is_ok(),
         "{} version {version}, Apache Kafka's and klamm's: {answers:#?}",
         R::KEY
     );

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use klamm_harness::{Cluster, unlike, wait_until};
+use klamm_harness::{Cluster, poll, unlike};
 
 use crate::{BROKERS, REPLICAS, TOPIC};
 
@@ -13,14 +13,14 @@ pub(crate) fn assert_equal(cluster: &Cluster, klamm: u32) {
     for partition in 0..REPLICAS.len() {
         let mut logs = Vec::new();
         // Followers may be a moment behind where nobody waits for them.
-        let equal = wait_until(DEADLINE, || {
+        let equal = poll(DEADLINE).until_blocking("equal logs", || {
             let log = |id: &i32| cluster.log_bytes(id.unsigned_abs(), TOPIC, partition);
             logs = BROKERS.iter().map(|id| log(id).unwrap()).collect();
             unlike(&logs).is_none()
         });
         let lens: Vec<usize> = logs.iter().map(Vec::len).collect();
         assert!(
-            equal,
+            equal.is_ok(),
             "{TOPIC}-{partition} has logs of {lens:?} bytes, first unlike at {:?}",
             unlike(&logs)
         );

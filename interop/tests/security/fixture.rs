@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use klamm_harness::java::Peer;
-use klamm_harness::{Launch, Node, Process, Program, Role, free_ports, wait_until};
+use klamm_harness::{Launch, Node, Process, Program, Role, free_ports, poll};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -152,10 +152,10 @@ impl Fixture {
         self.kdc = Some(Process(kdc.expect("krb5kdc starts")));
         let mut kinit = self.command("kinit");
         kinit.args(["-k", "-t", "alice.keytab", "alice"]);
-        let logged_in = wait_until(START_TIMEOUT, || {
+        let logged_in = poll(START_TIMEOUT).until_blocking("the KDC", || {
             kinit.output().expect("kinit starts").status.success()
         });
-        assert!(logged_in, "{:?}", kinit.output());
+        assert!(logged_in.is_ok(), "{:?}", kinit.output());
     }
 
     fn node_config(&self) -> String {

@@ -1,12 +1,10 @@
 //! When ACLs count.
 
-use std::thread;
-use std::time::Instant;
-
+use klamm_harness::poll;
 use klamm_metadata::Record;
 use klamm_protocol::messages::describe_acls::DescribeAclsRequest;
 
-use crate::history::{BEHIND, BEHIND_PAUSE};
+use crate::history::BEHIND;
 use crate::log::Entry;
 use crate::operations::How;
 use crate::side::Side;
@@ -24,12 +22,10 @@ impl Side {
                 Record::AccessControlEntry(_) | Record::RemoveAccessControlEntry(_)
             )
         };
-        let begun = Instant::now();
-        while changes.iter().any(is_of_acls)
-            && self.acls_that_count() != self.image().acls().iter().count()
-        {
-            assert!(begun.elapsed() < BEHIND, "ACLs that were made do not count");
-            thread::sleep(BEHIND_PAUSE);
+        if changes.iter().any(is_of_acls) {
+            let is_current = || self.acls_that_count() == self.image().acls().iter().count();
+            let applied = poll(BEHIND).until_blocking("the authorizer", is_current);
+            applied.expect("the authorizer applies the ACLs");
         }
     }
 

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use fastrand::Rng;
+use klamm_harness::poll;
 use klamm_metadata::Image;
 use serde_json::Value;
 
@@ -19,7 +19,6 @@ use crate::side::Side;
 
 /// Where an answer may be from before the last change, it is asked for again, so long and so far apart.
 pub(crate) const BEHIND: Duration = Duration::from_secs(60);
-pub(crate) const BEHIND_PAUSE: Duration = Duration::from_millis(50);
 
 /// What was not the same.
 pub(crate) struct Difference {
@@ -96,11 +95,12 @@ fn compare(pair: &mut Pair, at: usize, step: &Step, tally: &mut Tally) -> Option
     let before = pair.apache.image().clone();
     let mut apache = outcome(&mut pair.apache, step);
     let mut klamm = outcome(&mut pair.klamm, step);
-    let asked = Instant::now();
-    let may_be_behind = || step.operation.may_be_behind() && asked.elapsed() < BEHIND;
-    while may_be_behind() && !is_same(&apache, &klamm) {
-        thread::sleep(BEHIND_PAUSE);
-        apache = outcome(&mut pair.apache, step);
+    if step.operation.may_be_behind() && !is_same(&apache, &klamm) {
+        // The comparison below reports a difference that remains.
+        let _ = poll(BEHIND).until_blocking("the same outcome", || {
+            apache = outcome(&mut pair.apache, step);
+            is_same(&apache, &klamm)
+        });
     }
     tally.operations += 1;
     tally.records += apache.records.len();

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::*;
-use crate::wait_until;
+use crate::poll;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
@@ -31,7 +31,10 @@ impl Ends {
             client,
             server,
         };
-        assert!(wait_until(DEADLINE, || ends.proxy.connections().0 == 1));
+        let is_accepted = || ends.proxy.connections().0 == 1;
+        poll(DEADLINE)
+            .until_blocking("a connection", is_accepted)
+            .unwrap();
         ends
     }
 }
