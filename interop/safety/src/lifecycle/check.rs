@@ -173,6 +173,21 @@ impl History {
             })
     }
 
+    /// Whether every possible leader had the producer's state when a record was sent. A leader
+    /// without it accepts any sequence number, so a later batch can overtake the record, which then
+    /// fails. Apache Kafka does the same.
+    fn follows_acknowledgement(&self, sent: &Sent) -> bool {
+        let is_same_log = |other: &&Sent| {
+            let mut events = self.events_after(other);
+            (other.client, other.partition) == (sent.client, sent.partition)
+                && !events.any(|event| event.completed < sent.at)
+        };
+        let earlier = self.sent.iter().filter(is_same_log);
+        earlier
+            .filter_map(Sent::acknowledgement)
+            .any(|(at, _)| at < sent.at)
+    }
+
     fn was_written_to_deleted_topic(&self, sent: &Sent) -> bool {
         let acknowledged_before = |time| sent.acknowledgement().is_some_and(|(at, _)| at < time);
         self.events_after(sent).any(
@@ -250,8 +265,10 @@ fn check_sent(
             let is_required = at < began && !history.may_be_missing(sent, (at, offset), now);
             (is_required && !is_stored(number, offset)).then_some(ViolationKind::Lost(offset))
         }
-        (_, Err(error)) => (sent.client == Client::Java && !history.precedes_reset(sent))
-            .then_some(ViolationKind::Failed(error)),
+        (_, Err(error)) => (sent.client == Client::Java
+            && !history.precedes_reset(sent)
+            && history.follows_acknowledgement(sent))
+        .then_some(ViolationKind::Failed(error)),
     };
     let sent = history.sent.iter().enumerate();
     sent.filter(|(_, sent)| sent.partition == partition)

@@ -99,3 +99,11 @@ fn failed_java_send_is_a_violation() {
         [Failed("TimeoutException".into())]
     );
 }
+
+#[test]
+fn first_batch_of_a_log_may_fail() {
+    let began = Instant::now();
+    let mut history = history(Client::Java, Some((100, EventKind::Recreated { began })));
+    history.complete(2, Err("TimeoutException".into()));
+    assert_eq!(check(&history, 0, &[]), []);
+}
