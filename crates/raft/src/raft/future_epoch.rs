@@ -30,7 +30,15 @@ impl Raft {
         // Usually the replica is right, and this leader has been replaced. Such a leader resigns
         // within two check-quorum periods.
         let delay = self.settings.fetch_timeout.saturating_mul(3);
-        let skip_at = *leader.skip_epoch_at.get_or_insert(now.after(delay));
+        let until = now.after(delay);
+        // A locked-out replica keeps fetching, so a pause restarts the wait.
+        let period = leader.skip_epoch_during.take();
+        let period = period.filter(|period| !now.is_past(period.end));
+        let skip_at = period.map_or(until, |period| period.start);
+        leader.skip_epoch_during = Some(skip_at..until);
+        // A skip admits every replica, so one with later records must prevent it for all of them.
+        leader.is_superseded |= fetch.tip.epoch > self.epoch;
+        let is_due = now.is_past(skip_at) && !leader.is_superseded;
         self.diagnose(Diagnostic::FetchFromFutureEpoch {
             replica,
             replica_epoch: fetch.epoch,
@@ -38,10 +46,9 @@ impl Raft {
         });
         // Records that the leader lacks may be the last copy of lost metadata. The replica would
         // truncate them if it could fetch.
-        let is_prefix = fetch.tip.epoch <= self.epoch
-            && !matches!(self.log.locate(fetch.tip), Position::Diverging(_));
+        let is_prefix = !matches!(self.log.locate(fetch.tip), Position::Diverging(_));
         let epoch = LeaderEpoch(fetch.epoch.0.saturating_add(MARGIN));
-        if now.is_past(skip_at) && is_prefix && epoch.0 <= MAX_EPOCH && !self.is_flush_overdue() {
+        if is_due && is_prefix && epoch.0 <= MAX_EPOCH && !self.is_flush_overdue() {
             self.diagnose(Diagnostic::EpochSkipped { replica, epoch });
             self.become_unattached(epoch, None, now);
             // No voter has a longer log, so this node need not wait for its election timeout.

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use klamm_protocol::{BrokerId, LeaderEpoch, Offset};
@@ -33,9 +34,12 @@ pub(crate) struct Leader {
     pub(crate) check_quorum_at: Duration,
     /// When to resend BeginQuorumEpoch.
     pub(crate) begin_epoch_at: Duration,
-    /// From when a Fetch from a later epoch makes this leader move past that epoch. The first such
-    /// Fetch sets it.
-    pub(crate) skip_epoch_at: Option<Duration>,
+    /// The period in which a Fetch from a later epoch makes this leader move past that epoch. The
+    /// first such Fetch sets its start, and the latest one its end.
+    pub(crate) skip_epoch_during: Option<Range<Duration>>,
+    /// Whether a replica has shown a record from a later epoch. This leader has then been replaced,
+    /// or the quorum has lost metadata.
+    pub(crate) is_superseded: bool,
     pub(crate) parked: Vec<Parked>,
     /// The voter change whose response is pending.
     pub(crate) change: Option<VoterChange>,
@@ -128,7 +132,8 @@ impl Leader {
             fetched: BTreeSet::new(),
             check_quorum_at,
             begin_epoch_at: Duration::ZERO,
-            skip_epoch_at: None,
+            skip_epoch_during: None,
+            is_superseded: false,
             parked: Vec::new(),
             change: None,
             reported: BTreeMap::new(),

@@ -33,9 +33,9 @@ fn leader_keeps_its_epoch_for_unknown_records_and_corrupt_epochs() {
     for (epoch, tip) in [(15, (1, 4)), (15, (14, 2)), (i32::MAX - 1_001, (1, 3))] {
         let mut world = World::new([1]);
         world.elected();
-        for _ in 0..2 {
+        for _ in 0..20 {
             world.request(17, Request::Fetch(fetch(5, epoch, tip)));
-            world.wait(60_000);
+            world.wait(3_000);
             let expected = Diagnostic::FetchFromFutureEpoch {
                 replica: BrokerId(5),
                 replica_epoch: LeaderEpoch(epoch),
@@ -44,6 +44,30 @@ fn leader_keeps_its_epoch_for_unknown_records_and_corrupt_epochs() {
             assert_eq!(world.raft.poll_diagnostic(), Some(expected));
         }
         assert_eq!(world.raft.epoch(), LeaderEpoch(1), "{epoch} {tip:?}");
+    }
+}
+
+/// The leader was reformatted or restored, and node 5 has the last copy of the metadata.
+#[test]
+fn replica_with_later_records_prevents_a_skip_for_other_replicas() {
+    let mut world = World::new([1]);
+    world.elected();
+    world.request(17, Request::Fetch(fetch(5, 15, (14, 900))));
+    for _ in 0..20 {
+        world.wait(3_000);
+        world.request(17, Request::Fetch(fetch(6, 15, (0, 0))));
+    }
+    assert_eq!(world.raft.epoch(), LeaderEpoch(1));
+}
+
+#[test]
+fn wait_for_a_skip_restarts_after_a_pause() {
+    let mut world = World::new([1]);
+    world.elected();
+    for (pause, epoch) in [(0, 1), (60_000, 1), (4_000, 1), (4_000, 1_016)] {
+        world.wait(pause);
+        world.request(17, Request::Fetch(fetch(5, 15, (0, 0))));
+        assert_eq!(world.raft.epoch(), LeaderEpoch(epoch), "after {pause} ms");
     }
 }
 
