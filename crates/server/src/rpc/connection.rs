@@ -191,7 +191,9 @@ impl<S: Service> Connection<S> {
                     Err(reason) => return reason,
                 },
                 () = or_pending(throttle.as_mut()) => throttle = None,
-                () = self.idle_timeout(), if is_idle => return CloseReason::Idle,
+                // Behind a queued request a disconnect goes unnoticed, and the peer chooses how
+                // long a response may take.
+                () = self.idle_timeout(), if is_idle || next.is_some() => return CloseReason::Idle,
                 reason = self.memory_timeout(), if !is_idle || is_throttled => return reason,
             }
         }

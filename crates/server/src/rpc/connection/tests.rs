@@ -54,6 +54,14 @@ fn connect(memory: &RequestMemory) -> DuplexStream {
 }
 
 fn connect_secured(memory: &RequestMemory, security: ListenerSecurity) -> DuplexStream {
+    connect_with(memory, security, None)
+}
+
+fn connect_with(
+    memory: &RequestMemory,
+    security: ListenerSecurity,
+    max_idle: Option<Duration>,
+) -> DuplexStream {
     let address = SocketAddr::from(([127, 0, 0, 1], 1));
     let connection = Connection {
         origin: Origin {
@@ -64,7 +72,7 @@ fn connect_secured(memory: &RequestMemory, security: ListenerSecurity) -> Duplex
         address,
         service: EchoLength,
         settings: Arc::new(ConnectionSettings {
-            max_idle: None,
+            max_idle,
             max: 1,
             max_per_ip: 1,
             max_per_ip_overrides: [].into(),
@@ -205,4 +213,16 @@ async fn header_alone_reserves_nothing() {
     let memory = RequestMemory::new(LIMIT);
     let _stalled = stall(&memory, LIMIT, 100).await;
     assert_eq!(memory.reserved_bytes(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn connection_that_is_not_being_read_closes_after_the_idle_timeout() {
+    let memory = RequestMemory::new(LIMIT);
+    let mut stream = connect_with(&memory, ListenerSecurity::default(), Some(10 * SECOND));
+    stream.write_all(&request(LONG_POLL, 100)).await.unwrap();
+    assert!(timeout(60 * SECOND, stream.read_u8()).await.is_err());
+    stream.write_all(&request(LONG_POLL, 100)).await.unwrap();
+    stream.shutdown().await.unwrap();
+    let read = timeout(11 * SECOND, stream.read(&mut [0])).await;
+    assert_eq!(read.unwrap().unwrap(), 0);
 }
