@@ -78,7 +78,10 @@ impl<T> Proposal<T> {
 impl Handle {
     /// Runs `decide` on a worker thread, writes its proposal, and returns the response once it is
     /// committed. If the controller's state changed meanwhile, `decide` runs again, after the
-    /// requests that are waiting by then. Dropping the future cancels only these further attempts.
+    /// requests that are waiting by then.
+    ///
+    /// Dropping the future cancels a request that is still waiting, and frees it at once: its
+    /// connection no longer counts it against `queued.max.request.bytes`.
     pub(crate) async fn decide<T, F>(
         &self,
         principal: &str,
@@ -86,13 +89,17 @@ impl Handle {
     ) -> Result<Result<T, CommitError>, Stopped>
     where
         T: Send + 'static,
-        F: Fn(&DecisionInput) -> Result<Proposal<T>, CommitError> + Clone + Send + 'static,
+        F: Fn(&DecisionInput) -> Result<Proposal<T>, CommitError> + Send + Sync + 'static,
     {
+        let decide = Arc::new(decide);
         loop {
             let (sender, result) = oneshot::channel();
-            let (handle, principal, decide) = (self.clone(), principal.to_owned(), decide.clone());
-            let queued = self.now().elapsed;
+            let (handle, principal) = (self.clone(), principal.to_owned());
+            let (decide, queued) = (Arc::downgrade(&decide), self.now().elapsed);
             let attempt = async move {
+                let Some(decide) = decide.upgrade() else {
+                    return Ok(());
+                };
                 let input = handle.step(Controller::begin_decision).await?;
                 let (revision, started) = (input.basis.revision(), input.now.elapsed);
                 // The worker drops the copy, so that the write need not preserve it.

@@ -551,4 +551,41 @@ mod tests {
         admin.await.unwrap();
         waiting.join_all().await;
     }
+
+    #[tokio::test]
+    async fn abandoned_request_is_freed_and_never_decided() {
+        let dir = tempfile::tempdir().unwrap();
+        let node = start(dir.path(), "").await;
+        let (release, released) = std::sync::mpsc::channel::<()>();
+        let released = std::sync::Mutex::new(released);
+        let (entered, mut has_entered) = mpsc::unbounded_channel();
+        let mut blocked = std::pin::pin!(node.handle.decide("User:admin", move |_| {
+            entered.send(()).unwrap();
+            released.lock().unwrap().recv().unwrap_err();
+            Ok(Decision::answer(()).into())
+        }));
+        tokio::select! {
+            _ = &mut blocked => panic!("the handler did not block"),
+            _ = has_entered.recv() => {}
+        }
+
+        let (decided, mut decisions) = mpsc::unbounded_channel();
+        let abandoned = node.handle.decide("User:admin", move |_| {
+            decided.send(()).unwrap();
+            Ok(Decision::answer(()).into())
+        });
+        // The first poll queues the request.
+        tokio::select! {
+            biased;
+            _ = abandoned => panic!("a request bypassed the decision queue"),
+            () = std::future::ready(()) => {}
+        }
+        assert!(node.handle.queued() > 0);
+        let freed = mpsc::error::TryRecvError::Disconnected;
+        assert_eq!(decisions.try_recv(), Err(freed));
+
+        drop(release);
+        blocked.await.unwrap().unwrap();
+        call::<DeleteAclsRequest>(&node, TIMEOUT).await.unwrap();
+    }
 }
