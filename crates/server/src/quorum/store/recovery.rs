@@ -99,8 +99,14 @@ impl Store {
         if !voters(start).is_only(settings.replica())
             && let Some(problem) = lost_vote(checkpoint.as_ref(), start)
         {
-            let problem = format!("{problem}, so this node could vote twice in an epoch");
-            return Err(damaged(self.dir.file(QuorumState::FILE_NAME), problem));
+            // Start scripts for Apache Kafka commonly delete the file on every voter, so the advice
+            // must not be to discard the log.
+            let problem = format!(
+                "{problem}, so this node could vote twice in an epoch. Keep the other files, and \
+                 follow \"Restoring quorum-state\" in docs/guides/quorum.md"
+            );
+            let file = self.dir.file(QuorumState::FILE_NAME);
+            return Err(LogError::Unreadable { file, problem }.into());
         }
         let election = start.election.unwrap_or_default();
         let state = VoterState {

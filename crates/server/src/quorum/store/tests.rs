@@ -241,6 +241,20 @@ fn voter_never_forgets_its_vote() {
     }
 }
 
+#[test]
+fn missing_quorum_state_is_restored_as_documented() {
+    let (dir, _) = directory(&[]);
+    dir.remove(QuorumState::FILE_NAME).unwrap();
+    let error = refusal(&dir, VOTER);
+    assert!(error.contains("\"Restoring quorum-state\""), "{error}");
+
+    let page = include_str!("../../../../../docs/guides/quorum.md");
+    let (_, section) = page.split_once("### Restoring quorum-state").unwrap();
+    let json = section.lines().find(|line| line.starts_with('{')).unwrap();
+    dir.put(QuorumState::FILE_NAME, json.as_bytes());
+    assert_eq!(open(&dir, VOTER).unwrap().log().end(), Offset(15));
+}
+
 /// Apache Kafka and earlier releases do not update `voter-checkpoint`.
 #[test]
 fn truncation_by_another_implementation_is_accepted() {
