@@ -215,6 +215,11 @@ impl MetadataFollower {
         }
     }
 
+    /// Fetches until the image satisfies a condition.
+    pub async fn fetch_until_image(&mut self, what: &str, holds: impl Fn(&Image) -> bool) {
+        self.fetch_until(what, |this| holds(this.image())).await;
+    }
+
     /// Fetches until a broker is registered and has the given fencing state.
     pub async fn fetch_until_fenced(&mut self, id: i32, fenced: bool) {
         self.fetch_until(&format!("broker {id} with fenced={fenced}"), |this| {

@@ -1,40 +1,35 @@
-//! The effects of ACLs on stored records. `interop/tests/security` compares every API's responses with
-//! Apache Kafka's.
-
-use std::time::Duration;
+//! The effects of ACLs on stored records. `interop/tests/security` compares every API's responses
+//! with Apache Kafka's.
 
 use klamm_metadata::{Operation, PatternType, Permission, ResourceType};
-use klamm_net::Connection;
 use klamm_protocol::ErrorCode;
 use klamm_protocol::messages::create_acls::{AclCreation, CreateAclsRequest};
 use klamm_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use klamm_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use klamm_protocol::records::{BatchBuilder, BatchOptions, NewRecord};
+use klamm_testkit::{Client, TIMEOUT};
 use tokio::time::Instant;
 
-use crate::cluster::{Cluster, PATIENCE};
-use crate::versions::{ask, connect, connect_to};
+use crate::fixture::{COMBINED, Cluster};
 
 const DENIED: i16 = ErrorCode::TOPIC_AUTHORIZATION_FAILED.0;
 const TOPICS: [&str; 2] = ["secret", "public"];
 
 /// A combined node on which resources without ACLs are open to everyone.
-async fn start() -> (Cluster, Connection) {
-    let mut cluster = Cluster::new();
-    let class = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-    cluster.set("authorizer.class.name", class);
+async fn start() -> (Cluster, Client) {
+    let mut cluster = Cluster::combined();
+    cluster.enable_authorizer();
     cluster.set("allow.everyone.if.no.acl.found", "true");
-    cluster.prepare_combined();
-    cluster.start_combined().await;
+    cluster.add(COMBINED).await;
     for topic in TOPICS {
         cluster.create(1, topic, &[1]).await;
     }
-    let connection = connect(&cluster, 1).await;
+    let connection = cluster.connect(1).await;
     (cluster, connection)
 }
 
 /// Allows only `operation` on the topic `secret`, and waits until the broker enforces that.
-async fn restrict(cluster: &Cluster, connection: &Connection, operation: Operation) {
+async fn restrict(cluster: &Cluster, connection: &Client, operation: Operation) {
     let request = CreateAclsRequest {
         creations: vec![AclCreation {
             resource_type: ResourceType::Topic.to_wire(),
@@ -48,7 +43,10 @@ async fn restrict(cluster: &Cluster, connection: &Connection, operation: Operati
         }],
         ..Default::default()
     };
-    assert_eq!(ask(connection, 3, &request).await.results[0].error_code, 0);
+    assert_eq!(
+        connection.call_version(3, &request).await.results[0].error_code,
+        0
+    );
     // Metadata is applied in order, and the broker waits for a topic that it creates.
     cluster.create(1, "barrier", &[1]).await;
 }
@@ -89,8 +87,8 @@ fn new_session() -> FetchRequest {
 }
 
 /// Returns the error code of each topic in the response, and whether it has records.
-async fn fetch(connection: &Connection, request: &FetchRequest) -> Vec<(i16, bool)> {
-    let topics = ask(connection, 12, request).await.responses;
+async fn fetch(connection: &Client, request: &FetchRequest) -> Vec<(i16, bool)> {
+    let topics = connection.call_version(12, request).await.responses;
     let partitions = topics.into_iter().flat_map(|topic| topic.partitions);
     let results = partitions.map(|it| (it.error_code, !it.records.unwrap_or_default().is_empty()));
     results.collect()
@@ -100,7 +98,7 @@ async fn fetch(connection: &Connection, request: &FetchRequest) -> Vec<(i16, boo
 async fn produce_appends_only_to_authorized_topics() {
     let (cluster, connection) = start().await;
     restrict(&cluster, &connection, Operation::Read).await;
-    let topics = ask(&connection, 12, &produce(1)).await.responses;
+    let topics = connection.call_version(12, &produce(1)).await.responses;
     let codes = topics
         .iter()
         .map(|it| (&*it.name, it.partition_responses[0].error_code));
@@ -109,11 +107,11 @@ async fn produce_appends_only_to_authorized_topics() {
         [("public", 0), ("secret", DENIED)]
     );
 
-    let (request, deadline) = (produce(0), Instant::now() + PATIENCE);
-    let closed = connection.call(12, &request, deadline, |_| Duration::ZERO);
+    let (request, deadline) = (produce(0), Instant::now() + TIMEOUT);
+    let closed = connection.try_call_version(12, &request);
     assert!(closed.await.is_err() && Instant::now() < deadline);
 
-    let connection = connect(&cluster, 1).await;
+    let connection = cluster.connect(1).await;
     assert_eq!(
         fetch(&connection, &new_session()).await,
         [(0, false), (0, true)]
@@ -123,7 +121,7 @@ async fn produce_appends_only_to_authorized_topics() {
 #[tokio::test(flavor = "multi_thread")]
 async fn revoked_read_applies_to_open_sessions_and_after_a_restart() {
     let (mut cluster, connection) = start().await;
-    let session_id = ask(&connection, 12, &new_session()).await.session_id;
+    let session_id = connection.call_version(12, &new_session()).await.session_id;
     let incremental = |session_epoch| FetchRequest {
         session_id,
         session_epoch,
@@ -132,7 +130,7 @@ async fn revoked_read_applies_to_open_sessions_and_after_a_restart() {
     assert_eq!(fetch(&connection, &incremental(1)).await, []);
     restrict(&cluster, &connection, Operation::Write).await;
     assert_eq!(fetch(&connection, &incremental(2)).await, [(DENIED, false)]);
-    ask(&connection, 12, &produce(1)).await;
+    connection.call_version(12, &produce(1)).await;
     assert_eq!(
         fetch(&connection, &incremental(3)).await,
         [(DENIED, false), (0, true)]
@@ -140,8 +138,7 @@ async fn revoked_read_applies_to_open_sessions_and_after_a_restart() {
 
     // Connect before the node is ready: a broker that had not loaded its ACLs would allow this.
     cluster.stop(1).await;
-    let node = cluster.begin_combined().await.unwrap();
-    let address = node.broker_addresses()[0].to_string().parse().unwrap();
-    let connection = connect_to(&address).await;
+    cluster.spawn(1).await;
+    let connection = cluster.connect(1).await;
     assert_eq!(fetch(&connection, &new_session()).await[0], (DENIED, false));
 }

@@ -1,60 +1,47 @@
 //! Log directory failures, including that of the last directory.
 
 use std::path::Path;
-use std::time::Duration;
 
-use klamm_client::{NewTopic, PartitionDescription, Placement, TopicSelection};
-use klamm_config::Properties;
+use klamm_client::{NewTopic, TopicSelection};
 use klamm_log::{MetaProperties, OsDir};
-use klamm_net::{Connection, ConnectionOptions, TcpConnector};
 use klamm_protocol::messages::alter_replica_log_dirs::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
 };
 use klamm_protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
-use klamm_protocol::{BrokerId, ErrorCode, Uuid};
+use klamm_protocol::{ErrorCode, Uuid};
 use klamm_server::format;
-use klamm_server::settings::BrokerSettings;
-use tokio::time::Instant;
+use klamm_testkit::eventually;
 
-use crate::cluster::{COMBINED, Cluster, PATIENCE, WITHOUT};
-use crate::versions::{ask, connect};
+use crate::fixture::clients::{assigned_topic, create_topic, has_isr_size, has_leader};
+use crate::fixture::{COMBINED, CONTROLLER, Cluster, file_names};
 
 const PARTITIONS: usize = 6;
 
-/// How many partitions of the topic have a log in a directory.
+/// Counts the topic's logs in a directory.
 fn logs_in(dir: &Path) -> usize {
-    let entries = std::fs::read_dir(dir).unwrap();
-    let names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    let names = file_names(dir).into_iter();
     names.filter(|name| name.starts_with("spread-")).count()
 }
 
 /// Waits until the given number of partitions have a leader.
-async fn led(cluster: &Cluster, topic: &str, wanted: usize) -> Vec<PartitionDescription> {
-    let admin = cluster.admin(1).await;
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let selection = TopicSelection::named([topic]);
+async fn wait_for_leaders(cluster: &Cluster, topic: &str, expected: usize) {
+    let (admin, selection) = (cluster.admin(1).await, TopicSelection::named([topic]));
+    eventually(&format!("{expected} leaders of {topic}"), async || {
         let described = admin.describe_topics(&selection, Default::default()).await;
-        let (_, described) = described.unwrap().into_iter().next().unwrap();
+        let described = described.unwrap().remove(topic).unwrap();
         let partitions = described.map(|topic| topic.partitions).unwrap_or_default();
-        let count = partitions.iter().filter(|p| p.leader.is_some()).count();
-        if count == wanted {
-            return partitions;
-        }
-        assert!(
-            Instant::now() < deadline,
-            "{count} of {wanted} are led: {partitions:?}"
-        );
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+        let count = partitions.iter().filter(|it| it.leader.is_some()).count();
+        (count == expected).then_some(()).ok_or(partitions)
+    })
+    .await;
 }
 
 /// Waits for all directory assignments. A directory ID appears in the metadata log once for the
 /// broker and once per replica.
-async fn assigned(cluster: &Cluster, dirs: &[&Path]) {
+async fn wait_for_assignments(cluster: &Cluster, dirs: &[&Path]) {
     let log = cluster
-        .path(100)
-        .join("__cluster_metadata-0/00000000000000000000.log");
+        .metadata_dir(CONTROLLER)
+        .join("00000000000000000000.log");
     for dir in dirs {
         let meta = std::fs::read_to_string(dir.join("meta.properties")).unwrap();
         let mut lines = meta.lines();
@@ -62,36 +49,30 @@ async fn assigned(cluster: &Cluster, dirs: &[&Path]) {
             .find_map(|line| line.strip_prefix("directory.id="))
             .unwrap();
         let id: Uuid = id.parse().unwrap();
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            let bytes = std::fs::read(&log).unwrap();
-            let windows = bytes.windows(16).filter(|bytes| *bytes == id.as_bytes());
-            if windows.count() > logs_in(dir) {
-                break;
-            }
-            assert!(
-                Instant::now() < deadline,
-                "replicas in {} are not assigned",
-                dir.display()
-            );
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        eventually(
+            &format!("the assignments to {}", dir.display()),
+            async || {
+                let bytes = std::fs::read(&log).unwrap();
+                let windows = bytes.windows(16).filter(|bytes| *bytes == id.as_bytes());
+                windows.count() > logs_in(dir)
+            },
+        )
+        .await;
     }
 }
 
 /// The log directories that a broker reports, with their errors.
-async fn described(cluster: &Cluster) -> Vec<(String, ErrorCode)> {
-    let (connector, options) = (TcpConnector::default(), ConnectionOptions::default());
-    let deadline = Instant::now() + PATIENCE;
-    let server = cluster.address(1);
-    let opened = Connection::open(&connector, &server, options, deadline).await;
+async fn log_dirs(cluster: &Cluster) -> Vec<(String, ErrorCode)> {
     let request = DescribeLogDirsRequest {
         topics: None,
         ..DescribeLogDirsRequest::default()
     };
-    let answer = opened.unwrap();
-    let answer = answer.call(4, &request, deadline, |_| Duration::ZERO).await;
-    let results = answer.unwrap().results;
+    let results = cluster
+        .connect(1)
+        .await
+        .call_version(4, &request)
+        .await
+        .results;
     let rows = results
         .iter()
         .map(|dir| (dir.log_dir.to_string(), ErrorCode(dir.error_code)));
@@ -112,32 +93,22 @@ async fn alter_all(cluster: &Cluster, dir: &Path, error: ErrorCode) -> usize {
         }],
         ..Default::default()
     };
-    let response = ask(&connect(cluster, 1).await, 2, &request).await;
+    let response = cluster.connect(1).await.call_version(2, &request).await;
     let results = response.results[0].partitions.iter();
     results.filter(|it| it.error_code == error.0).count()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_directory_that_cannot_be_opened_is_offline() {
-    let mut cluster = Cluster::with_features(&WITHOUT).await;
+async fn directory_that_cannot_be_opened_is_offline() {
+    let mut cluster = Cluster::start_dedicated(0).await;
     let (first, second) = (cluster.path(1), cluster.path(2));
     let dirs = format!("{},{}", first.display(), second.display());
     cluster.set("log.dirs", &dirs);
     cluster.add(1).await;
     let topic = NewTopic::new("spread", PARTITIONS as i32, 1);
-    let created = cluster
-        .admin(1)
-        .await
-        .create_topics(&[topic], Default::default())
-        .await;
-    assert!(
-        created
-            .unwrap()
-            .into_values()
-            .all(|outcome| outcome.is_ok())
-    );
-    led(&cluster, "spread", PARTITIONS).await;
-    assigned(&cluster, &[&first, &second]).await;
+    create_topic(&cluster.admin(1).await, topic).await;
+    wait_for_leaders(&cluster, "spread", PARTITIONS).await;
+    wait_for_assignments(&cluster, &[&first, &second]).await;
     let in_first = logs_in(&first);
     assert_eq!(in_first + logs_in(&second), PARTITIONS);
     assert!(
@@ -145,34 +116,34 @@ async fn a_directory_that_cannot_be_opened_is_offline() {
         "{in_first} in the first"
     );
     assert_eq!(alter_all(&cluster, &first, ErrorCode::NONE).await, in_first);
-    let refused = ErrorCode::INVALID_REPLICA_ASSIGNMENT;
-    assert_eq!(alter_all(&cluster, &second, refused).await, in_first);
+    let rejected = ErrorCode::INVALID_REPLICA_ASSIGNMENT;
+    assert_eq!(alter_all(&cluster, &second, rejected).await, in_first);
     cluster.stop(1).await;
 
     // Simulate a missing disk.
-    let aside = cluster.path(3);
-    std::fs::rename(&second, &aside).unwrap();
+    let moved = cluster.path(3);
+    std::fs::rename(&second, &moved).unwrap();
     std::fs::write(&second, "").unwrap();
     cluster.start(1).await;
-    led(&cluster, "spread", in_first).await;
+    wait_for_leaders(&cluster, "spread", in_first).await;
     let name = |path: &Path| path.display().to_string();
     let expected = [
         (name(&first), ErrorCode::NONE),
         (name(&second), ErrorCode::KAFKA_STORAGE_ERROR),
     ];
-    assert_eq!(described(&cluster).await, expected);
+    assert_eq!(log_dirs(&cluster).await, expected);
     let offline = ErrorCode::KAFKA_STORAGE_ERROR;
     assert_eq!(alter_all(&cluster, &second, offline).await, PARTITIONS);
     cluster.create(1, "more", &[1]).await;
-    led(&cluster, "more", 1).await;
+    wait_for_leaders(&cluster, "more", 1).await;
     cluster.stop(1).await;
 
     std::fs::remove_file(&second).unwrap();
-    std::fs::rename(&aside, &second).unwrap();
+    std::fs::rename(&moved, &second).unwrap();
     cluster.start(1).await;
-    led(&cluster, "spread", PARTITIONS).await;
+    wait_for_leaders(&cluster, "spread", PARTITIONS).await;
     assert!(
-        described(&cluster)
+        log_dirs(&cluster)
             .await
             .iter()
             .all(|(_, code)| *code == ErrorCode::NONE)
@@ -180,62 +151,56 @@ async fn a_directory_that_cannot_be_opened_is_offline() {
 }
 
 /// Removes a broker's directory, so that creating a log fails.
-async fn lose(cluster: &Cluster, id: i32) {
+async fn fail_directory(cluster: &Cluster, id: i32) {
     let dir = cluster.path(id);
     std::fs::rename(&dir, cluster.path(9)).unwrap();
     std::fs::write(&dir, "").unwrap();
-    let topic = NewTopic {
-        placement: Placement::Assigned(vec![vec![BrokerId(id)]]),
-        ..NewTopic::new("new", 1, 1)
-    };
+    let topic = assigned_topic("new", &[id]);
     let admin = cluster.admin(2).await;
     // The broker may exit before it responds.
     let _ = admin.create_topics(&[topic], Default::default()).await;
 }
 
 /// Checks the error of a broker that lost its only directory.
-fn is_told(said: &str, dir: &Path) {
+fn assert_directory_error(error: &str, dir: &Path) {
     let dir = dir.display();
     let expected = format!(
         "all log directories have failed; free disk space or repair the disk, then restart the \
          broker\n{dir}: cannot "
     );
-    assert!(said.starts_with(&expected), "{said}");
+    assert!(error.starts_with(&expected), "{error}");
 }
 
 /// A broker that loses its last directory notifies the controller before exiting, so failover does
 /// not wait for the 15-minute timeout.
 #[tokio::test(flavor = "multi_thread")]
 async fn last_directory_failure_stops_the_broker_and_moves_leaders() {
-    let mut cluster = Cluster::of(0).await;
-    cluster.stop_controller().await;
+    let mut cluster = Cluster::dedicated();
     cluster.set("broker.session.timeout.ms", "900000");
     cluster.set("klamm.broker.connection.loss.grace.ms", "900000");
-    cluster.start_controller().await;
+    cluster.add(CONTROLLER).await;
     cluster.add(1).await;
     cluster.add(2).await;
     cluster.create(1, "t", &[1, 2]).await;
-    let whole = |p: &PartitionDescription| p.isr.len() == 2;
-    cluster.until(2, "t", "both are in sync", whole).await;
-    lose(&cluster, 1).await;
-    is_told(&cluster.ends(1).await, &cluster.path(1));
-    let moved = |p: &PartitionDescription| p.leader == Some(BrokerId(2));
-    cluster.until(2, "t", "the other leads", moved).await;
+    cluster.wait_for(2, "t", has_isr_size(2)).await;
+    fail_directory(&cluster, 1).await;
+    assert_directory_error(&cluster.failure(1).await, &cluster.path(1));
+    cluster.wait_for(2, "t", has_leader(2)).await;
 }
 
 /// The controller stops together with the broker.
 #[tokio::test(flavor = "multi_thread")]
 async fn last_directory_failure_stops_a_combined_node() {
-    let mut cluster = Cluster::combined(2).await;
-    lose(&cluster, COMBINED).await;
-    is_told(&cluster.ends(COMBINED).await, &cluster.path(COMBINED));
+    let mut cluster = Cluster::start_combined(2).await;
+    fail_directory(&cluster, COMBINED).await;
+    assert_directory_error(&cluster.failure(COMBINED).await, &cluster.path(COMBINED));
 }
 
 /// Directories formatted before Kafka 3.7 have no `directory.id`.
 #[tokio::test(flavor = "multi_thread")]
 async fn missing_directory_id_is_added_once_at_startup() {
-    let mut cluster = Cluster::with_features(&WITHOUT).await;
-    cluster.prepare(1);
+    let mut cluster = Cluster::start_dedicated(0).await;
+    cluster.format(1);
     let dir = OsDir::open(&cluster.path(1)).unwrap();
     let read = || MetaProperties::read(&*dir).unwrap().unwrap();
     let old = MetaProperties {
@@ -245,8 +210,7 @@ async fn missing_directory_id_is_added_once_at_startup() {
     old.write(&*dir).unwrap();
 
     // `klamm info` reports no problem and changes nothing.
-    let file = Properties::parse("server.properties", &cluster.broker_file(1)).unwrap();
-    let node = BrokerSettings::read(&file).unwrap().0.node;
+    let node = cluster.settings(1).node().clone();
     assert_eq!(format::problems(&node, &format::inspect(&node)), [""; 0]);
     assert_eq!(read(), old);
 

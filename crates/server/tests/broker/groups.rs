@@ -1,13 +1,12 @@
 //! The permissions that the group APIs require.
 
 use klamm_metadata::{Operation, PatternType, Permission, ResourceType};
-use klamm_net::Connection;
 use klamm_protocol::messages::create_acls::AclCreation;
 use klamm_protocol::messages::*;
 use klamm_protocol::{ErrorCode, SmallString};
+use klamm_testkit::{Client, eventually};
 
-use crate::cluster::{Cluster, PATIENCE};
-use crate::versions::{ask, connect};
+use crate::fixture::{COMBINED, Cluster};
 
 /// Each ACL is the only one for its resource.
 const ACLS: [(ResourceType, &str, Operation); 7] = [
@@ -28,11 +27,12 @@ const ACLS: [(ResourceType, &str, Operation); 7] = [
 /// Sends a request with the given fields in `version`.
 macro_rules! send {
     ($to:expr, $api:ident::$request:ident, $version:expr, $($field:ident: $value:expr),*) => {
-        ask($to, $version, &$api::$request { $($field: $value,)* ..Default::default() }).await
+        $to.call_version($version, &$api::$request { $($field: $value,)* ..Default::default() })
+            .await
     };
 }
 
-async fn commit(to: &Connection, group: &str, topic: &str) -> i16 {
+async fn commit(to: &Client, group: &str, topic: &str) -> i16 {
     let topics = vec![offset_commit::OffsetCommitRequestTopic {
         name: topic.into(),
         partitions: vec![Default::default()],
@@ -43,7 +43,7 @@ async fn commit(to: &Connection, group: &str, topic: &str) -> i16 {
     response.topics[0].partitions[0].error_code
 }
 
-async fn txn_commit(to: &Connection, group: &str, transactional_id: &str) -> i16 {
+async fn txn_commit(to: &Client, group: &str, transactional_id: &str) -> i16 {
     let request = txn_offset_commit::TxnOffsetCommitRequest {
         transactional_id: transactional_id.into(),
         group_id: group.into(),
@@ -53,11 +53,11 @@ async fn txn_commit(to: &Connection, group: &str, transactional_id: &str) -> i16
         }],
         ..Default::default()
     };
-    ask(to, 4, &request).await.topics[0].partitions[0].error_code
+    to.call_version(4, &request).await.topics[0].partitions[0].error_code
 }
 
 /// Calls the APIs that require READ, DESCRIBE and DELETE, and returns the errors of each set.
-async fn call_every_api(to: &Connection, group: &str) -> [Vec<i16>; 3] {
+async fn call_every_api(to: &Client, group: &str) -> [Vec<i16>; 3] {
     use {consumer_group_describe as describe, consumer_group_heartbeat as consumer};
     let id = || SmallString::from(group);
     let read = vec![
@@ -88,16 +88,14 @@ async fn call_every_api(to: &Connection, group: &str) -> [Vec<i16>; 3] {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn group_apis_enforce_acls() {
-    let mut cluster = Cluster::new();
-    let class = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-    cluster.set("authorizer.class.name", class);
+    let mut cluster = Cluster::combined();
+    cluster.enable_authorizer();
     cluster.set("allow.everyone.if.no.acl.found", "true");
-    cluster.prepare_combined();
-    cluster.start_combined().await;
+    cluster.add(COMBINED).await;
     for topic in ["public", "secret", "__consumer_offsets"] {
         cluster.create(1, topic, &[1]).await;
     }
-    let to = &connect(&cluster, 1).await;
+    let to = &cluster.connect(1).await;
     let acls = ACLS.map(|(kind, name, operation)| AclCreation {
         resource_type: kind.to_wire(),
         resource_name: name.into(),
@@ -108,14 +106,15 @@ async fn group_apis_enforce_acls() {
         permission_type: Permission::Allow.to_wire(),
         ..Default::default()
     });
-    let prepare = async {
-        for group in ["hidden", "read"] {
-            while commit(to, group, "secret").await != 0 {}
-        }
-        send!(to, create_acls::CreateAclsRequest, 3, creations: acls.into());
-        while commit(to, "read", "secret").await != ErrorCode::TOPIC_AUTHORIZATION_FAILED.0 {}
-    };
-    tokio::time::timeout(PATIENCE, prepare).await.unwrap();
+    for group in ["hidden", "read"] {
+        eventually("a commit", async || commit(to, group, "secret").await == 0).await;
+    }
+    send!(to, create_acls::CreateAclsRequest, 3, creations: acls.into());
+    let denied = ErrorCode::TOPIC_AUTHORIZATION_FAILED.0;
+    eventually("the ACLs", async || {
+        commit(to, "read", "secret").await == denied
+    })
+    .await;
 
     for (group, allowed) in [
         ("hidden", [false, false, false]),
@@ -135,7 +134,9 @@ async fn group_apis_enforce_acls() {
         txn_commit(to, "read", "secret").await,
         ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED.0
     );
-    let listed = ask(to, 5, &list_groups::ListGroupsRequest::default()).await;
+    let listed = to
+        .call_version(5, &list_groups::ListGroupsRequest::default())
+        .await;
     assert!(listed.groups.iter().map(|it| &*it.group_id).eq(["read"]));
     let all = send!(to, offset_fetch::OffsetFetchRequest, 7, group_id: "read".into(), topics: None);
     assert!(all.topics.iter().map(|it| &*it.name).eq(["public"]));

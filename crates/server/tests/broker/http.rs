@@ -1,45 +1,30 @@
 //! A broker's health checks and metrics.
 
-use std::net::SocketAddr;
-
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-
-use crate::cluster::Cluster;
-
-/// Returns the whole response, with its status line and headers.
-pub(crate) async fn get(address: SocketAddr, path: &str) -> String {
-    let mut stream = TcpStream::connect(address).await.unwrap();
-    let request = format!("GET {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await.unwrap();
-    let mut response = String::new();
-    stream.read_to_string(&mut response).await.unwrap();
-    response
-}
+use crate::fixture::clients::has_isr_size;
+use crate::fixture::http::http_get;
+use crate::fixture::{CONTROLLER, Cluster};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn broker_without_a_controller_is_healthy_but_not_ready() {
-    let mut cluster = Cluster::of(0).await;
-    cluster.stop_controller().await;
+    let mut cluster = Cluster::start_dedicated(0).await;
+    cluster.stop(CONTROLLER).await;
     cluster.set("klamm.http.listener", "127.0.0.1:0");
-    cluster.prepare(1);
-    let mut node = cluster.begin(1).await;
+    cluster.format(1);
+    let mut node = cluster.try_spawn(1).await.unwrap();
     let address = node.http_address().unwrap();
-    assert!(get(address, "/healthz").await.starts_with("HTTP/1.1 200"));
-    assert!(get(address, "/readyz").await.starts_with("HTTP/1.1 503"));
-    cluster.start_controller().await;
+    assert_eq!(http_get(address, "/healthz").await.0, 200);
+    assert_eq!(http_get(address, "/readyz").await.0, 503);
+    cluster.start(CONTROLLER).await;
     node.ready().await.unwrap();
-    assert!(get(address, "/readyz").await.starts_with("HTTP/1.1 200"));
+    assert_eq!(http_get(address, "/readyz").await.0, 200);
     node.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn metrics_count_replicas_and_shrunken_isrs() {
-    let mut cluster = Cluster::of(0).await;
-    // The controller needs these settings too.
-    cluster.stop_controller().await;
+    let mut cluster = Cluster::dedicated();
     cluster.tolerate_slow_brokers();
-    cluster.start_controller().await;
+    cluster.add(CONTROLLER).await;
     cluster.set("klamm.http.listener", "127.0.0.1:0");
     cluster.add(1).await;
     cluster.add(2).await;
@@ -48,7 +33,7 @@ async fn metrics_count_replicas_and_shrunken_isrs() {
     cluster.create(1, "second", &[2]).await;
     let address = cluster.http_address(1);
     let assert_counts = async |counts: [usize; 5]| {
-        let metrics = get(address, "/metrics").await;
+        let (_, metrics) = http_get(address, "/metrics").await;
         let names = [
             "partitioncount",
             "leadercount",
@@ -65,8 +50,6 @@ async fn metrics_count_replicas_and_shrunken_isrs() {
     };
     assert_counts([2, 1, 0, 1, 0]).await;
     cluster.stop(2).await;
-    cluster
-        .until(1, "both", "the ISR shrinks", |it| it.isr.len() == 1)
-        .await;
+    cluster.wait_for(1, "both", has_isr_size(1)).await;
     assert_counts([2, 2, 1, 2, 0]).await;
 }

@@ -1,13 +1,10 @@
 //! The guarantees that the idempotent producer depends on.
 
-use std::time::Duration;
-
 use klamm_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use klamm_protocol::records::{BatchBuilder, BatchOptions, NewRecord};
-use tokio::time::{sleep, timeout};
+use klamm_testkit::eventually;
 
-use crate::cluster::{Cluster, PATIENCE};
-use crate::versions::{ask, connect};
+use crate::fixture::{CONTROLLER, Cluster};
 
 const TOPIC: &str = "orders";
 const VERSION: i16 = 9;
@@ -39,28 +36,31 @@ fn produce(producer_id: i64, base_sequence: i32, acks: i16) -> ProduceRequest {
 /// never have a second unacknowledged batch in the log.
 #[tokio::test(flavor = "multi_thread")]
 async fn pipelined_batch_is_not_appended_until_the_previous_one_is_acknowledged() {
-    let mut cluster = Cluster::of(0).await;
+    let mut cluster = Cluster::start_dedicated(0).await;
     cluster.tolerate_slow_brokers();
     cluster.add(1).await;
     cluster.add(2).await;
     cluster.create(1, TOPIC, &[1, 2]).await;
     // Without a controller the dead follower stays in the ISR, so nothing is committed.
-    cluster.stop_controller().await;
+    cluster.stop(CONTROLLER).await;
     cluster.kill(2).await;
 
-    let connection = connect(&cluster, 1).await;
+    let connection = cluster.connect(1).await;
     let requests = [0, 1, 2].map(|sequence| produce(7, sequence, -1));
-    let send = |index: usize| ask(&connection, VERSION, &requests[index]);
+    let send = |index: usize| connection.call_version(VERSION, &requests[index]);
     let segment = cluster.path(1).join("orders-0/00000000000000000000.log");
     let other_producer = async {
-        while std::fs::metadata(&segment).unwrap().len() == 0 {
-            sleep(Duration::from_millis(5)).await;
-        }
-        ask(&connect(&cluster, 1).await, VERSION, &produce(8, 0, 1)).await
+        let is_written = async || std::fs::metadata(&segment).unwrap().len() > 0;
+        eventually("the first batch", is_written).await;
+        cluster
+            .connect(1)
+            .await
+            .call_version(VERSION, &produce(8, 0, 1))
+            .await
     };
     let response = tokio::select! {
         responses = async { tokio::join!(send(0), send(1), send(2)) } => panic!("{responses:?}"),
-        response = timeout(PATIENCE, other_producer) => response.unwrap(),
+        response = other_producer => response,
     };
     assert_eq!(response.responses[0].partition_responses[0].base_offset, 1);
 }

@@ -7,6 +7,7 @@ use klamm_client::{
     ClientConfig, Consumer, ConsumerOptions, Producer, ProducerOptions, ProducerRecord, SeekTo,
     TopicPartition,
 };
+use klamm_testkit::TIMEOUT;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -27,8 +28,7 @@ pub(crate) struct Sent {
 }
 
 impl Load {
-    /// Writes records to the partitions of a topic in turn, with the producer's defaults: idempotent,
-    /// acks=all.
+    /// Produces to the partitions of a topic in turn, with idempotence and acks=all.
     pub(crate) async fn start(config: ClientConfig, topic: &'static str, partitions: i32) -> Self {
         let producer = Producer::connect(config, ProducerOptions::default());
         let producer = producer.await.unwrap();
@@ -52,9 +52,10 @@ impl Load {
                     };
                     match delivered {
                         Ok(written) => {
-                            let place = (written.partition.partition.0, written.offset.unwrap().0);
-                            let before = sent.acknowledged.insert(place, value);
-                            assert_eq!(before, None, "two records at {place:?}");
+                            let position =
+                                (written.partition.partition.0, written.offset.unwrap().0);
+                            let before = sent.acknowledged.insert(position, value);
+                            assert_eq!(before, None, "two records at {position:?}");
                         }
                         Err(_) => drop(sent.unknown.insert(value)),
                     }
@@ -69,10 +70,10 @@ impl Load {
     }
 
     /// Waits for the given number of further acknowledgements.
-    pub(crate) async fn goes_on(&mut self, records: usize) {
+    pub(crate) async fn wait_for_acks(&mut self, records: usize) {
         let from = *self.count.borrow();
         let more = self.count.wait_for(|count| *count >= from + records);
-        let more = tokio::time::timeout(Duration::from_secs(90), more).await;
+        let more = tokio::time::timeout(TIMEOUT, more).await;
         more.expect("records are acknowledged").unwrap();
     }
 
@@ -98,13 +99,13 @@ pub(crate) async fn check(config: ClientConfig, topic: &str, partitions: i32, se
     let mut missing = sent.acknowledged.clone();
     let mut seen: BTreeSet<String> = BTreeSet::new();
     let mut next: BTreeMap<i32, i64> = BTreeMap::new();
-    let deadline = tokio::time::Instant::now() + Duration::from_secs(90);
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     while !missing.is_empty() {
         let first = missing.first_key_value();
         assert!(tokio::time::Instant::now() < deadline, "missing: {first:?}");
-        for read in consumer.poll(Duration::from_millis(500)).await.unwrap() {
-            let index = read.partition().partition.0;
-            for record in read.records() {
+        for fetched in consumer.poll(Duration::from_millis(500)).await.unwrap() {
+            let index = fetched.partition().partition.0;
+            for record in fetched.records() {
                 let record = record.unwrap();
                 let value = String::from_utf8(record.value().unwrap().to_vec()).unwrap();
                 let offset = record.offset().0;
@@ -114,10 +115,10 @@ pub(crate) async fn check(config: ClientConfig, topic: &str, partitions: i32, se
                     "offsets of partition {index} have no gaps"
                 );
                 *expected += 1;
-                assert!(seen.insert(value.clone()), "{value} is there twice");
+                assert!(seen.insert(value.clone()), "{value} is duplicated");
                 match missing.remove(&(index, offset)) {
                     Some(acknowledged) => assert_eq!(acknowledged, value),
-                    None => assert!(sent.unknown.contains(&value), "nobody sent {value}"),
+                    None => assert!(sent.unknown.contains(&value), "{value} was never sent"),
                 }
             }
         }

@@ -3,11 +3,11 @@
 mod dynamic;
 
 use std::fs;
-use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use klamm_config::Properties;
 use klamm_net::{Connection, SecureConnector, ServerAddress, TcpConnector};
+use klamm_protocol::ErrorCode;
 use klamm_protocol::messages::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, ScramCredentialDeletion,
 };
@@ -15,16 +15,16 @@ use klamm_protocol::messages::create_delegation_token::{
     CreateDelegationTokenRequest, CreateDelegationTokenResponse,
 };
 use klamm_protocol::messages::describe_delegation_token::DescribeDelegationTokenRequest;
-use klamm_protocol::{ErrorCode, Request};
 use klamm_security::ClientSecurity;
 use klamm_security::server::LoopbackCertificates;
 use klamm_server::format::{self, InitialQuorum, Plan};
 use klamm_server::settings::{ControllerSettings, ServerSettings};
 use klamm_server::{ControllerNode, ServerNode};
+use klamm_testkit::{Client, TIMEOUT, eventually};
 use tempfile::TempDir;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
-use crate::cluster::PATIENCE;
+use crate::fixture::CLUSTER_ID;
 
 const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
 const TLS: usize = 0;
@@ -102,9 +102,9 @@ impl Files {
                 .unwrap()
         };
         let request = format::Request {
-            cluster_id: "AAAAAAAAAAAAAAAAAAAAAQ".into(),
+            cluster_id: CLUSTER_ID.into(),
             release: None,
-            features: crate::cluster::WITHOUT
+            features: ["share.version=0", "streams.version=0"]
                 .map(|level| level.parse().unwrap())
                 .into(),
             quorum: InitialQuorum::Unsaid,
@@ -129,7 +129,7 @@ impl Files {
         node
     }
 
-    async fn connect(&self, port: u16, client: &str) -> Result<Connection, String> {
+    async fn connect(&self, port: u16, client: &str) -> Result<Client, String> {
         let text = format!("security.protocol=SSL\nssl.truststore.location=DIR/node.ca\n{client}");
         let (security, _) = ClientSecurity::from_properties(&self.properties(&text)).unwrap();
         let connector = SecureConnector::new(TcpConnector::default(), security);
@@ -138,11 +138,11 @@ impl Files {
             &connector,
             &address,
             &Default::default(),
-            Instant::now() + PATIENCE,
+            Instant::now() + TIMEOUT,
         )
         .await;
         opened
-            .map(|(connection, _)| connection)
+            .map(|(connection, _)| connection.into())
             .map_err(|error| error.to_string())
     }
 }
@@ -162,27 +162,15 @@ fn login(name: &str, password: &str, is_token: bool) -> String {
     )
 }
 
-async fn call<R: Request>(connection: &Connection, request: R) -> R::Response {
-    connection
-        .call(R::STABLE.max, &request, Instant::now() + PATIENCE, |_| {
-            Duration::ZERO
-        })
-        .await
-        .unwrap()
-}
-
 /// The response names the principal that the controller received.
-async fn create_token(
-    connection: &Connection,
-    max_lifetime_ms: i64,
-) -> CreateDelegationTokenResponse {
+async fn create_token(connection: &Client, max_lifetime_ms: i64) -> CreateDelegationTokenResponse {
     let request = CreateDelegationTokenRequest {
         owner_principal_type: None,
         owner_principal_name: None,
         max_lifetime_ms,
         ..Default::default()
     };
-    call(connection, request).await
+    connection.call(&request).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -228,7 +216,7 @@ async fn bad_credentials_are_rejected_with_their_cause() {
         ),
         (
             SASL,
-            login("nobody", "hunter2", false),
+            login("unknown", "hunter2", false),
             "invalid username or password",
         ),
         (
@@ -262,23 +250,15 @@ async fn delegation_token_logs_in_until_it_expires_and_cannot_create_tokens() {
         create_token(&owner, 1).await,
         create_token(&owner, -1).await,
     );
-    let deadline = Instant::now() + PATIENCE;
     let all = DescribeDelegationTokenRequest {
         owners: None,
         ..Default::default()
     };
-    while !call(&owner, all.clone())
-        .await
-        .tokens
-        .iter()
-        .any(|token| token.hmac == valid.hmac)
-    {
-        assert!(
-            Instant::now() < deadline,
-            "the broker never describes the token"
-        );
-        sleep(Duration::from_millis(10)).await;
-    }
+    eventually("the broker to describe the token", async || {
+        let tokens = owner.call(&all).await.tokens;
+        tokens.iter().any(|token| token.hmac == valid.hmac)
+    })
+    .await;
     let connect = async |id: &str, hmac: &[u8]| {
         files
             .connect(
@@ -361,14 +341,12 @@ async fn controller_without_a_quorum_knows_the_users_on_its_disk() {
         mechanism: 1,
         ..Default::default()
     }];
-    call(
-        &admin,
-        AlterUserScramCredentialsRequest {
+    admin
+        .call(&AlterUserScramCredentialsRequest {
             deletions,
             ..Default::default()
-        },
-    )
-    .await;
+        })
+        .await;
     node.stop().await.unwrap();
     assert_eq!(accepted_users().await, ["node"]);
 }
@@ -424,6 +402,6 @@ async fn principal_name_must_fit_in_a_forwarded_request() {
         }],
         ..Default::default()
     };
-    let response = call(&connect("alice").await.unwrap(), forwarded).await;
+    let response = connect("alice").await.unwrap().call(&forwarded).await;
     assert_eq!(response.results[0].error_code, 0);
 }

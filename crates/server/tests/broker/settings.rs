@@ -1,7 +1,5 @@
 //! Client and resource configuration APIs, tested with raw requests.
 
-use std::time::Duration;
-
 use klamm_protocol::ErrorCode;
 use klamm_protocol::messages::alter_client_quotas::{
     AlterClientQuotasRequest, OpData, RequestEntityData, RequestEntryData,
@@ -14,10 +12,9 @@ use klamm_protocol::messages::incremental_alter_configs::{
 };
 use klamm_protocol::messages::list_config_resources::ListConfigResourcesRequest;
 use klamm_protocol::messages::unregister_controller::UnregisterControllerRequest;
-use tokio::time::Instant;
+use klamm_testkit::eventually;
 
-use crate::cluster::{Cluster, PATIENCE};
-use crate::versions::{ask, connect};
+use crate::fixture::Cluster;
 
 const BROKER: i8 = 4;
 const BROKER_LOGGER: i8 = 8;
@@ -26,8 +23,8 @@ const CLIENT_METRICS: i8 = 16;
 /// Alters configs through one broker and describes them through the other.
 #[tokio::test(flavor = "multi_thread")]
 async fn every_broker_describes_configs() {
-    let cluster = Cluster::of(2).await;
-    let (first, second) = (connect(&cluster, 1).await, connect(&cluster, 2).await);
+    let cluster = Cluster::start_dedicated(2).await;
+    let (first, second) = (cluster.connect(1).await, cluster.connect(2).await);
     let quota = RequestEntryData {
         entity: vec![RequestEntityData {
             entity_type: "user".into(),
@@ -45,7 +42,7 @@ async fn every_broker_describes_configs() {
         entries: vec![quota],
         ..AlterClientQuotasRequest::default()
     };
-    let altered = ask(&first, 1, &quotas).await;
+    let altered = first.call_version(1, &quotas).await;
     assert_eq!(ErrorCode(altered.entries[0].error_code), ErrorCode::NONE);
     let metrics = AlterConfigsResource {
         resource_type: CLIENT_METRICS,
@@ -61,17 +58,20 @@ async fn every_broker_describes_configs() {
         resources: vec![metrics],
         ..IncrementalAlterConfigsRequest::default()
     };
-    let altered = ask(&first, 1, &configs).await;
+    let altered = first.call_version(1, &configs).await;
     assert_eq!(ErrorCode(altered.responses[0].error_code), ErrorCode::NONE);
 
     // Version 0 lists only client metrics, which were set last.
     let list = ListConfigResourcesRequest::default();
-    let deadline = Instant::now() + PATIENCE;
-    while ask(&second, 0, &list).await.config_resources.is_empty() {
-        assert!(Instant::now() < deadline, "the other does not come to know");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    let listed = ask(&second, 1, &list).await.config_resources;
+    eventually("the second broker to list the resource", async || {
+        !second
+            .call_version(0, &list)
+            .await
+            .config_resources
+            .is_empty()
+    })
+    .await;
+    let listed = second.call_version(1, &list).await.config_resources;
     let listed = listed
         .iter()
         .map(|it| (it.resource_type, &*it.resource_name));
@@ -83,36 +83,42 @@ async fn every_broker_describes_configs() {
         (BROKER, "2"),
     ];
     assert_eq!(listed.collect::<Vec<_>>(), all);
-    let described = ask(&second, 1, &DescribeClientQuotasRequest::default()).await;
+    let described = second
+        .call_version(1, &DescribeClientQuotasRequest::default())
+        .await;
     let entries = described.entries.unwrap();
-    let told = &entries[0].values[0];
-    assert_eq!((&*told.key, told.value), ("producer_byte_rate", 1024.0));
+    let quota = &entries[0].values[0];
+    assert_eq!((&*quota.key, quota.value), ("producer_byte_rate", 1024.0));
 }
 
 /// Requests that need authentication are rejected, and controller requests are forwarded.
 #[tokio::test(flavor = "multi_thread")]
 async fn brokers_reject_or_forward_admin_requests() {
-    let cluster = Cluster::of(1).await;
-    let connection = connect(&cluster, 1).await;
+    let cluster = Cluster::start_dedicated(1).await;
+    let connection = cluster.connect(1).await;
     // If forwarded, the controller would trust the broker and report a missing token secret.
-    let token = ask(&connection, 3, &CreateDelegationTokenRequest::default()).await;
+    let token = connection
+        .call_version(3, &CreateDelegationTokenRequest::default())
+        .await;
     let not_allowed = ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED;
     assert_eq!(ErrorCode(token.error_code), not_allowed);
-    let acls = ask(&connection, 3, &DescribeAclsRequest::default()).await;
+    let acls = connection
+        .call_version(3, &DescribeAclsRequest::default())
+        .await;
     assert_eq!(ErrorCode(acls.error_code), ErrorCode::SECURITY_DISABLED);
-    let nobody = UnregisterControllerRequest {
+    let request = UnregisterControllerRequest {
         controller_id: 999,
         ..UnregisterControllerRequest::default()
     };
-    let gone = ask(&connection, 0, &nobody).await;
+    let response = connection.call_version(0, &request).await;
     let unknown = ErrorCode::CONTROLLER_ID_NOT_REGISTERED;
-    assert_eq!(ErrorCode(gone.error_code), unknown);
+    assert_eq!(ErrorCode(response.error_code), unknown);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_valid_config_changes_are_forwarded() {
-    let cluster = Cluster::of(1).await;
-    let connection = connect(&cluster, 1).await;
+    let cluster = Cluster::start_dedicated(1).await;
+    let connection = cluster.connect(1).await;
     let set = |name: &str, key: &str, value: Option<&str>| AlterConfigsResource {
         resource_type: BROKER,
         resource_name: name.into(),
@@ -143,7 +149,7 @@ async fn only_valid_config_changes_are_forwarded() {
             ..IncrementalAlterConfigsRequest::default()
         };
         for version in [0, 1] {
-            let results = ask(&connection, version, &request).await.responses;
+            let results = connection.call_version(version, &request).await.responses;
             let codes: Vec<_> = results.iter().map(|it| ErrorCode(it.error_code)).collect();
             assert_eq!(
                 codes,

@@ -1,7 +1,5 @@
 //! Transactions over the wire, with the coordinator and the partition on different brokers.
 
-use std::time::Duration;
-
 use klamm_metadata::{Operation, PatternType, Permission, ResourceType};
 use klamm_protocol::messages::add_offsets_to_txn::AddOffsetsToTxnRequest;
 use klamm_protocol::messages::add_partitions_to_txn::{
@@ -27,10 +25,9 @@ use klamm_protocol::messages::write_txn_markers::{
 };
 use klamm_protocol::records::{BatchBuilder, BatchOptions, NewRecord};
 use klamm_protocol::{ErrorCode, Request};
-use tokio::time::{Instant, sleep};
 
-use crate::cluster::{Cluster, PATIENCE};
-use crate::versions::{ask, connect};
+use crate::fixture::requests::call_version_until;
+use crate::fixture::{COMBINED, Cluster};
 
 const ID: &str = "payments";
 const TOPIC: &str = "orders";
@@ -48,21 +45,19 @@ struct Fixture {
 
 impl Fixture {
     async fn start(timeout_ms: i32) -> Self {
-        Self::start_in(Cluster::new(), timeout_ms).await
+        Self::start_in(Cluster::combined(), timeout_ms).await
     }
 
     async fn start_in(mut cluster: Cluster, timeout_ms: i32) -> Self {
         cluster.tolerate_slow_brokers();
-        let class = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-        cluster.set("authorizer.class.name", class);
+        cluster.enable_authorizer();
         cluster.set("allow.everyone.if.no.acl.found", "true");
         cluster.set(
             "transaction.abort.timed.out.transaction.cleanup.interval.ms",
             "20",
         );
         cluster.set("transaction.state.log.load.buffer.size", "1");
-        cluster.prepare_combined();
-        cluster.start_combined().await;
+        cluster.add(COMBINED).await;
         cluster.add(2).await;
         cluster.create(LEADER, TOPIC, &[LEADER]).await;
         cluster.create(2, "__transaction_state", &[2, LEADER]).await;
@@ -78,22 +73,15 @@ impl Fixture {
     }
 
     /// Repeats a request until `is_final` accepts its response.
-    async fn until<R: Request>(
+    async fn call_until<R: Request>(
         &self,
         broker: i32,
         version: i16,
         request: R,
         is_final: impl Fn(&R::Response) -> bool,
     ) -> R::Response {
-        let (connection, start) = (connect(&self.cluster, broker).await, Instant::now());
-        loop {
-            let response = ask(&connection, version, &request).await;
-            if is_final(&response) {
-                return response;
-            }
-            assert!(start.elapsed() < PATIENCE, "{response:?}");
-            sleep(Duration::from_millis(10)).await;
-        }
+        let servers = [self.cluster.broker_address(broker)];
+        call_version_until(&servers, version, &request, is_final).await
     }
 
     /// Returns the first error code from the coordinator that is not retriable.
@@ -103,7 +91,7 @@ impl Fixture {
         request: R,
         code: fn(&R::Response) -> i16,
     ) -> ErrorCode {
-        let response = self.until(self.coordinator, version, request, |it| {
+        let response = self.call_until(self.coordinator, version, request, |it| {
             !ErrorCode(code(it)).is_retriable()
         });
         ErrorCode(code(&response.await))
@@ -116,7 +104,7 @@ impl Fixture {
             ..Default::default()
         };
         let response = self
-            .until(self.coordinator, 5, request, |it| it.error_code == 0)
+            .call_until(self.coordinator, 5, request, |it| it.error_code == 0)
             .await;
         (response.producer_id, response.producer_epoch)
     }
@@ -167,7 +155,7 @@ impl Fixture {
         };
         code(
             &self
-                .until(LEADER, version, request, |it| !code(it).is_retriable())
+                .call_until(LEADER, version, request, |it| !code(it).is_retriable())
                 .await,
         )
     }
@@ -198,7 +186,7 @@ impl Fixture {
             ..Default::default()
         };
         let response = self
-            .until(LEADER, 12, request, |it| {
+            .call_until(LEADER, 12, request, |it| {
                 it.responses[0].partitions[0].last_stable_offset >= end
             })
             .await;
@@ -214,7 +202,7 @@ impl Fixture {
             transactional_ids: vec![self.id.as_str().into()],
             ..Default::default()
         };
-        self.until(self.coordinator, 0, request, |_| true)
+        self.call_until(self.coordinator, 0, request, |_| true)
             .await
             .transaction_states
             .remove(0)
@@ -225,7 +213,9 @@ impl Fixture {
             transactional_id_pattern: Some(pattern.into()),
             ..Default::default()
         };
-        let response = self.until(self.coordinator, 2, request, |_| true).await;
+        let response = self
+            .call_until(self.coordinator, 2, request, |_| true)
+            .await;
         (
             ErrorCode(response.error_code),
             response.transaction_states.len(),
@@ -296,7 +286,7 @@ async fn open_transaction_commits_after_a_coordinator_failover() {
         ..Default::default()
     };
     fixture
-        .until(LEADER, 3, find, |it| it.node_id == LEADER)
+        .call_until(LEADER, 3, find, |it| it.node_id == LEADER)
         .await;
     fixture.coordinator = LEADER;
     assert_eq!(fixture.commit(5).await, ErrorCode::NONE);
@@ -369,14 +359,14 @@ async fn coordinators_below_min_isr_reject_writes_and_serve_reads() {
         ..Default::default()
     };
     fixture
-        .until(LEADER, 7, read.clone(), |it| it.error_code == 0)
+        .call_until(LEADER, 7, read.clone(), |it| it.error_code == 0)
         .await;
     for topic in ["__transaction_state", "__consumer_offsets"] {
         fixture.configure(topic, "min.insync.replicas", "2").await;
     }
 
     let (connection, unavailable) = (
-        connect(&fixture.cluster, LEADER).await,
+        fixture.cluster.connect(LEADER).await,
         ErrorCode::COORDINATOR_NOT_AVAILABLE.0,
     );
     let end = EndTxnRequest {
@@ -385,7 +375,10 @@ async fn coordinators_below_min_isr_reject_writes_and_serve_reads() {
         producer_epoch: fixture.producer_epoch,
         ..Default::default()
     };
-    assert_eq!(ask(&connection, 4, &end).await.error_code, unavailable);
+    assert_eq!(
+        connection.call_version(4, &end).await.error_code,
+        unavailable
+    );
     assert_eq!(&*fixture.describe().await.transaction_state, "Ongoing");
     let commit = OffsetCommitRequest {
         group_id: "g".into(),
@@ -396,15 +389,15 @@ async fn coordinators_below_min_isr_reject_writes_and_serve_reads() {
         }],
         ..Default::default()
     };
-    let response = ask(&connection, 8, &commit).await;
+    let response = connection.call_version(8, &commit).await;
     assert_eq!(response.topics[0].partitions[0].error_code, unavailable);
-    let response = ask(&connection, 7, &read).await;
+    let response = connection.call_version(7, &read).await;
     assert_eq!((response.error_code, response.topics.len()), (0, 0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn markers_for_a_stalled_partition_do_not_block_other_transactions() {
-    let mut cluster = Cluster::new();
+    let mut cluster = Cluster::combined();
     // A killed follower stays in the ISR, and markers wait for it until the test ends.
     cluster.set("klamm.broker.connection.loss.grace.ms", "0");
     cluster.set("broker.session.timeout.ms", "3600000");
@@ -503,7 +496,7 @@ async fn inter_broker_apis_require_a_cluster_acl() {
         .await;
     let denied = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
     fixture
-        .until(LEADER, 5, AddPartitionsToTxnRequest::default(), |it| {
+        .call_until(LEADER, 5, AddPartitionsToTxnRequest::default(), |it| {
             it.error_code == denied.0
         })
         .await;

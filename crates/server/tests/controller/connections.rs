@@ -5,35 +5,35 @@ use klamm_protocol::messages::describe_cluster::DescribeClusterRequest;
 use klamm_protocol::messages::metadata::MetadataRequest;
 use klamm_protocol::messages::unregister_controller::UnregisterControllerRequest;
 use klamm_protocol::{ErrorCode, Request, decode};
+use klamm_testkit::eventually;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::support::{Client, Controller, NODE, NodeDir, until};
+use crate::fixture::{CLUSTER_ID, CONTROLLER, Cluster};
 
-async fn raw(controller: &Controller) -> TcpStream {
-    let address = controller.address();
+async fn connect_raw(cluster: &Cluster) -> TcpStream {
+    let address = cluster.controller_address(CONTROLLER);
     let stream = TcpStream::connect((address.host(), address.port())).await;
-    stream.expect("the controller listens")
+    stream.unwrap()
 }
 
 /// Sends bytes, and reads until the connection is closed.
-async fn answer_to(controller: &Controller, bytes: &[u8]) -> Vec<u8> {
-    let mut stream = raw(controller).await;
-    stream.write_all(bytes).await.expect("sent");
-    let mut answer = Vec::new();
+async fn send_and_read_to_end(cluster: &Cluster, bytes: &[u8]) -> Vec<u8> {
+    let mut stream = connect_raw(cluster).await;
+    stream.write_all(bytes).await.unwrap();
+    let mut response = Vec::new();
     // A reset counts as a close.
-    let _ = stream.read_to_end(&mut answer).await;
-    answer
+    let _ = stream.read_to_end(&mut response).await;
+    response
 }
 
 #[tokio::test]
 async fn api_versions_lists_supported_apis() {
-    let home = NodeDir::new();
-    let controller = home.start().await;
-    let response = controller
-        .connect()
+    let cluster = Cluster::start_controller().await;
+    let response = cluster
+        .connect(CONTROLLER)
         .await
-        .ask(&ApiVersionsRequest::default())
+        .call(&ApiVersionsRequest::default())
         .await;
     assert_eq!(response.error_code, 0);
     let keys: Vec<i16> = response.api_keys.iter().map(|key| key.api_key).collect();
@@ -60,19 +60,18 @@ async fn api_versions_lists_supported_apis() {
 }
 
 #[tokio::test]
-async fn a_later_version_of_api_versions_is_answered_in_version_0() {
-    let home = NodeDir::new();
-    let controller = home.start().await;
+async fn unsupported_api_versions_version_gets_a_version_0_response() {
+    let cluster = Cluster::start_controller().await;
     // Length, API 18, version 99, correlation id 7, no client id, no tags.
     let request = [0, 0, 0, 11, 0, 18, 0, 99, 0, 0, 0, 7, 0xff, 0xff, 0];
-    let mut stream = raw(&controller).await;
-    stream.write_all(&request).await.expect("sent");
-    let len = stream.read_i32().await.expect("a length");
-    let mut frame = vec![0; usize::try_from(len).expect("a length")];
-    stream.read_exact(&mut frame).await.expect("a frame");
+    let mut stream = connect_raw(&cluster).await;
+    stream.write_all(&request).await.unwrap();
+    let len = stream.read_i32().await.unwrap();
+    let mut frame = vec![0; usize::try_from(len).unwrap()];
+    stream.read_exact(&mut frame).await.unwrap();
     assert_eq!(frame[..4], [0, 0, 0, 7]);
     let body = bytes::Bytes::from(frame).slice(4..);
-    let response: ApiVersionsResponse = decode(&body, 0).expect("version 0").value;
+    let response: ApiVersionsResponse = decode(&body, 0).unwrap().value;
     assert_eq!(
         ErrorCode(response.error_code),
         ErrorCode::UNSUPPORTED_VERSION
@@ -87,10 +86,14 @@ async fn a_later_version_of_api_versions_is_answered_in_version_0() {
 
 #[tokio::test]
 async fn unsupported_request_closes_the_connection() {
-    let home = NodeDir::new();
-    let controller = home.start().await;
-    let client = controller.connect().await;
-    assert!(client.is_refused(13, &MetadataRequest::default()).await);
+    let cluster = Cluster::start_controller().await;
+    let client = cluster.connect(CONTROLLER).await;
+    assert!(
+        client
+            .try_call_version(13, &MetadataRequest::default())
+            .await
+            .is_err()
+    );
     for bytes in [
         // Zero, negative and oversized frame lengths, and non-Kafka data.
         &[0, 0, 0, 0][..],
@@ -101,65 +104,76 @@ async fn unsupported_request_closes_the_connection() {
         &[0, 0, 0, 1, 0],
         &[0, 0, 0, 10, 0, 43, 0, 1, 0, 0, 0, 7, 0xff, 0xff],
     ] {
-        assert_eq!(answer_to(&controller, bytes).await, b"", "{bytes:?}");
+        assert_eq!(
+            send_and_read_to_end(&cluster, bytes).await,
+            b"",
+            "{bytes:?}"
+        );
     }
     // Other connections are unaffected.
-    let response = controller
-        .connect()
+    let response = cluster
+        .connect(CONTROLLER)
         .await
-        .ask(&ApiVersionsRequest::default())
+        .call(&ApiVersionsRequest::default())
         .await;
     assert_eq!(response.error_code, 0);
 }
 
 #[tokio::test]
 async fn idle_connections_are_closed() {
-    let mut home = NodeDir::new();
-    home.set("connections.max.idle.ms", "1");
-    let controller = home.start().await;
-    assert_eq!(answer_to(&controller, &[]).await, b"");
+    let mut cluster = Cluster::controller();
+    cluster.set("connections.max.idle.ms", "1");
+    cluster.start(CONTROLLER).await;
+    assert_eq!(send_and_read_to_end(&cluster, &[]).await, b"");
 }
 
 #[tokio::test]
 async fn connection_limit_is_enforced() {
-    let mut home = NodeDir::new();
-    home.set("max.connections", "1");
-    let controller = home.start().await;
-    let first = controller.connect().await;
-    first.ask(&ApiVersionsRequest::default()).await;
+    let mut cluster = Cluster::controller();
+    cluster.set("max.connections", "1");
+    cluster.start(CONTROLLER).await;
+    let first = cluster.connect(CONTROLLER).await;
+    first.call(&ApiVersionsRequest::default()).await;
     assert_eq!(
-        answer_to(&controller, &[]).await,
+        send_and_read_to_end(&cluster, &[]).await,
         b"",
-        "the second is closed"
+        "the second connection is closed"
     );
-    first.ask(&ApiVersionsRequest::default()).await;
+    first.call(&ApiVersionsRequest::default()).await;
     drop(first);
-    until("there is room again", async || {
-        let client = controller.connect().await;
-        !client.is_refused(0, &ApiVersionsRequest::default()).await
+    eventually("a free connection slot", async || {
+        let client = cluster.connect(CONTROLLER).await;
+        client
+            .try_call_version(0, &ApiVersionsRequest::default())
+            .await
     })
     .await;
 }
 
 #[tokio::test]
 async fn clients_find_the_controllers() {
-    let home = NodeDir::new();
-    let controller = home.start().await;
-    let client: Client = controller.connect().await;
+    let cluster = Cluster::start_controller().await;
+    let client = cluster.connect(CONTROLLER).await;
     let request = DescribeClusterRequest {
         endpoint_type: 2,
         include_cluster_authorized_operations: true,
         ..DescribeClusterRequest::default()
     };
-    let response = client.ask(&request).await;
+    let response = client.call(&request).await;
     assert_eq!((response.error_code, response.controller_id), (0, 100));
-    assert_eq!(&*response.cluster_id, crate::support::CLUSTER);
+    assert_eq!(&*response.cluster_id, CLUSTER_ID);
     let brokers: Vec<_> = response
         .brokers
         .iter()
         .map(|b| (b.broker_id, b.port))
         .collect();
-    assert_eq!(brokers, [(100, i32::from(controller.address().port()))]);
+    assert_eq!(
+        brokers,
+        [(
+            100,
+            i32::from(cluster.controller_address(CONTROLLER).port())
+        )]
+    );
     // Create, Alter, Describe, ClusterAction and the config operations are all allowed.
     assert_eq!(
         response.cluster_authorized_operations,
@@ -169,53 +183,53 @@ async fn clients_find_the_controllers() {
         (1, ErrorCode::MISMATCHED_ENDPOINT_TYPE),
         (3, ErrorCode::UNSUPPORTED_ENDPOINT_TYPE),
     ] {
-        let others = DescribeClusterRequest {
+        let request = DescribeClusterRequest {
             endpoint_type,
             ..request.clone()
         };
-        let response = client.ask(&others).await;
+        let response = client.call(&request).await;
         // An error response has the default endpoint type, which is brokers.
-        let said = (ErrorCode(response.error_code), response.endpoint_type);
-        assert_eq!(said, (error, 1));
+        let result = (ErrorCode(response.error_code), response.endpoint_type);
+        assert_eq!(result, (error, 1));
     }
     // Version 0 always requests brokers and has no endpoint mismatch error.
-    let oldest = client.ask_in(0, &DescribeClusterRequest::default()).await;
+    let oldest = client
+        .call_version(0, &DescribeClusterRequest::default())
+        .await;
     assert_eq!(ErrorCode(oldest.error_code), ErrorCode::INVALID_REQUEST);
 }
 
 #[tokio::test]
 async fn active_controller_refuses_to_unregister_itself() {
-    let home = NodeDir::new();
-    let controller = home.start().await;
-    let client = controller.connect().await;
+    let cluster = Cluster::start_controller().await;
+    let client = cluster.connect(CONTROLLER).await;
     let request = UnregisterControllerRequest {
-        controller_id: NODE,
+        controller_id: CONTROLLER,
         ..UnregisterControllerRequest::default()
     };
-    let response = client.ask(&request).await;
+    let response = client.call(&request).await;
     assert_eq!(ErrorCode(response.error_code), ErrorCode::INVALID_REQUEST);
     let request = DescribeClusterRequest {
         endpoint_type: 2,
         ..DescribeClusterRequest::default()
     };
-    until("the controller is still registered", async || {
-        let found = client.ask(&request).await.brokers;
-        found.iter().any(|found| found.broker_id == NODE)
+    eventually("the controller's registration", async || {
+        let nodes = client.call(&request).await.brokers;
+        nodes.iter().any(|node| node.broker_id == CONTROLLER)
     })
     .await;
 }
 
 #[tokio::test]
 async fn responses_are_in_request_order() {
-    let home = NodeDir::new();
-    let controller = home.start().await;
-    let client = controller.connect().await;
+    let cluster = Cluster::start_controller().await;
+    let client = cluster.connect(CONTROLLER).await;
     // The connection fails if a response arrives out of order.
-    let asks = (0..200).map(|_| {
+    let requests = (0..200).map(|_| {
         let client = client.clone();
-        async move { client.ask(&ApiVersionsRequest::default()).await.error_code }
+        async move { client.call(&ApiVersionsRequest::default()).await.error_code }
     });
     let mut tasks = tokio::task::JoinSet::new();
-    asks.for_each(|ask| drop(tasks.spawn(ask)));
+    requests.for_each(|request| drop(tasks.spawn(request)));
     assert_eq!(tasks.join_all().await, [0; 200]);
 }

@@ -5,45 +5,41 @@ use klamm_protocol::BrokerId;
 use klamm_protocol::messages::alter_partition::{
     AlterPartitionRequest, BrokerState, RequestPartitionData, RequestTopicData,
 };
+use klamm_testkit::{Client, MetadataFollower, ScriptedBroker, eventually};
 
-use crate::support::admin::{topic, topic_with};
-use crate::support::{Broker, Client, Controller, Follower, NodeDir, until};
+use crate::fixture::requests::{ControllerClient, topic, topic_with};
+use crate::fixture::{CONTROLLER, Cluster};
 
 /// A session that outlasts every test.
 const LONG_SESSION: &str = "3600000";
 
-fn home(grace_ms: &str, session_ms: &str) -> NodeDir {
-    let mut home = NodeDir::new();
-    home.set("klamm.broker.connection.loss.grace.ms", grace_ms);
-    home.set("broker.session.timeout.ms", session_ms);
-    home.set("broker.heartbeat.interval.ms", "100");
-    home
+fn prepare(grace_ms: &str, session_ms: &str) -> Cluster {
+    let mut cluster = Cluster::controller();
+    cluster.set("klamm.broker.connection.loss.grace.ms", grace_ms);
+    cluster.set("broker.session.timeout.ms", session_ms);
+    cluster.set("broker.heartbeat.interval.ms", "100");
+    cluster
 }
 
 /// Creates a partition on these brokers. A broker that shares no ISR is not fenced early.
-async fn share_isr(controller: &Controller, brokers: &[i32]) {
-    let client = controller.connect().await;
+async fn share_isr(cluster: &Cluster, brokers: &[i32]) {
+    let client = cluster.connect(CONTROLLER).await;
     client.create(&topic("shared", &[brokers])).await;
 }
 
-/// The leader of a partition takes a replica out of the ISR.
-async fn shrink(client: &Client, leader: &Broker, topic: &str, isr: &[i32]) {
-    let known = leader
-        .follower
-        .image()
-        .topics()
-        .by_name(topic)
-        .expect("the topic");
+/// Shrinks a partition's ISR as its leader.
+async fn shrink_isr(client: &Client, leader: &ScriptedBroker, topic: &str, isr: &[i32]) {
+    let metadata = leader.follower.image().topics().by_name(topic).unwrap();
     let partition = leader.follower.partition(topic, 0);
     let state = |id: &i32| BrokerState {
         broker_id: *id,
         ..BrokerState::default()
     };
     let request = AlterPartitionRequest {
-        broker_id: leader.id,
-        broker_epoch: leader.epoch,
+        broker_id: leader.incarnation.id,
+        broker_epoch: leader.incarnation.epoch,
         topics: vec![RequestTopicData {
-            topic_id: known.id(),
+            topic_id: metadata.id(),
             partitions: vec![RequestPartitionData {
                 leader_epoch: partition.leader_epoch().0,
                 partition_epoch: partition.partition_epoch().0,
@@ -54,105 +50,108 @@ async fn shrink(client: &Client, leader: &Broker, topic: &str, isr: &[i32]) {
         }],
         ..AlterPartitionRequest::default()
     };
-    let response = client.ask(&request).await;
+    let response = client.call(&request).await;
     assert_eq!(response.error_code, 0);
     assert_eq!(response.topics[0].partitions[0].error_code, 0);
 }
 
 /// Brokers 1 and 2 and a topic with only broker 1 in the ISR, so electing 2 would be unclean.
-async fn out_of_sync(controller: &Controller) -> (Broker, Broker, Follower) {
-    let mut one = Broker::started(controller, 1).await;
-    let two = Broker::started(controller, 2).await;
-    let client = controller.connect().await;
-    share_isr(controller, &[2, 1]).await;
+async fn out_of_sync(cluster: &Cluster) -> (ScriptedBroker, ScriptedBroker, MetadataFollower) {
+    let mut one = cluster.scripted_broker(1).await;
+    let two = cluster.scripted_broker(2).await;
+    let client = cluster.connect(CONTROLLER).await;
+    share_isr(cluster, &[2, 1]).await;
     let unclean = "unclean.leader.election.enable";
     client
         .create(&topic_with("orders", &[&[1, 2]], unclean, "true"))
         .await;
-    one.follower.until_led("orders", 0, 1).await;
-    shrink(&client, &one, "orders", &[1]).await;
-    let observer = Follower::new(controller, -1).await;
+    one.follower.fetch_until_leader("orders", 0, 1).await;
+    shrink_isr(&client, &one, "orders", &[1]).await;
+    let observer = cluster.observer().await;
     (one, two, observer)
 }
 
 #[tokio::test]
-async fn leaders_move_when_the_last_connection_is_gone() {
-    let home = home("1", LONG_SESSION);
-    let controller = home.start().await;
-    let one = Broker::started(&controller, 1).await;
-    let _two = Broker::started(&controller, 2).await;
-    controller
-        .connect()
+async fn leaders_move_when_the_last_connection_closes() {
+    let mut cluster = prepare("1", LONG_SESSION);
+    cluster.start(CONTROLLER).await;
+    let one = cluster.scripted_broker(1).await;
+    let _two = cluster.scripted_broker(2).await;
+    cluster
+        .connect(CONTROLLER)
         .await
         .create(&topic("orders", &[&[1, 2], &[2, 1]]))
         .await;
-    let mut observer = Follower::new(&controller, -1).await;
-    observer.until_led("orders", 0, 1).await;
+    let mut observer = cluster.observer().await;
+    observer.fetch_until_leader("orders", 0, 1).await;
     drop(one);
-    observer.until_fenced(1, true).await;
-    observer.until_led("orders", 0, 2).await;
-    observer.until_led("orders", 1, 2).await;
+    observer.fetch_until_fenced(1, true).await;
+    observer.fetch_until_leader("orders", 0, 2).await;
+    observer.fetch_until_leader("orders", 1, 2).await;
 }
 
 #[tokio::test]
-async fn one_connection_left_is_enough() {
-    let home = home("1", LONG_SESSION);
-    let controller = home.start().await;
-    let one = Broker::started(&controller, 1).await;
-    let two = Broker::started(&controller, 2).await;
-    let mut observer = Follower::new(&controller, -1).await;
-    let _three = Broker::started(&controller, 3).await;
-    share_isr(&controller, &[1, 2, 3]).await;
-    let follower = one.into_follower();
+async fn broker_with_one_remaining_connection_is_not_fenced() {
+    let mut cluster = prepare("1", LONG_SESSION);
+    cluster.start(CONTROLLER).await;
+    let one = cluster.scripted_broker(1).await;
+    let two = cluster.scripted_broker(2).await;
+    let mut observer = cluster.observer().await;
+    let _three = cluster.scripted_broker(3).await;
+    share_isr(&cluster, &[1, 2, 3]).await;
+    let ScriptedBroker {
+        client, follower, ..
+    } = one;
+    drop(client);
     // Broker 1 lost its connection first, so its grace period would have expired first.
     drop(two);
-    observer.until_fenced(2, true).await;
+    observer.fetch_until_fenced(2, true).await;
     assert!(!observer.is_fenced(1));
     drop(follower);
-    observer.until_fenced(1, true).await;
+    observer.fetch_until_fenced(1, true).await;
 }
 
 #[tokio::test]
-async fn a_live_broker_whose_connections_are_reset_is_not_fenced() {
+async fn live_broker_whose_connections_are_reset_is_not_fenced() {
     // Long enough to reconnect on a busy machine.
-    let home = home("3000", LONG_SESSION);
-    let controller = home.start().await;
-    let mut one = Broker::started(&controller, 1).await;
-    let two = Broker::started(&controller, 2).await;
-    let mut observer = Follower::new(&controller, -1).await;
-    share_isr(&controller, &[1, 2]).await;
-    one.reconnect(&controller).await;
+    let mut cluster = prepare("3000", LONG_SESSION);
+    cluster.start(CONTROLLER).await;
+    let mut one = cluster.scripted_broker(1).await;
+    let two = cluster.scripted_broker(2).await;
+    let mut observer = cluster.observer().await;
+    share_isr(&cluster, &[1, 2]).await;
+    one.reconnect(&cluster.controller_address(CONTROLLER)).await;
     one.follower.fetch(0).await;
     drop(two);
-    observer.until_fenced(2, true).await;
+    observer.fetch_until_fenced(2, true).await;
     assert!(!observer.is_fenced(1));
     assert!(!one.heartbeat().await.is_fenced);
 }
 
 #[tokio::test]
 async fn early_fencing_causes_no_unclean_election() {
-    let home = home("1", LONG_SESSION);
-    let controller = home.start().await;
-    let (one, mut two, mut observer) = out_of_sync(&controller).await;
-    observer.until_led("orders", 0, 1).await;
-    let epoch = one.epoch;
-    // Its sockets close; the process lives.
+    let mut cluster = prepare("1", LONG_SESSION);
+    cluster.start(CONTROLLER).await;
+    let (one, mut two, mut observer) = out_of_sync(&cluster).await;
+    observer.fetch_until_leader("orders", 0, 1).await;
+    let epoch = one.incarnation.epoch;
+    // Its sockets close, but the process is alive.
     drop(one);
-    observer.until_fenced(1, true).await;
-    observer.until_led("orders", 0, -1).await;
+    observer.fetch_until_fenced(1, true).await;
+    observer.fetch_until_leader("orders", 0, -1).await;
     // Unfencing triggers elections, but not an unclean one here.
     two.heartbeat_with(|request| request.want_fence = true)
         .await;
-    observer.until_fenced(2, true).await;
+    observer.fetch_until_fenced(2, true).await;
     two.follower.fetch(100).await;
     two.unfence().await;
-    observer.until_fenced(2, false).await;
+    observer.fetch_until_fenced(2, false).await;
     assert_eq!(observer.partition("orders", 0).leader(), BrokerId(-1));
     // The same incarnation returns and regains leadership.
-    let mut back = Broker::new(&controller, 1, 1).await;
-    back.epoch = epoch;
-    back.unfence().await;
-    observer.until_led("orders", 0, 1).await;
+    let mut returned = cluster.unregistered_broker(1, 1).await;
+    returned.incarnation.epoch = epoch;
+    returned.unfence().await;
+    observer.fetch_until_leader("orders", 0, 1).await;
     let partition = observer.partition("orders", 0);
     assert_eq!(
         partition.recovery(),
@@ -162,20 +161,22 @@ async fn early_fencing_causes_no_unclean_election() {
 
 #[tokio::test]
 async fn unclean_election_runs_when_the_session_expires() {
-    let mut home = home("1", LONG_SESSION);
-    let controller = home.start().await;
-    let (mut one, mut two, _) = out_of_sync(&controller).await;
-    controller.stop().await;
+    let mut cluster = prepare("1", LONG_SESSION);
+    cluster.start(CONTROLLER).await;
+    let (mut one, mut two, _) = out_of_sync(&cluster).await;
+    cluster.stop(CONTROLLER).await;
 
-    home.set("broker.session.timeout.ms", "400");
-    let controller = home.start().await;
+    cluster.set("broker.session.timeout.ms", "400");
+    cluster.start(CONTROLLER).await;
     for broker in [&mut one, &mut two] {
-        broker.reconnect(&controller).await;
+        broker
+            .reconnect(&cluster.controller_address(CONTROLLER))
+            .await;
         broker.follower.fetch(0).await;
     }
     drop(one);
-    let mut observer = Follower::new(&controller, -1).await;
-    until("the other one leads", async || {
+    let mut observer = cluster.observer().await;
+    eventually("leader 2", async || {
         two.heartbeat().await;
         observer.fetch(0).await;
         observer.image().topics().by_name("orders").is_some()
@@ -192,71 +193,65 @@ async fn unclean_election_runs_when_the_session_expires() {
 #[tokio::test]
 async fn new_incarnation_registers_at_once_when_the_first_has_no_connection() {
     // The first incarnation is still within its grace period.
-    let home = home(LONG_SESSION, LONG_SESSION);
-    let controller = home.start().await;
-    let first = Broker::started(&controller, 1).await;
-    let epoch = first.epoch;
+    let mut cluster = prepare(LONG_SESSION, LONG_SESSION);
+    cluster.start(CONTROLLER).await;
+    let first = cluster.scripted_broker(1).await;
+    let epoch = first.incarnation.epoch;
     drop(first);
-    let mut second = Broker::new(&controller, 1, 2).await;
+    let mut second = cluster.unregistered_broker(1, 2).await;
     second.follower.fetch(0).await;
-    until("the new incarnation is registered", async || {
-        second.try_register().await.error_code == 0
-    })
-    .await;
-    second.register().await;
-    assert!(second.epoch > epoch);
+    eventually("the registration", async || second.register().await).await;
+    second.register().await.unwrap();
+    assert!(second.incarnation.epoch > epoch);
     second.unfence().await;
 }
 
 #[tokio::test]
 async fn new_incarnation_registers_at_once_after_a_controller_restart() {
-    let home = home(LONG_SESSION, LONG_SESSION);
-    let controller = home.start().await;
-    let first = Broker::started(&controller, 1).await;
-    let epoch = first.epoch;
-    controller.stop().await;
+    let mut cluster = prepare(LONG_SESSION, LONG_SESSION);
+    cluster.start(CONTROLLER).await;
+    let first = cluster.scripted_broker(1).await;
+    let epoch = first.incarnation.epoch;
+    cluster.stop(CONTROLLER).await;
     drop(first);
-    let controller = home.start().await;
-    let mut second = Broker::new(&controller, 1, 2).await;
+    cluster.start(CONTROLLER).await;
+    let mut second = cluster.unregistered_broker(1, 2).await;
     // It fetches before it registers, and the controller cannot tell which incarnation that is.
-    second.follower.until_fenced(1, false).await;
-    second.register().await;
-    assert!(second.epoch > epoch);
+    second.follower.fetch_until_fenced(1, false).await;
+    second.register().await.unwrap();
+    assert!(second.incarnation.epoch > epoch);
     second.unfence().await;
 }
 
 #[tokio::test]
-async fn new_incarnation_that_registers_at_once_costs_no_records() {
-    let home = home(LONG_SESSION, LONG_SESSION);
-    let controller = home.start().await;
-    let (one, _two, mut observer) = out_of_sync(&controller).await;
+async fn new_incarnation_that_registers_at_once_causes_no_unclean_election() {
+    let mut cluster = prepare(LONG_SESSION, LONG_SESSION);
+    cluster.start(CONTROLLER).await;
+    let (one, _two, mut observer) = out_of_sync(&cluster).await;
     drop(one);
-    let mut second = Broker::new(&controller, 1, 2).await;
-    until("the new incarnation is registered", async || {
-        second.try_register().await.error_code == 0
-    })
-    .await;
-    observer.until_fenced(1, true).await;
+    let mut second = cluster.unregistered_broker(1, 2).await;
+    eventually("the registration", async || second.register().await).await;
+    observer.fetch_until_fenced(1, true).await;
     assert_eq!(observer.partition("orders", 0).leader(), BrokerId(-1));
-    second.register().await;
+    second.register().await.unwrap();
     second.unfence().await;
-    observer.until_led("orders", 0, 1).await;
+    observer.fetch_until_leader("orders", 0, 1).await;
 }
 
 #[tokio::test]
 async fn no_broker_is_fenced_early_after_a_controller_restart() {
-    let mut home = home("1", LONG_SESSION);
-    home.set("metadata.max.idle.interval.ms", "1");
-    let controller = home.start().await;
-    let one = Broker::started(&controller, 1).await;
-    let mut two = Broker::started(&controller, 2).await;
-    share_isr(&controller, &[1, 2]).await;
-    controller.stop().await;
+    let mut cluster = prepare("1", LONG_SESSION);
+    cluster.set("metadata.max.idle.interval.ms", "1");
+    cluster.start(CONTROLLER).await;
+    let one = cluster.scripted_broker(1).await;
+    let mut two = cluster.scripted_broker(2).await;
+    share_isr(&cluster, &[1, 2]).await;
+    cluster.stop(CONTROLLER).await;
     drop(one);
-    let controller = home.start().await;
-    two.reconnect(&controller).await;
+    cluster.start(CONTROLLER).await;
+    two.reconnect(&cluster.controller_address(CONTROLLER)).await;
     two.heartbeat().await;
-    let mut observer = Follower::new(&controller, -1).await;
+    let mut observer = cluster.observer().await;
     observer.fetch(100).await;
     // Each record takes at least 1 ms, so these outlast the detector's 30 ms delay.
     observer.fetch_records(50).await;
@@ -265,14 +260,14 @@ async fn no_broker_is_fenced_early_after_a_controller_restart() {
 
 #[tokio::test]
 async fn zero_grace_disables_early_fencing() {
-    let mut home = home("0", LONG_SESSION);
-    home.set("metadata.max.idle.interval.ms", "1");
-    let controller = home.start().await;
-    let _two = Broker::started(&controller, 2).await;
-    let one = Broker::started(&controller, 1).await;
-    share_isr(&controller, &[1, 2]).await;
+    let mut cluster = prepare("0", LONG_SESSION);
+    cluster.set("metadata.max.idle.interval.ms", "1");
+    cluster.start(CONTROLLER).await;
+    let _two = cluster.scripted_broker(2).await;
+    let one = cluster.scripted_broker(1).await;
+    share_isr(&cluster, &[1, 2]).await;
     drop(one);
-    let mut observer = Follower::new(&controller, -1).await;
+    let mut observer = cluster.observer().await;
     observer.fetch(100).await;
     observer.fetch_records(50).await;
     assert!(!observer.is_fenced(1));
@@ -280,22 +275,22 @@ async fn zero_grace_disables_early_fencing() {
 
 #[tokio::test]
 async fn early_fencing_waits_while_most_brokers_are_disconnected() {
-    let mut home = home("1", LONG_SESSION);
-    home.set("metadata.max.idle.interval.ms", "1");
-    let controller = home.start().await;
-    let one = Broker::started(&controller, 1).await;
-    let _two = Broker::started(&controller, 2).await;
-    share_isr(&controller, &[1, 2]).await;
+    let mut cluster = prepare("1", LONG_SESSION);
+    cluster.set("metadata.max.idle.interval.ms", "1");
+    cluster.start(CONTROLLER).await;
+    let one = cluster.scripted_broker(1).await;
+    let _two = cluster.scripted_broker(2).await;
+    share_isr(&cluster, &[1, 2]).await;
     // Broker 3 shares no ISR, so it stays unfenced and counts as disconnected.
-    drop(Broker::started(&controller, 3).await);
-    let mut observer = Follower::new(&controller, -1).await;
-    observer.until_fenced(3, false).await;
+    drop(cluster.scripted_broker(3).await);
+    let mut observer = cluster.observer().await;
+    observer.fetch_until_fenced(3, false).await;
     observer.fetch_records(50).await;
     drop(one);
     // Each record takes at least 1 ms, so these outlast the detector's 30 ms delay.
     observer.fetch_records(50).await;
     assert!(!observer.is_fenced(1));
     // With half of the brokers connected, the controller trusts its own network again.
-    let _four = Broker::started(&controller, 4).await;
-    observer.until_fenced(1, true).await;
+    let _four = cluster.scripted_broker(4).await;
+    observer.fetch_until_fenced(1, true).await;
 }

@@ -1,8 +1,8 @@
 //! Request forwarding and authorization.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use klamm_metadata::{Operation, Permission, ResourceType};
-use klamm_protocol::data::clients::DefaultPrincipalData;
+use klamm_protocol::ErrorCode;
 use klamm_protocol::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
@@ -12,112 +12,81 @@ use klamm_protocol::messages::create_acls::{AclCreation, CreateAclsRequest};
 use klamm_protocol::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use klamm_protocol::messages::describe_cluster::DescribeClusterRequest;
 use klamm_protocol::messages::describe_quorum::DescribeQuorumRequest;
-use klamm_protocol::messages::envelope::{EnvelopeRequest, EnvelopeResponse};
+use klamm_protocol::messages::envelope::EnvelopeRequest;
 use klamm_protocol::messages::list_partition_reassignments::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsTopics,
 };
 use klamm_protocol::messages::vote::VoteRequest;
-use klamm_protocol::{ErrorCode, Request, encode, frame};
+use klamm_server::format::InitialQuorum;
 
-use crate::support::admin::{preferred, topic};
-use crate::support::{Broker, Client, NODE, NodeDir};
-
-/// Wraps a client request in an Envelope.
-pub(crate) fn envelope<R: Request>(user: &str, request: &R) -> EnvelopeRequest {
-    let inner = frame::encode_request(7, None, R::STABLE.max, request).expect("a frame");
-    let principal = DefaultPrincipalData {
-        r#type: "User".into(),
-        name: user.into(),
-        ..DefaultPrincipalData::default()
-    };
-    let mut bytes = BytesMut::new();
-    bytes.put_i16(0);
-    bytes.put(encode(&principal, 0).expect("a principal"));
-    EnvelopeRequest {
-        request_data: inner.into_bytes().slice(4..),
-        request_principal: Some(bytes.freeze()),
-        client_host_address: Bytes::from_static(&[10, 0, 0, 1]),
-        ..EnvelopeRequest::default()
-    }
-}
-
-/// The response to a forwarded request.
-pub(crate) async fn answer<R: Request>(client: &Client, user: &str, request: &R) -> R::Response {
-    let response: EnvelopeResponse = client.ask(&envelope(user, request)).await;
-    assert_eq!(ErrorCode(response.error_code), ErrorCode::NONE);
-    let inner = response.response_data.expect("an answer");
-    let (header, decoded) = frame::decode_response::<R>(&inner, R::STABLE.max).expect("an answer");
-    assert_eq!(header.correlation_id, 7);
-    decoded.value
-}
+use crate::fixture::requests::{
+    ControllerClient, envelope, forward, preferred, registration_error, topic,
+};
+use crate::fixture::{CONTROLLER, Cluster};
 
 #[tokio::test]
-async fn a_forwarded_request_is_answered_in_an_envelope() {
-    let home = NodeDir::new();
-    let controller = home.start().await;
-    let _broker = Broker::started(&controller, 1).await;
-    let client = controller.connect().await;
+async fn forwarded_request_gets_its_response_in_an_envelope() {
+    let cluster = Cluster::start_controller().await;
+    let _broker = cluster.scripted_broker(1).await;
+    let client = cluster.connect(CONTROLLER).await;
     client.create(&topic("orders", &[&[1]])).await;
-    let response = answer(&client, "alice", &preferred("orders", 0)).await;
+    let response = forward(&client, "alice", &preferred("orders", 0)).await;
     let result = &response.replica_election_results[0].partition_result[0];
     assert_eq!(ErrorCode(result.error_code), ErrorCode::ELECTION_NOT_NEEDED);
 }
 
 #[tokio::test]
 async fn non_forwardable_request_is_rejected() {
-    let home = NodeDir::new();
-    let controller = home.start().await;
-    let client = controller.connect().await;
-    let error = async |request: &EnvelopeRequest| ErrorCode(client.ask(request).await.error_code);
-    let good = envelope("alice", &preferred("orders", 0));
+    let cluster = Cluster::start_controller().await;
+    let client = cluster.connect(CONTROLLER).await;
+    let error = async |request: &EnvelopeRequest| ErrorCode(client.call(request).await.error_code);
+    let valid = envelope("alice", &preferred("orders", 0));
     let heartbeat = envelope("alice", &BrokerHeartbeatRequest::default());
     assert_eq!(error(&heartbeat).await, ErrorCode::INVALID_REQUEST);
-    let nested = envelope("alice", &good);
+    let nested = envelope("alice", &valid);
     assert_eq!(error(&nested).await, ErrorCode::INVALID_REQUEST);
     let truncated = EnvelopeRequest {
-        request_data: good.request_data.slice(..20),
-        ..good.clone()
+        request_data: valid.request_data.slice(..20),
+        ..valid.clone()
     };
     assert_eq!(error(&truncated).await, ErrorCode::INVALID_REQUEST);
-    let nobody = EnvelopeRequest {
+    let no_principal = EnvelopeRequest {
         request_principal: None,
-        ..good.clone()
+        ..valid.clone()
     };
     let code = ErrorCode::PRINCIPAL_DESERIALIZATION_FAILURE;
-    assert_eq!(error(&nobody).await, code);
-    let elsewhere = EnvelopeRequest {
+    assert_eq!(error(&no_principal).await, code);
+    let bad_address = EnvelopeRequest {
         client_host_address: Bytes::from_static(&[1, 2, 3]),
-        ..good
+        ..valid
     };
-    assert_eq!(error(&elsewhere).await, ErrorCode::INVALID_REQUEST);
+    assert_eq!(error(&bad_address).await, ErrorCode::INVALID_REQUEST);
 }
 
 #[tokio::test]
 async fn forwarded_request_is_authorized_as_the_client() {
-    let mut home = NodeDir::new();
-    let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-    home.set("authorizer.class.name", authorizer);
-    home.set("super.users", "User:ANONYMOUS;User:admin");
-    let controller = home.start().await;
-    let _broker = Broker::started(&controller, 1).await;
-    let client = controller.connect().await;
+    let mut cluster = Cluster::controller();
+    cluster.enable_authorizer();
+    cluster.set("super.users", "User:ANONYMOUS;User:admin");
+    cluster.start(CONTROLLER).await;
+    let _broker = cluster.scripted_broker(1).await;
+    let client = cluster.connect(CONTROLLER).await;
     client.create(&topic("orders", &[&[1]])).await;
-    let response = answer(&client, "admin", &preferred("orders", 0)).await;
+    let response = forward(&client, "admin", &preferred("orders", 0)).await;
     assert_eq!(response.error_code, 0);
-    let response = answer(&client, "alice", &preferred("orders", 0)).await;
+    let response = forward(&client, "alice", &preferred("orders", 0)).await;
     let code = ErrorCode(response.error_code);
     assert_eq!(code, ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
 }
 
 #[tokio::test]
 async fn cluster_delete_permission_covers_every_topic() {
-    let mut home = NodeDir::new();
-    let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-    home.set("authorizer.class.name", authorizer);
-    home.set("super.users", "User:ANONYMOUS");
-    let controller = home.start().await;
-    let _broker = Broker::started(&controller, 1).await;
-    let client = controller.connect().await;
+    let mut cluster = Cluster::controller();
+    cluster.enable_authorizer();
+    cluster.set("super.users", "User:ANONYMOUS");
+    cluster.start(CONTROLLER).await;
+    let _broker = cluster.scripted_broker(1).await;
+    let client = cluster.connect(CONTROLLER).await;
     client.create(&topic("orders", &[&[1]])).await;
     let request = DeleteTopicsRequest {
         topics: vec![DeleteTopicState {
@@ -127,7 +96,7 @@ async fn cluster_delete_permission_covers_every_topic() {
         ..DeleteTopicsRequest::default()
     };
     let delete = async || {
-        let response = answer(&client, "alice", &request).await;
+        let response = forward(&client, "alice", &request).await;
         ErrorCode(response.responses[0].error_code)
     };
     assert_eq!(delete().await, ErrorCode::TOPIC_AUTHORIZATION_FAILED);
@@ -143,19 +112,18 @@ async fn cluster_delete_permission_covers_every_topic() {
         }],
         ..CreateAclsRequest::default()
     };
-    let created = client.ask(&allowed).await;
+    let created = client.call(&allowed).await;
     assert_eq!(ErrorCode(created.results[0].error_code), ErrorCode::NONE);
     assert_eq!(delete().await, ErrorCode::NONE);
 }
 
 #[tokio::test]
 async fn describe_cluster_requires_alter_on_the_cluster() {
-    let mut home = NodeDir::new();
-    let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-    home.set("authorizer.class.name", authorizer);
-    home.set("allow.everyone.if.no.acl.found", "true");
-    let controller = home.start().await;
-    let client = controller.connect().await;
+    let mut cluster = Cluster::controller();
+    cluster.enable_authorizer();
+    cluster.set("allow.everyone.if.no.acl.found", "true");
+    cluster.start(CONTROLLER).await;
+    let client = cluster.connect(CONTROLLER).await;
     let request = DescribeClusterRequest {
         endpoint_type: 2,
         ..DescribeClusterRequest::default()
@@ -180,8 +148,8 @@ async fn describe_cluster_requires_alter_on_the_cluster() {
             }],
             ..CreateAclsRequest::default()
         };
-        assert_eq!(client.ask(&acl).await.results[0].error_code, 0);
-        let response = client.ask(&request).await;
+        assert_eq!(client.call(&acl).await.results[0].error_code, 0);
+        let response = client.call(&request).await;
         assert_eq!(ErrorCode(response.error_code), expected);
         assert_eq!(response.brokers.is_empty(), expected != ErrorCode::NONE);
     }
@@ -189,15 +157,14 @@ async fn describe_cluster_requires_alter_on_the_cluster() {
 
 #[tokio::test]
 async fn brokers_require_authorization() {
-    let mut home = NodeDir::new();
-    let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-    home.set("authorizer.class.name", authorizer);
-    home.set("super.users", "User:admin");
-    let controller = home.start().await;
-    let mut broker = Broker::new(&controller, 1, 1).await;
+    let mut cluster = Cluster::controller();
+    cluster.enable_authorizer();
+    cluster.set("super.users", "User:admin");
+    cluster.start(CONTROLLER).await;
+    let mut broker = cluster.unregistered_broker(1, 1).await;
     let denied = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
-    assert_eq!(ErrorCode(broker.try_register().await.error_code), denied);
-    let client = controller.connect().await;
+    assert_eq!(registration_error(&mut broker).await, denied);
+    let client = cluster.connect(CONTROLLER).await;
     let forwarded = envelope("admin", &preferred("orders", 0));
     let malformed = EnvelopeRequest {
         request_principal: None,
@@ -205,21 +172,20 @@ async fn brokers_require_authorization() {
     };
     let for_raft = envelope("admin", &DescribeQuorumRequest::default());
     for request in [forwarded, malformed, for_raft] {
-        assert_eq!(ErrorCode(client.ask(&request).await.error_code), denied);
+        assert_eq!(ErrorCode(client.call(&request).await.error_code), denied);
     }
-    let response = client.ask(&preferred("orders", 0)).await;
+    let response = client.call(&preferred("orders", 0)).await;
     assert_eq!(ErrorCode(response.error_code), denied);
 }
 
 #[tokio::test]
 async fn rejection_lists_the_requested_resources() {
-    let mut home = NodeDir::new();
-    let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-    home.set("authorizer.class.name", authorizer);
-    let controller = home.start().await;
-    let client = controller.connect().await;
+    let mut cluster = Cluster::controller();
+    cluster.enable_authorizer();
+    cluster.start(CONTROLLER).await;
+    let client = cluster.connect(CONTROLLER).await;
     let denied = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
-    let moved = AlterPartitionReassignmentsRequest {
+    let reassignment = AlterPartitionReassignmentsRequest {
         topics: vec![ReassignableTopic {
             name: "orders".into(),
             partitions: vec![ReassignablePartition {
@@ -230,13 +196,13 @@ async fn rejection_lists_the_requested_resources() {
         }],
         ..AlterPartitionReassignmentsRequest::default()
     };
-    let response = client.ask(&moved).await;
+    let response = client.call(&reassignment).await;
     assert_eq!(ErrorCode(response.error_code), denied);
     let partition = &response.responses[0].partitions[0];
     assert_eq!(partition.partition_index, 3);
     assert_eq!(ErrorCode(partition.error_code), denied);
 
-    let listed = ListPartitionReassignmentsRequest {
+    let listing = ListPartitionReassignmentsRequest {
         topics: Some(vec![ListPartitionReassignmentsTopics {
             name: "orders".into(),
             partition_indexes: [3].into_iter().collect(),
@@ -244,7 +210,7 @@ async fn rejection_lists_the_requested_resources() {
         }]),
         ..ListPartitionReassignmentsRequest::default()
     };
-    let response = client.ask(&listed).await;
+    let response = client.call(&listing).await;
     assert_eq!(ErrorCode(response.error_code), denied);
     assert_eq!(response.topics[0].name, "orders");
     assert_eq!(response.topics[0].partitions[0].partition_index, 3);
@@ -254,36 +220,36 @@ async fn rejection_lists_the_requested_resources() {
 async fn only_super_users_are_served_until_the_acls_are_loaded() {
     // The other voter never responds, so the controller cannot catch up.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let voters = format!("{NODE}@{0},1@{0}", silent.local_addr().unwrap());
-    let mut home = NodeDir::unformatted();
-    home.set("controller.quorum.voters", &voters);
-    let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
-    home.set("authorizer.class.name", authorizer);
-    home.set("allow.everyone.if.no.acl.found", "true");
-    home.format_as_configured();
+    let voters = format!("{CONTROLLER}@{0},1@{0}", silent.local_addr().unwrap());
+    let mut cluster = Cluster::unformatted_controller();
+    cluster.set("controller.quorum.bootstrap.servers", "");
+    cluster.set("controller.quorum.voters", &voters);
+    cluster.enable_authorizer();
+    cluster.set("allow.everyone.if.no.acl.found", "true");
+    cluster.format_with(CONTROLLER, InitialQuorum::Unsaid);
     // The test's connection is `User:ANONYMOUS`.
     for (super_users, direct, forwarded) in [
         ("User:alice", false, false),
         ("User:ANONYMOUS", true, false),
         ("User:ANONYMOUS;User:alice", true, true),
     ] {
-        home.set("super.users", super_users);
-        let controller = home.start().await;
-        let client = controller.connect().await;
+        cluster.set("super.users", super_users);
+        cluster.start(CONTROLLER).await;
+        let client = cluster.connect(CONTROLLER).await;
         assert_eq!(
             client
-                .ask_in(0, &ApiVersionsRequest::default())
+                .call_version(0, &ApiVersionsRequest::default())
                 .await
                 .error_code,
             0
         );
         let describe = envelope("alice", &DescribeQuorumRequest::default());
         let errors = [
-            client.ask(&VoteRequest::default()).await.error_code,
-            client.ask(&describe).await.error_code,
+            client.call(&VoteRequest::default()).await.error_code,
+            client.call(&describe).await.error_code,
         ];
         let is_served = errors.map(|error| error != ErrorCode::NOT_CONTROLLER.0);
         assert_eq!(is_served, [direct, forwarded], "{super_users}: {errors:?}");
-        controller.stop().await;
+        cluster.stop(CONTROLLER).await;
     }
 }

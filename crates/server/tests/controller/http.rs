@@ -6,105 +6,88 @@ use klamm_protocol::BrokerId;
 use klamm_protocol::messages::api_versions::ApiVersionsRequest;
 use klamm_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
 use klamm_protocol::messages::sasl_handshake::SaslHandshakeRequest;
+use klamm_testkit::eventually;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::forwarding::envelope;
-use crate::support::admin::{preferred, topic};
-use crate::support::{Broker, Controller, Follower, NodeDir, until};
+use crate::fixture::http::{http_get, http_request};
+use crate::fixture::requests::{ControllerClient, envelope, preferred, topic};
+use crate::fixture::{CONTROLLER, Cluster, file_names};
 
-fn home() -> NodeDir {
-    let mut home = NodeDir::new();
-    home.set("klamm.http.listener", "127.0.0.1:0");
+fn prepare() -> Cluster {
+    let mut cluster = Cluster::controller();
+    cluster.set("klamm.http.listener", "127.0.0.1:0");
     // Sessions never expire during a test.
-    home.set("broker.session.timeout.ms", "3600000");
-    home
+    cluster.set("broker.session.timeout.ms", "3600000");
+    cluster
 }
 
-async fn connect(controller: &Controller) -> TcpStream {
-    let address = controller.http_address();
-    TcpStream::connect(address).await.expect("it listens")
+async fn connect(cluster: &Cluster) -> TcpStream {
+    let address = cluster.http_address(CONTROLLER);
+    TcpStream::connect(address).await.unwrap()
 }
 
-/// Sends a request that closes the connection, and returns the response head and body.
-async fn ask(controller: &Controller, method: &str, path: &str) -> (String, String) {
-    let mut stream = connect(controller).await;
-    let request = format!("{method} {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await.expect("sent");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.expect("an answer");
-    let (head, body) = answer.split_once("\r\n\r\n").expect("a head");
-    (head.to_owned(), body.to_owned())
-}
-
-async fn get(controller: &Controller, path: &str) -> (u16, String) {
-    let (head, body) = ask(controller, "GET", path).await;
-    let status = head
-        .split(' ')
-        .nth(1)
-        .and_then(|status| status.parse().ok());
-    (status.expect("a status"), body)
+async fn get(cluster: &Cluster, path: &str) -> (u16, String) {
+    http_get(cluster.http_address(CONTROLLER), path).await
 }
 
 /// The samples of a scrape by name and label.
-async fn scrape(controller: &Controller) -> BTreeMap<String, f64> {
-    let (status, text) = get(controller, "/metrics").await;
+async fn scrape(cluster: &Cluster) -> BTreeMap<String, f64> {
+    let (status, text) = get(cluster, "/metrics").await;
     assert_eq!(status, 200, "{text}");
     let samples = text.lines().filter(|line| !line.starts_with('#'));
     let samples = samples.map(|line| {
-        let (name, value) = line.rsplit_once(' ').expect("a sample");
-        (name.to_owned(), value.parse().expect("a number"))
+        let (name, value) = line.rsplit_once(' ').unwrap();
+        (name.to_owned(), value.parse().unwrap())
     });
     samples.collect()
 }
 
-/// A metric of Kafka's controller.
-async fn kafka(controller: &Controller, name: &str) -> f64 {
-    scrape(controller).await[&format!("kafka_controller_kafkacontroller_{name}")]
+/// A `KafkaController` metric.
+async fn controller_metric(cluster: &Cluster, name: &str) -> f64 {
+    scrape(cluster).await[&format!("kafka_controller_kafkacontroller_{name}")]
 }
 
 #[tokio::test]
 async fn damaged_snapshot_is_counted_and_does_not_stop_retention() {
-    let mut home = home();
-    home.set("metadata.max.idle.interval.ms", "10");
-    home.set("metadata.log.max.snapshot.interval.ms", "10");
-    home.set("metadata.max.retention.bytes", "0");
-    let controller = home.start().await;
-    let damaged = home
-        .log_dir()
+    let mut cluster = prepare();
+    cluster.set("metadata.max.idle.interval.ms", "10");
+    cluster.set("metadata.log.max.snapshot.interval.ms", "10");
+    cluster.set("metadata.max.retention.bytes", "0");
+    cluster.start(CONTROLLER).await;
+    let damaged = cluster
+        .metadata_dir(CONTROLLER)
         .join("09000000000000000000-0000000001.checkpoint");
-    std::fs::write(&damaged, "").expect("written");
-    let errors = async || kafka(&controller, "metadataerrorcount").await;
-    until("the error is counted", async || errors().await > 0.0).await;
-    let first = home
-        .files()
+    std::fs::write(&damaged, "").unwrap();
+    let errors = async || controller_metric(&cluster, "metadataerrorcount").await;
+    eventually("the error to be counted", async || errors().await > 0.0).await;
+    let first = file_names(&cluster.metadata_dir(CONTROLLER))
         .into_iter()
         .find(|name| name.ends_with("1.checkpoint"));
-    let first = first.expect("a snapshot");
-    until("retention continues", async || {
-        !home.files().contains(&first)
+    let first = first.unwrap();
+    eventually("the first snapshot's deletion", async || {
+        !file_names(&cluster.metadata_dir(CONTROLLER)).contains(&first)
     })
     .await;
 }
 
 #[tokio::test]
-async fn nothing_listens_unless_it_is_configured() {
-    let home = NodeDir::new();
-    let controller = home.start().await;
-    assert!(controller.node().http_address().is_none());
+async fn endpoint_is_disabled_by_default() {
+    let cluster = Cluster::start_controller().await;
+    assert!(cluster.nodes[&CONTROLLER].http_address().is_none());
 }
 
 #[tokio::test]
 async fn controller_is_healthy_and_becomes_ready() {
-    let home = home();
-    let controller = home.start().await;
-    assert_eq!(get(&controller, "/healthz").await, (200, "ok\n".to_owned()));
-    until("it is ready", async || {
-        get(&controller, "/readyz").await == (200, "active\n".to_owned())
+    let mut cluster = prepare();
+    cluster.start(CONTROLLER).await;
+    assert_eq!(get(&cluster, "/healthz").await, (200, "ok\n".to_owned()));
+    eventually("readiness", async || {
+        get(&cluster, "/readyz").await == (200, "active\n".to_owned())
     })
     .await;
     // The bootstrap metadata is visible once the node is ready.
-    let scrape = scrape(&controller).await;
+    let scrape = scrape(&cluster).await;
     assert_eq!(
         scrape["kafka_controller_kafkacontroller_activecontrollercount"],
         1.0
@@ -117,47 +100,47 @@ async fn controller_is_healthy_and_becomes_ready() {
 
 #[tokio::test]
 async fn unknown_path_lists_available_endpoints() {
-    let home = home();
-    let controller = home.start().await;
-    let (status, text) = get(&controller, "/").await;
+    let mut cluster = prepare();
+    cluster.start(CONTROLLER).await;
+    let (status, text) = get(&cluster, "/").await;
     assert_eq!(
         (status, &*text),
         (404, "Not found. Use /healthz, /readyz or /metrics.\n")
     );
-    let (head, _) = ask(&controller, "POST", "/metrics").await;
+    let (head, _) = http_request(cluster.http_address(CONTROLLER), "POST", "/metrics").await;
     assert!(head.starts_with("HTTP/1.1 405"), "{head}");
     assert!(head.contains("allow: GET, HEAD"), "{head}");
-    let (head, body) = ask(&controller, "HEAD", "/metrics").await;
+    let (head, body) = http_request(cluster.http_address(CONTROLLER), "HEAD", "/metrics").await;
     assert!(head.contains("text/plain; version=0.0.4"), "{head}");
     assert_eq!((&head[..15], &*body), ("HTTP/1.1 200 OK", ""));
 }
 
 #[tokio::test]
 async fn connection_serves_multiple_requests() {
-    let home = home();
-    let controller = home.start().await;
-    let mut stream = connect(&controller).await;
+    let mut cluster = prepare();
+    cluster.start(CONTROLLER).await;
+    let mut stream = connect(&cluster).await;
     for _ in 0..3 {
         let request = b"GET /healthz HTTP/1.1\r\nhost: x\r\n\r\n";
-        stream.write_all(request).await.expect("sent");
-        let mut answer = Vec::new();
-        while !answer.ends_with(b"\r\n\r\nok\n") {
-            answer.push(stream.read_u8().await.expect("an answer"));
+        stream.write_all(request).await.unwrap();
+        let mut response = Vec::new();
+        while !response.ends_with(b"\r\n\r\nok\n") {
+            response.push(stream.read_u8().await.unwrap());
         }
     }
 }
 
 #[tokio::test]
 async fn brokers_and_partitions_are_counted() {
-    let home = home();
-    let controller = home.start().await;
-    let mut one = Broker::started(&controller, 1).await;
-    let mut two = Broker::started(&controller, 2).await;
-    let client = controller.connect().await;
+    let mut cluster = prepare();
+    cluster.start(CONTROLLER).await;
+    let one = cluster.scripted_broker(1).await;
+    let mut two = cluster.scripted_broker(2).await;
+    let client = cluster.connect(CONTROLLER).await;
     client
         .create(&topic("orders", &[&[1, 2], &[2, 1], &[1, 2]]))
         .await;
-    let all = scrape(&controller).await;
+    let all = scrape(&cluster).await;
     let value = |name: &str| all[&format!("kafka_controller_kafkacontroller_{name}")];
     assert_eq!(
         (value("activebrokercount"), value("fencedbrokercount")),
@@ -193,84 +176,86 @@ async fn brokers_and_partitions_are_counted() {
     assert!(all[&format!("{handled}{{quantile=\"0.99\"}}")] >= 0.0);
 
     // Broker 1 starts a controlled shutdown.
-    let stop = |request: &mut BrokerHeartbeatRequest| request.want_shut_down = true;
-    one.heartbeat_with(stop).await;
+    let shut_down = |request: &mut BrokerHeartbeatRequest| request.want_shut_down = true;
+    one.heartbeat_with(shut_down).await;
     assert_eq!(
-        kafka(&controller, "controlledshutdownbrokercount").await,
+        controller_metric(&cluster, "controlledshutdownbrokercount").await,
         1.0
     );
     assert_eq!(
-        kafka(&controller, "brokerregistrationstate{broker=\"1\"}").await,
+        controller_metric(&cluster, "brokerregistrationstate{broker=\"1\"}").await,
         20.0
     );
     assert_eq!(
-        kafka(&controller, "preferredreplicaimbalancecount").await,
+        controller_metric(&cluster, "preferredreplicaimbalancecount").await,
         2.0
     );
     let changes = |why: &str| format!("klamm_leader_changes_total{{why=\"{why}\"}}");
-    let all = scrape(&controller).await;
+    let all = scrape(&cluster).await;
     assert_eq!(all[&changes("controlled-shutdown")], 2.0);
     assert_eq!(all[&changes("preferred-requested")], 0.0);
-    two.follower.until_led("orders", 0, 2).await;
+    two.follower.fetch_until_leader("orders", 0, 2).await;
     two.heartbeat().await;
-    assert!(one.heartbeat_with(stop).await.should_shut_down);
-    assert_eq!(kafka(&controller, "fencedbrokercount").await, 1.0);
+    assert!(one.heartbeat_with(shut_down).await.should_shut_down);
+    assert_eq!(controller_metric(&cluster, "fencedbrokercount").await, 1.0);
     assert_eq!(
-        kafka(&controller, "brokerregistrationstate{broker=\"1\"}").await,
+        controller_metric(&cluster, "brokerregistrationstate{broker=\"1\"}").await,
         10.0
     );
 }
 
 #[tokio::test]
-async fn elections_are_counted_by_their_reasons() {
-    let mut home = home();
-    home.set("klamm.broker.connection.loss.grace.ms", "1");
-    let controller = home.start().await;
-    let one = Broker::started(&controller, 1).await;
-    let _two = Broker::started(&controller, 2).await;
-    let mut observer = Follower::new(&controller, -1).await;
-    let client = controller.connect().await;
+async fn elections_are_counted_by_reason() {
+    let mut cluster = prepare();
+    cluster.set("klamm.broker.connection.loss.grace.ms", "1");
+    cluster.start(CONTROLLER).await;
+    let one = cluster.scripted_broker(1).await;
+    let _two = cluster.scripted_broker(2).await;
+    let mut observer = cluster.observer().await;
+    let client = cluster.connect(CONTROLLER).await;
     client.create(&topic("orders", &[&[1]])).await;
     client.create(&topic("shared", &[&[2, 1]])).await;
-    observer.until_led("orders", 0, 1).await;
+    observer.fetch_until_leader("orders", 0, 1).await;
     drop(one);
-    observer.until_led("orders", 0, -1).await;
-    assert_eq!(kafka(&controller, "offlinepartitionscount").await, 1.0);
-    assert_eq!(kafka(&controller, "fencedbrokercount").await, 1.0);
-    let all = scrape(&controller).await;
+    observer.fetch_until_leader("orders", 0, -1).await;
+    assert_eq!(
+        controller_metric(&cluster, "offlinepartitionscount").await,
+        1.0
+    );
+    assert_eq!(controller_metric(&cluster, "fencedbrokercount").await, 1.0);
+    let all = scrape(&cluster).await;
     let changes = |why: &str| all[&format!("klamm_leader_changes_total{{why=\"{why}\"}}")];
     assert_eq!(
         (changes("connection-lost"), changes("session-timed-out")),
         (1.0, 0.0)
     );
     client.elect(&preferred("orders", 0)).await;
-    assert_eq!(kafka(&controller, "metadataerrorcount").await, 0.0);
+    assert_eq!(controller_metric(&cluster, "metadataerrorcount").await, 0.0);
     let unclean = "kafka_controller_controllerstats_uncleanleaderelections_total";
     assert_eq!(all[unclean], 0.0);
     let broker = observer.image().cluster().broker(BrokerId(1));
-    assert!(broker.expect("registered").fenced);
+    assert!(broker.unwrap().fenced);
 }
 
 #[tokio::test]
 async fn connections_are_counted_by_listener() {
-    let mut home = home();
-    home.set("max.connections", "1");
-    let controller = home.start().await;
-    let client = controller.connect().await;
-    client.ask(&ApiVersionsRequest::default()).await;
-    let mut refused =
-        TcpStream::connect((controller.address().host(), controller.address().port()))
-            .await
-            .expect("it listens");
-    let mut nothing = Vec::new();
-    let _ = refused.read_to_end(&mut nothing).await;
-    let all = scrape(&controller).await;
-    let tally = |name: &str| all[&format!("klamm_connections{name}{{listener=\"CONTROLLER\"}}")];
-    assert_eq!((tally(""), tally("_accepted_total")), (1.0, 1.0));
-    assert_eq!(tally("_refused_total"), 1.0);
+    let mut cluster = prepare();
+    cluster.set("max.connections", "1");
+    cluster.start(CONTROLLER).await;
+    let client = cluster.connect(CONTROLLER).await;
+    client.call(&ApiVersionsRequest::default()).await;
+    let mut refused = TcpStream::connect(cluster.controller_address(CONTROLLER).to_string())
+        .await
+        .unwrap();
+    let mut received = Vec::new();
+    let _ = refused.read_to_end(&mut received).await;
+    let all = scrape(&cluster).await;
+    let counter = |name: &str| all[&format!("klamm_connections{name}{{listener=\"CONTROLLER\"}}")];
+    assert_eq!((counter(""), counter("_accepted_total")), (1.0, 1.0));
+    assert_eq!(counter("_refused_total"), 1.0);
     drop(client);
-    until("it is gone", async || {
-        let all = scrape(&controller).await;
+    eventually("the connection to close", async || {
+        let all = scrape(&cluster).await;
         all["klamm_connections{listener=\"CONTROLLER\"}"] == 0.0
     })
     .await;
@@ -279,16 +264,16 @@ async fn connections_are_counted_by_listener() {
 /// Every metric has a sample, unless its subject does not exist.
 #[tokio::test]
 async fn every_metric_is_exported() {
-    let home = home();
-    let controller = home.start().await;
-    let _broker = Broker::started(&controller, 1).await;
-    let (_, text) = get(&controller, "/metrics").await;
+    let mut cluster = prepare();
+    cluster.start(CONTROLLER).await;
+    let _broker = cluster.scripted_broker(1).await;
+    let (_, text) = get(&cluster, "/metrics").await;
     let mut lines = text.lines().peekable();
     let mut metrics = 0;
     while let Some(line) = lines.next() {
         let name = line.strip_prefix("# HELP ").expect(line);
-        let name = name.split(' ').next().expect("a name");
-        let kind = lines.next().expect("a type");
+        let name = name.split(' ').next().unwrap();
+        let kind = lines.next().unwrap();
         assert!(kind.starts_with(&format!("# TYPE {name} ")), "{kind}");
         let mut samples = 0;
         while lines.next_if(|line| !line.starts_with('#')).is_some() {
@@ -302,15 +287,15 @@ async fn every_metric_is_exported() {
 
 #[tokio::test]
 async fn endpoint_closes_when_the_node_stops() {
-    let home = home();
-    let controller = home.start().await;
-    let address = controller.http_address();
-    let mut idle = connect(&controller).await;
-    controller.stop().await;
+    let mut cluster = prepare();
+    cluster.start(CONTROLLER).await;
+    let address = cluster.http_address(CONTROLLER);
+    let mut idle = connect(&cluster).await;
+    cluster.stop(CONTROLLER).await;
     let mut rest = Vec::new();
     let _ = idle.read_to_end(&mut rest).await;
     assert_eq!(rest, b"");
-    until("nobody listens", async || {
+    eventually("the listener to close", async || {
         TcpStream::connect(address).await.is_err()
     })
     .await;
@@ -324,14 +309,14 @@ async fn brokers_are_served_while_request_memory_is_exhausted() {
         (Some("1000000"), 1_000_000),
         (Some("-1"), 3 * REQUEST_BYTES),
     ] {
-        let mut home = home();
+        let mut cluster = prepare();
         if let Some(value) = setting {
-            home.set("queued.max.request.bytes", value);
+            cluster.set("queued.max.request.bytes", value);
         }
-        let controller = home.start().await;
+        cluster.start(CONTROLLER).await;
         let mut senders = Vec::new();
         for _ in 0..3 {
-            let mut stream = TcpStream::connect(controller.node().addresses()[0])
+            let mut stream = TcpStream::connect(cluster.controller_address(CONTROLLER).to_string())
                 .await
                 .unwrap();
             stream.write_i32(REQUEST_BYTES).await.unwrap();
@@ -339,34 +324,34 @@ async fn brokers_are_served_while_request_memory_is_exhausted() {
             senders.push(stream);
         }
         let metric = "klamm_request_memory_bytes{listener=\"CONTROLLER\"}";
-        let is = async |bytes| scrape(&controller).await[metric] == f64::from(bytes);
-        until("memory is reserved", async || is(reserved).await).await;
-        let mut broker = Broker::started(&controller, 1).await;
+        let is_reserved = async |bytes| scrape(&cluster).await[metric] == f64::from(bytes);
+        eventually("the reservation", async || is_reserved(reserved).await).await;
+        let broker = cluster.scripted_broker(1).await;
         assert!(!broker.heartbeat().await.is_fenced);
         drop(senders);
-        until("memory is released", async || is(0).await).await;
+        eventually("the release", async || is_reserved(0).await).await;
     }
 }
 
 #[tokio::test]
 async fn elect_leaders_is_queued_once_and_sasl_never() {
-    let home = home();
-    let controller = home.start().await;
-    let client = controller.connect().await;
+    let mut cluster = prepare();
+    cluster.start(CONTROLLER).await;
+    let client = cluster.connect(CONTROLLER).await;
     let mut total = 0.0;
     let mut new_events = async || {
         let previous = total;
-        total = kafka(&controller, "eventqueueoperationsstartedcount").await;
+        total = controller_metric(&cluster, "eventqueueoperationsstartedcount").await;
         // The previous scrape is an event too.
         total - previous - 1.0
     };
     new_events().await;
     let request = preferred("orders", 0);
-    assert_eq!(client.ask(&request).await.error_code, 0);
+    assert_eq!(client.call(&request).await.error_code, 0);
     assert_eq!(new_events().await, 1.0);
-    let response = client.ask(&envelope("alice", &request)).await;
+    let response = client.call(&envelope("alice", &request)).await;
     assert!(response.response_data.is_some());
     assert_eq!(new_events().await, 1.0);
-    client.ask(&SaslHandshakeRequest::default()).await;
+    client.call(&SaslHandshakeRequest::default()).await;
     assert_eq!(new_events().await, 0.0);
 }

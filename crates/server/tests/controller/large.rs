@@ -5,8 +5,8 @@ use klamm_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
 use klamm_protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use klamm_protocol::{BrokerId, ErrorCode, Uuid};
 
-use crate::support::admin::topic;
-use crate::support::{Broker, Follower, NodeDir};
+use crate::fixture::requests::{ControllerClient, topic};
+use crate::fixture::{CONTROLLER, Cluster};
 
 /// Twice as many as Apache Kafka elects for a request. `bench/run controller` elects 100,000.
 const TOPICS: [&str; 4] = ["a", "b", "c", "d"];
@@ -14,13 +14,13 @@ const TOPIC_PARTITIONS: i32 = 5_000;
 
 #[tokio::test]
 async fn one_request_elects_20_000_partitions() {
-    let mut home = NodeDir::new();
+    let mut cluster = Cluster::controller();
     // The brokers of this test send no heartbeats by themselves.
-    home.set("broker.session.timeout.ms", "3600000");
-    let controller = home.start().await;
-    let _one = Broker::started(&controller, 1).await;
-    let _two = Broker::started(&controller, 2).await;
-    let client = controller.connect().await;
+    cluster.set("broker.session.timeout.ms", "3600000");
+    cluster.start(CONTROLLER).await;
+    let _one = cluster.scripted_broker(1).await;
+    let _two = cluster.scripted_broker(2).await;
+    let client = cluster.connect(CONTROLLER).await;
     for name in TOPICS {
         let replicas = vec![&[1, 2][..]; TOPIC_PARTITIONS as usize];
         client.create(&topic(name, &replicas)).await;
@@ -37,35 +37,34 @@ async fn one_request_elects_20_000_partitions() {
         timeout_ms: 3_600_000,
         ..ElectLeadersRequest::default()
     };
-    let response = client.ask(&request).await;
+    let response = client.call(&request).await;
     assert_eq!(ErrorCode(response.error_code), ErrorCode::NONE);
     let results = response.replica_election_results.iter();
     let results = results.flat_map(|topic| &topic.partition_result);
     let elected = results.filter(|result| result.error_code == 0);
     assert_eq!(elected.count(), TOPICS.len() * TOPIC_PARTITIONS as usize);
-    controller.stop().await;
+    cluster.stop(CONTROLLER).await;
 
     // The acknowledged elections survive a restart.
-    let controller = home.start().await;
-    let mut observer = Follower::new(&controller, -1).await;
-    let are_led = |image: &Image| {
-        let led = image.topics().led_by(BrokerId(2));
-        led.count() == TOPICS.len() * TOPIC_PARTITIONS as usize
+    cluster.start(CONTROLLER).await;
+    let mut observer = cluster.observer().await;
+    let has_preferred_leaders = |image: &Image| {
+        let partitions = image.topics().led_by(BrokerId(2));
+        partitions.count() == TOPICS.len() * TOPIC_PARTITIONS as usize
     };
     observer
-        .until("all are led by their preferred leaders", are_led)
+        .fetch_until_image("the preferred leaders", has_preferred_leaders)
         .await;
 }
 
 #[tokio::test]
 async fn oversized_heartbeat_closes_the_connection() {
-    let home = NodeDir::new();
-    let controller = home.start().await;
-    let client = controller.connect().await;
+    let cluster = Cluster::start_controller().await;
+    let client = cluster.connect(CONTROLLER).await;
     let with_dirs = |count| BrokerHeartbeatRequest {
         offline_log_dirs: vec![Uuid::ZERO; count],
         ..BrokerHeartbeatRequest::default()
     };
-    assert!(!client.is_refused(1, &with_dirs(4_000)).await);
-    assert!(client.is_refused(1, &with_dirs(5_000)).await);
+    assert!(client.try_call_version(1, &with_dirs(4_000)).await.is_ok());
+    assert!(client.try_call_version(1, &with_dirs(5_000)).await.is_err());
 }

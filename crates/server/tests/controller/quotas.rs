@@ -5,20 +5,19 @@ use klamm_protocol::messages::alter_client_quotas::{
     AlterClientQuotasRequest, OpData, RequestEntityData, RequestEntryData,
 };
 
-use crate::forwarding::answer;
-use crate::support::admin::topic;
-use crate::support::{Broker, NodeDir};
+use crate::fixture::requests::{forward, topic};
+use crate::fixture::{CONTROLLER, Cluster};
 
 #[tokio::test]
 async fn each_forwarded_user_has_its_own_mutation_quota() {
-    let mut home = NodeDir::new();
-    home.set("broker.session.timeout.ms", "3600000");
+    let mut cluster = Cluster::controller();
+    cluster.set("broker.session.timeout.ms", "3600000");
     // At the rate below, a bucket holds 2 tokens and gains one every 1,000 seconds.
-    home.set("controller.quota.window.num", "4");
-    home.set("controller.quota.window.size.seconds", "500");
-    let controller = home.start().await;
-    let _broker = Broker::started(&controller, 1).await;
-    let client = controller.connect().await;
+    cluster.set("controller.quota.window.num", "4");
+    cluster.set("controller.quota.window.size.seconds", "500");
+    cluster.start(CONTROLLER).await;
+    let _broker = cluster.scripted_broker(1).await;
+    let client = cluster.connect(CONTROLLER).await;
     let default_user = RequestEntryData {
         entity: vec![RequestEntityData {
             entity_type: "user".into(),
@@ -36,10 +35,10 @@ async fn each_forwarded_user_has_its_own_mutation_quota() {
         entries: vec![default_user],
         ..AlterClientQuotasRequest::default()
     };
-    assert_eq!(client.ask(&quotas).await.entries[0].error_code, 0);
+    assert_eq!(client.call(&quotas).await.entries[0].error_code, 0);
 
     let create = async |user, name| {
-        let response = answer(&client, user, &topic(name, &[&[1]])).await;
+        let response = forward(&client, user, &topic(name, &[&[1]])).await;
         let code = ErrorCode(response.topics[0].error_code);
         (code, response.throttle_time_ms)
     };

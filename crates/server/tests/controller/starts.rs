@@ -1,100 +1,114 @@
 //! Startup failures and their messages.
 
 use std::net::TcpListener;
+use std::path::PathBuf;
 
 use expect_test::expect;
+use klamm_server::ControllerNode;
+use klamm_server::settings::ControllerSettings;
+use klamm_testkit::eventually;
 
-use crate::support::{Broker, Follower, NodeDir, until};
+use crate::fixture::{CONTROLLER, Cluster, file_names};
 
-async fn problem(home: &NodeDir) -> String {
-    let Err(error) = home.try_start().await else {
-        panic!("it started");
-    };
+async fn start_and_stop(cluster: &Cluster) {
+    let node = cluster.try_spawn(CONTROLLER).await.unwrap();
+    node.stop().await.unwrap();
+}
+
+fn first_segment(cluster: &Cluster) -> PathBuf {
+    let dir = cluster.metadata_dir(CONTROLLER);
+    dir.join("00000000000000000000.log")
+}
+
+async fn startup_error(cluster: &Cluster) -> String {
+    let error = cluster.try_spawn(CONTROLLER).await.unwrap_err();
     error
         .to_string()
-        .replace(&home.data().display().to_string(), "DIR")
+        .replace(&cluster.path(CONTROLLER).display().to_string(), "DIR")
 }
 
 #[tokio::test]
 async fn unformatted_directory_is_rejected() {
-    let home = NodeDir::unformatted();
-    expect!["DIR is not formatted: run klamm format first"].assert_eq(&problem(&home).await);
+    let cluster = Cluster::unformatted_controller();
+    expect!["DIR is not formatted: run klamm format first"]
+        .assert_eq(&startup_error(&cluster).await);
 }
 
 #[tokio::test]
 async fn missing_directory_is_rejected() {
-    let mut home = NodeDir::unformatted();
-    home.set("metadata.log.dir", "/nowhere/at/all");
+    let mut cluster = Cluster::unformatted_controller();
+    cluster.set("metadata.log.dir", "/nowhere/at/all");
     expect!["/nowhere/at/all is not formatted: run klamm format first"]
-        .assert_eq(&problem(&home).await);
+        .assert_eq(&startup_error(&cluster).await);
 }
 
 #[tokio::test]
 async fn file_as_directory_is_rejected() {
-    let mut home = NodeDir::unformatted();
-    let file = home.data().join("file");
-    std::fs::write(&file, "").expect("written");
-    home.set("metadata.log.dir", &file.display().to_string());
+    let mut cluster = Cluster::unformatted_controller();
+    let file = cluster.path(CONTROLLER).join("file");
+    std::fs::write(&file, "").unwrap();
+    cluster.set("metadata.log.dir", &file.display().to_string());
     expect!["DIR/file: not a directory; check metadata.log.dir and log.dirs"]
-        .assert_eq(&problem(&home).await);
+        .assert_eq(&startup_error(&cluster).await);
 }
 
 #[tokio::test]
 async fn directory_of_another_node_is_rejected() {
-    let home = NodeDir::new();
-    let file = home.data().join("meta.properties");
-    let text = std::fs::read_to_string(&file).expect("the file");
-    std::fs::write(&file, text.replace("node.id=100", "node.id=7")).expect("written");
+    let cluster = Cluster::controller();
+    let file = cluster.path(CONTROLLER).join("meta.properties");
+    let text = std::fs::read_to_string(&file).unwrap();
+    std::fs::write(&file, text.replace("node.id=100", "node.id=7")).unwrap();
     expect!["DIR was formatted for node 7, and node.id is 100; use the directory's own node.id, or another directory"]
-        .assert_eq(&problem(&home).await);
+        .assert_eq(&startup_error(&cluster).await);
 }
 
 #[tokio::test]
 async fn locked_directory_is_rejected() {
-    let home = NodeDir::new();
-    let controller = home.start().await;
+    let mut cluster = Cluster::start_controller().await;
     expect!["DIR is in use: another process, or another node in this one, holds .lock; stop it first, or give this node a directory of its own (log.dirs)"]
-        .assert_eq(&problem(&home).await);
-    controller.stop().await;
-    home.start().await.stop().await;
+        .assert_eq(&startup_error(&cluster).await);
+    cluster.stop(CONTROLLER).await;
+    let (settings, _) = ControllerSettings::read(&cluster.properties(CONTROLLER)).unwrap();
+    let node = ControllerNode::start(settings).await.unwrap();
+    node.stop_and_unbind().await.unwrap();
 }
 
 #[tokio::test]
 async fn port_in_use_fails_startup() {
-    let mut home = NodeDir::new();
-    let other = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let address = other.local_addr().expect("bound").to_string();
-    home.set("listeners", &format!("CONTROLLER://{address}"));
-    let problem = problem(&home).await.replace(&address, "ADDRESS");
+    let mut cluster = Cluster::controller();
+    let other = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = other.local_addr().unwrap().to_string();
+    cluster.set("listeners", &format!("CONTROLLER://{address}"));
+    let error = startup_error(&cluster).await.replace(&address, "ADDRESS");
     expect!["listener CONTROLLER cannot listen on ADDRESS: Address already in use (os error 98); check listeners"]
-        .assert_eq(&problem);
+        .assert_eq(&error);
 }
 
 #[tokio::test]
 async fn http_port_in_use_fails_startup() {
-    let mut home = NodeDir::new();
-    let other = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let address = other.local_addr().expect("bound").to_string();
-    home.set("klamm.http.listener", &address);
-    let problem = problem(&home).await.replace(&address, "ADDRESS");
-    expect!["klamm.http.listener cannot listen on ADDRESS: Address already in use (os error 98); give another port"].assert_eq(&problem);
+    let mut cluster = Cluster::controller();
+    let other = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = other.local_addr().unwrap().to_string();
+    cluster.set("klamm.http.listener", &address);
+    let error = startup_error(&cluster).await.replace(&address, "ADDRESS");
+    expect!["klamm.http.listener cannot listen on ADDRESS: Address already in use (os error 98); give another port"].assert_eq(&error);
 }
 
 #[tokio::test]
 async fn torn_tail_is_truncated_but_earlier_corruption_is_not() {
-    let home = NodeDir::new();
-    home.start().await.stop().await;
-    let file = home.log_dir().join("00000000000000000000.log");
-    let whole = std::fs::read(&file).expect("the log");
-    std::fs::write(&file, [&whole[..], &whole[..70]].concat()).expect("written");
-    home.start().await.stop().await;
+    let cluster = Cluster::controller();
+    start_and_stop(&cluster).await;
+    let file = first_segment(&cluster);
+    let intact = std::fs::read(&file).unwrap();
+    std::fs::write(&file, [&intact[..], &intact[..70]].concat()).unwrap();
+    start_and_stop(&cluster).await;
 
-    let mut damaged = std::fs::read(&file).expect("the log");
+    let mut damaged = std::fs::read(&file).unwrap();
     damaged[70] ^= 1;
-    std::fs::write(&file, damaged).expect("written");
-    let problem = problem(&home).await;
-    assert!(problem.contains("00000000000000000000.log"), "{problem}");
-    assert!(problem.contains("offset 0"), "{problem}");
+    std::fs::write(&file, damaged).unwrap();
+    let error = startup_error(&cluster).await;
+    assert!(error.contains("00000000000000000000.log"), "{error}");
+    assert!(error.contains("offset 0"), "{error}");
 }
 
 #[tokio::test]
@@ -104,59 +118,64 @@ async fn corrupt_metadata_files_advise_disk_replacement() {
         ("00000000000000000000-0000000000.checkpoint", 70),
         ("quorum-state", 0),
     ] {
-        let home = NodeDir::new();
-        home.start().await.stop().await;
-        let file = home.log_dir().join(name);
-        let mut damaged = std::fs::read(&file).expect("the file");
+        let cluster = Cluster::controller();
+        start_and_stop(&cluster).await;
+        let file = cluster.metadata_dir(CONTROLLER).join(name);
+        let mut damaged = std::fs::read(&file).unwrap();
         damaged[byte] ^= 1;
-        std::fs::remove_file(&file).expect("removed, because a snapshot is read-only");
-        std::fs::write(&file, damaged).expect("written");
-        let problem = problem(&home).await;
-        assert!(problem.contains("Replacing a disk"), "{problem}");
-        assert!(!problem.contains("another replica"), "{problem}");
+        // A snapshot is read-only.
+        std::fs::remove_file(&file).unwrap();
+        std::fs::write(&file, damaged).unwrap();
+        let error = startup_error(&cluster).await;
+        assert!(error.contains("Replacing a disk"), "{error}");
+        assert!(!error.contains("another replica"), "{error}");
     }
 }
 
 /// Starting would bootstrap a new cluster without the brokers' partitions.
 #[tokio::test]
 async fn log_that_lost_its_records_is_rejected() {
-    let home = NodeDir::new();
-    home.start().await.stop().await;
-    let file = home.log_dir().join("00000000000000000000.log");
-    std::fs::write(&file, "").expect("written");
+    let cluster = Cluster::controller();
+    start_and_stop(&cluster).await;
+    let file = first_segment(&cluster);
+    std::fs::write(&file, "").unwrap();
     for _ in 0..2 {
         expect![[r#"DIR/__cluster_metadata-0/*.log: the log is empty, but its leader-epoch-checkpoint shows that leader epoch 1 began at offset 0: records have been lost. Nothing was changed. Follow "Replacing a disk" in docs/quorum.md. Restore a backup only if this node is the only voter: on one of several voters, restoring, truncating or deleting files can lose committed metadata"#]]
-            .assert_eq(&problem(&home).await);
+            .assert_eq(&startup_error(&cluster).await);
     }
-    std::fs::remove_file(&file).expect("removed");
-    problem(&home).await;
+    std::fs::remove_file(&file).unwrap();
+    startup_error(&cluster).await;
 }
 
 #[tokio::test]
 async fn log_that_lost_its_records_is_rejected_after_a_snapshot() {
-    let mut home = NodeDir::new();
-    home.set("metadata.log.max.snapshot.interval.ms", "1");
-    let controller = home.start().await;
+    let mut cluster = Cluster::controller();
+    cluster.set("metadata.log.max.snapshot.interval.ms", "1");
+    cluster.start(CONTROLLER).await;
     let is_snapshot = |name: &String| name.ends_with("-0000000001.checkpoint");
-    until("a snapshot", async || home.files().iter().any(is_snapshot)).await;
-    controller.stop().await;
+    eventually("a snapshot", async || {
+        file_names(&cluster.metadata_dir(CONTROLLER))
+            .iter()
+            .any(is_snapshot)
+    })
+    .await;
+    cluster.stop(CONTROLLER).await;
     // Apache Kafka and earlier releases do not write this file.
-    std::fs::remove_file(home.log_dir().join("voter-checkpoint")).expect("removed");
-    std::fs::write(home.log_dir().join("00000000000000000000.log"), "").expect("written");
-    let problem = problem(&home).await;
-    assert!(problem.contains("the log is empty"), "{problem}");
+    std::fs::remove_file(cluster.metadata_dir(CONTROLLER).join("voter-checkpoint")).unwrap();
+    std::fs::write(first_segment(&cluster), "").unwrap();
+    let error = startup_error(&cluster).await;
+    assert!(error.contains("the log is empty"), "{error}");
 }
 
 #[tokio::test]
-async fn static_voters_and_a_restart() {
-    let mut home = NodeDir::unformatted();
-    home.set("controller.quorum.voters", "100@127.0.0.1:1");
-    home.format_as_configured();
+async fn static_quorum_state_survives_a_restart() {
+    let cluster = Cluster::static_controller();
     for _ in 0..2 {
-        home.start().await.stop().await;
+        start_and_stop(&cluster).await;
     }
-    assert!(home.files().contains(&"quorum-state".to_owned()));
-    let state = std::fs::read_to_string(home.log_dir().join("quorum-state")).expect("the file");
+    assert!(file_names(&cluster.metadata_dir(CONTROLLER)).contains(&"quorum-state".to_owned()));
+    let state =
+        std::fs::read_to_string(cluster.metadata_dir(CONTROLLER).join("quorum-state")).unwrap();
     assert!(state.contains("\"data_version\":0"), "{state}");
     assert!(
         state.contains("\"currentVoters\":[{\"voterId\":100}]"),
@@ -167,43 +186,42 @@ async fn static_voters_and_a_restart() {
 /// Older storage tools write the bootstrap records to a file next to the log.
 #[tokio::test]
 async fn legacy_bootstrap_file_is_loaded() {
-    let mut home = NodeDir::unformatted();
-    home.set("controller.quorum.voters", "100@127.0.0.1:1");
-    home.format_as_configured();
-    let checkpoint = home
-        .log_dir()
+    let mut cluster = Cluster::static_controller();
+    let checkpoint = cluster
+        .metadata_dir(CONTROLLER)
         .join("00000000000000000000-0000000000.checkpoint");
-    let old = home.data().join("bootstrap.checkpoint");
-    std::fs::rename(checkpoint, &old).expect("moved");
-    let whole = std::fs::read(&old).expect("the file");
-    let mut damaged = whole.clone();
+    let old = cluster.path(CONTROLLER).join("bootstrap.checkpoint");
+    std::fs::rename(checkpoint, &old).unwrap();
+    let intact = std::fs::read(&old).unwrap();
+    let mut damaged = intact.clone();
     let name = b"metadata.version";
-    let at = whole.windows(name.len()).position(|window| window == name);
-    damaged[at.expect("the first record")] ^= 1;
+    let position = intact.windows(name.len()).position(|window| window == name);
+    damaged[position.unwrap()] ^= 1;
     // The first batch is the header. Its length field excludes 12 bytes.
-    let header = &whole[..12 + usize::from(whole[11])];
-    std::fs::remove_file(&old).expect("removed, because a snapshot is read-only");
-    for broken in [&damaged[..], &whole[..whole.len() - 1], header, &[]] {
-        std::fs::write(&old, broken).expect("written");
-        let controller = home.start().await;
-        let problem = controller.failed().await;
-        assert!(problem.contains("bootstrap.checkpoint"), "{problem}");
+    let header = &intact[..12 + usize::from(intact[11])];
+    // A snapshot is read-only.
+    std::fs::remove_file(&old).unwrap();
+    for broken in [&damaged[..], &intact[..intact.len() - 1], header, &[]] {
+        std::fs::write(&old, broken).unwrap();
+        cluster.start(CONTROLLER).await;
+        let error = cluster.failure(CONTROLLER).await;
+        assert!(error.contains("bootstrap.checkpoint"), "{error}");
     }
-    std::fs::write(&old, &whole).expect("written");
-    home.start().await.stop().await;
-    let log = std::fs::read(home.log_dir().join("00000000000000000000.log")).expect("the log");
+    std::fs::write(&old, &intact).unwrap();
+    start_and_stop(&cluster).await;
+    let log = std::fs::read(first_segment(&cluster)).unwrap();
     assert!(log.windows(name.len()).any(|window| window == name));
 }
 
 #[tokio::test]
 async fn controller_restarts_when_the_bootstrap_records_exceed_one_batch() {
-    let mut home = NodeDir::new();
-    home.set("internal.metadata.max.batch.size.in.bytes", "200");
-    home.set("broker.session.timeout.ms", "3600000");
-    let controller = home.start().await;
-    let _broker = Broker::started(&controller, 1).await;
-    controller.stop().await;
-    let controller = home.start().await;
-    let mut observer = Follower::new(&controller, -1).await;
-    observer.until_fenced(1, false).await;
+    let mut cluster = Cluster::controller();
+    cluster.set("internal.metadata.max.batch.size.in.bytes", "200");
+    cluster.set("broker.session.timeout.ms", "3600000");
+    cluster.start(CONTROLLER).await;
+    let _broker = cluster.scripted_broker(1).await;
+    cluster.stop(CONTROLLER).await;
+    cluster.start(CONTROLLER).await;
+    let mut observer = cluster.observer().await;
+    observer.fetch_until_fenced(1, false).await;
 }

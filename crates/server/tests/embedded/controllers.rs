@@ -1,23 +1,19 @@
 //! Clusters with three controllers.
 
-use std::time::Duration;
-
 use klamm_client::{Admin, BrokerId};
 use klamm_server::{EmbeddedCluster, EmbeddedError};
-use tokio::time::{Instant, sleep};
+use klamm_testkit::eventually;
 
-use crate::{PATIENCE, clients, consume, create, produce, until};
+use super::{TOPIC, clients, create, produce};
+use crate::fixture::clients::{consume, has_isr_size, wait_for};
 
 /// Waits for an active controller other than `previous`.
 async fn active(cluster: &EmbeddedCluster, previous: Option<BrokerId>) -> BrokerId {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        match cluster.active_controller().await {
-            Some(id) if Some(id) != previous => return id,
-            _ => assert!(Instant::now() < deadline, "no new active controller"),
-        }
-        sleep(Duration::from_millis(10)).await;
-    }
+    eventually("a new active controller", async || {
+        let active = cluster.active_controller().await;
+        active.filter(|id| Some(*id) != previous)
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -49,7 +45,7 @@ async fn killed_stopped_or_partitioned_controller_is_replaced() {
 
     let admin = Admin::connect(clients(&cluster)).await.unwrap();
     create(&admin).await;
-    until(&admin, "three in sync", |_, isr| isr == 3).await;
+    wait_for(&admin, TOPIC, has_isr_size(3)).await;
     cluster.stop().await.unwrap();
 }
 
@@ -67,6 +63,6 @@ async fn existing_cluster_keeps_its_data_and_number_of_controllers() {
     }
     let cluster = builder().start().await.unwrap();
     assert_eq!(cluster.controllers().count(), 3);
-    assert_eq!(consume(&cluster, 1).await, ["kept"]);
+    assert_eq!(consume(clients(&cluster), TOPIC, 0, 1).await, ["kept"]);
     cluster.stop().await.unwrap();
 }

@@ -5,13 +5,11 @@ use std::path::{Path, PathBuf};
 
 use klamm_log::{OsDir, QuorumState, SnapshotId};
 use klamm_protocol::messages::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
-use klamm_server::ServerNode;
 use klamm_server::format::InitialQuorum;
 
-use crate::quorum::fixture::{Quorum, set_config};
-use crate::released::copy_tree;
+use crate::fixture::requests::{call_until, set_config};
+use crate::fixture::{Cluster, Role, copy_dir};
 
-const LOG_DIR: &str = "__cluster_metadata-0";
 const SNAPSHOT_BYTES: &str = "metadata.log.max.record.bytes.between.snapshots";
 
 #[derive(Clone, Copy, Debug)]
@@ -53,7 +51,7 @@ fn files(dir: &Path) -> Vec<PathBuf> {
     let paths = fs::read_dir(dir)
         .unwrap()
         .map(|entry| entry.unwrap().path());
-    let mut found: Vec<PathBuf> = paths
+    let mut all: Vec<PathBuf> = paths
         .flat_map(|path| {
             if path.is_dir() {
                 files(&path)
@@ -62,8 +60,8 @@ fn files(dir: &Path) -> Vec<PathBuf> {
             }
         })
         .collect();
-    found.sort();
-    found
+    all.sort();
+    all
 }
 
 fn name(file: &Path) -> &str {
@@ -71,8 +69,8 @@ fn name(file: &Path) -> &str {
 }
 
 /// A node's snapshots, without the bootstrap snapshot.
-fn snapshots(quorum: &Quorum, id: i32) -> Vec<SnapshotId> {
-    let files = files(&quorum.path(id));
+fn snapshots(cluster: &Cluster, id: i32) -> Vec<SnapshotId> {
+    let files = files(&cluster.path(id));
     let ids = files
         .iter()
         .filter_map(|file| SnapshotId::parse(name(file)));
@@ -80,10 +78,10 @@ fn snapshots(quorum: &Quorum, id: i32) -> Vec<SnapshotId> {
 }
 
 /// The number of a node's segments that start after its latest snapshot.
-fn segments_after_snapshot(quorum: &Quorum, id: i32) -> usize {
-    let end = snapshots(quorum, id).last().unwrap().end.0;
+fn segments_after_snapshot(cluster: &Cluster, id: i32) -> usize {
+    let end = snapshots(cluster, id).last().unwrap().end.0;
     let base = |file: &PathBuf| name(file).strip_suffix(".log")?.parse::<i64>().ok();
-    let files = files(&quorum.path(id));
+    let files = files(&cluster.path(id));
     files
         .iter()
         .filter_map(base)
@@ -93,9 +91,9 @@ fn segments_after_snapshot(quorum: &Quorum, id: i32) -> usize {
 
 /// Commits a config, and returns the number of `write.*` configs that node `id` has applied by
 /// then.
-async fn applied_writes(quorum: &mut Quorum, id: i32, marker: &str) -> usize {
-    quorum
-        .until(&set_config(marker), |response| {
+async fn applied_writes(cluster: &Cluster, id: i32, marker: &str) -> usize {
+    cluster
+        .call_controllers(&set_config(marker), |response| {
             response.responses[0].error_code == 0
         })
         .await;
@@ -107,18 +105,11 @@ async fn applied_writes(quorum: &mut Quorum, id: i32, marker: &str) -> usize {
         }],
         ..Default::default()
     };
-    // Poll only that node.
-    let mut others = std::mem::take(&mut quorum.nodes);
-    quorum.nodes.extend(others.remove_entry(&id));
-    let response = quorum
-        .until(&request, |response| {
-            response.results[0]
-                .configs
-                .iter()
-                .any(|config| *config.name == *marker)
-        })
-        .await;
-    quorum.nodes.append(&mut others);
+    let response = call_until(&[cluster.controller_address(id)], &request, |response| {
+        let mut configs = response.results[0].configs.iter();
+        configs.any(|config| *config.name == *marker)
+    })
+    .await;
     let configs = response.results[0].configs.iter();
     configs
         .filter(|config| config.name.starts_with("write."))
@@ -129,36 +120,36 @@ async fn applied_writes(quorum: &mut Quorum, id: i32, marker: &str) -> usize {
 /// recover them from its own files, and replicate them to voter 3.
 #[tokio::test(flavor = "multi_thread")]
 async fn voter_with_a_damaged_file_recovers_or_names_the_file() {
-    let mut quorum = Quorum::new(3);
-    quorum.set("controller.quorum.election.timeout.ms", "50");
-    quorum.set("metadata.max.idle.interval.ms", "0");
-    quorum.set("internal.metadata.log.segment.bytes", "1024");
-    quorum.set(SNAPSHOT_BYTES, "1500");
-    quorum.start_dynamic(3).await;
-    quorum.write().await;
-    applied_writes(&mut quorum, 3, "started").await;
-    quorum.kill(3).await;
-    while snapshots(&quorum, 1).len() < 2 {
-        quorum.write().await;
+    let mut cluster = Cluster::quorum(Role::Controller, 3);
+    cluster.set("controller.quorum.election.timeout.ms", "50");
+    cluster.set("metadata.max.idle.interval.ms", "0");
+    cluster.set("internal.metadata.log.segment.bytes", "1024");
+    cluster.set(SNAPSHOT_BYTES, "1500");
+    cluster.start_dynamic(3).await;
+    cluster.commit_write().await;
+    applied_writes(&cluster, 3, "started").await;
+    cluster.kill(3).await;
+    while snapshots(&cluster, 1).len() < 2 {
+        cluster.commit_write().await;
     }
-    quorum.set(SNAPSHOT_BYTES, "1000000");
-    quorum.kill(1).await;
-    quorum.start(1).await;
-    while segments_after_snapshot(&quorum, 1) < 2 {
-        quorum.write().await;
+    cluster.set(SNAPSHOT_BYTES, "1000000");
+    cluster.kill(1).await;
+    cluster.spawn(1).await;
+    while segments_after_snapshot(&cluster, 1) < 2 {
+        cluster.commit_write().await;
     }
-    let writes = applied_writes(&mut quorum, 1, "written").await;
-    quorum.kill(2).await;
-    quorum.kill(1).await;
+    let writes = applied_writes(&cluster, 1, "written").await;
+    cluster.kill(2).await;
+    cluster.kill(1).await;
 
     // Apache Kafka's storage tool also writes this file.
-    let log_dir = quorum.path(1).join(LOG_DIR);
+    let log_dir = cluster.metadata_dir(1);
     let bootstrap = log_dir.join(SnapshotId::BOOTSTRAP.file_name());
-    fs::copy(bootstrap, quorum.path(1).join("bootstrap.checkpoint")).unwrap();
+    fs::copy(bootstrap, cluster.path(1).join("bootstrap.checkpoint")).unwrap();
     let saved = tempfile::tempdir().unwrap();
-    let copies = [1, 3].map(|id| (quorum.path(id), saved.path().join(id.to_string())));
+    let copies = [1, 3].map(|id| (cluster.path(id), saved.path().join(id.to_string())));
     for (dir, copy) in &copies {
-        copy_tree(dir, copy);
+        copy_dir(dir, copy);
     }
     let vote = || {
         let state = QuorumState::read(&*OsDir::open(&log_dir).unwrap()).ok()??;
@@ -166,31 +157,31 @@ async fn voter_with_a_damaged_file_recovers_or_names_the_file() {
     };
     let intact_vote = vote();
 
-    for file in files(&quorum.path(1)) {
+    for file in files(&cluster.path(1)) {
         for damage in Damage::ALL {
             for (dir, copy) in &copies {
                 fs::remove_dir_all(dir).unwrap();
-                copy_tree(copy, dir);
+                copy_dir(copy, dir);
             }
             if !damage.apply(&file) {
                 continue;
             }
             let case = format!("{} {damage:?}", name(&file));
             let has_vote = vote() == intact_vote;
-            match ServerNode::start(quorum.settings(1)).await {
+            match cluster.try_spawn(1).await {
                 Err(error) => {
                     assert!(error.to_string().contains(name(&file)), "{case}: {error}");
                 }
                 Ok(node) => {
                     assert!(has_vote, "{case}: the voter has forgotten its vote");
-                    quorum.nodes.insert(1, node);
-                    quorum.start(3).await;
+                    cluster.nodes.insert(1, node);
+                    cluster.spawn(3).await;
                     for id in [1, 3] {
-                        let applied = applied_writes(&mut quorum, id, "recovered").await;
+                        let applied = applied_writes(&cluster, id, "recovered").await;
                         assert_eq!(applied, writes, "{case}: node {id}");
                     }
-                    quorum.kill(3).await;
-                    quorum.kill(1).await;
+                    cluster.kill(3).await;
+                    cluster.kill(1).await;
                 }
             }
         }
@@ -199,34 +190,33 @@ async fn voter_with_a_damaged_file_recovers_or_names_the_file() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leader_replaces_a_damaged_snapshot_that_a_voter_fetches() {
-    let mut quorum = Quorum::new(3);
-    quorum.set(SNAPSHOT_BYTES, "1");
-    quorum.set("metadata.max.retention.bytes", "0");
-    quorum.start_static(3).await;
-    quorum.kill(3).await;
-    let has_start = |quorum: &Quorum, id| {
-        quorum
-            .path(id)
-            .join(LOG_DIR)
+    let mut cluster = Cluster::quorum(Role::Controller, 3);
+    cluster.set(SNAPSHOT_BYTES, "1");
+    cluster.set("metadata.max.retention.bytes", "0");
+    cluster.start_static(3).await;
+    cluster.kill(3).await;
+    let has_start = |cluster: &Cluster, id| {
+        cluster
+            .metadata_dir(id)
             .join(format!("{:020}.log", 0))
             .exists()
     };
-    while has_start(&quorum, 1) || has_start(&quorum, 2) {
-        quorum.write().await;
+    while has_start(&cluster, 1) || has_start(&cluster, 2) {
+        cluster.commit_write().await;
     }
     // From now on, only the damage causes a snapshot.
-    quorum.set(SNAPSHOT_BYTES, "100000000");
+    cluster.set(SNAPSHOT_BYTES, "100000000");
     for id in [1, 2] {
-        quorum.kill(id).await;
-        quorum.start(id).await;
+        cluster.kill(id).await;
+        cluster.spawn(id).await;
     }
-    let writes = applied_writes(&mut quorum, 1, "written").await;
+    let writes = applied_writes(&cluster, 1, "written").await;
     for id in [1, 2] {
-        let latest = snapshots(&quorum, id).last().unwrap().file_name();
-        Damage::Corrupted.apply(&quorum.path(id).join(LOG_DIR).join(latest));
+        let latest = snapshots(&cluster, id).last().unwrap().file_name();
+        Damage::Corrupted.apply(&cluster.metadata_dir(id).join(latest));
     }
-    fs::remove_dir_all(quorum.path(3)).unwrap();
-    quorum.format(3, InitialQuorum::Unsaid);
-    quorum.start(3).await;
-    assert_eq!(applied_writes(&mut quorum, 3, "replaced").await, writes);
+    fs::remove_dir_all(cluster.path(3)).unwrap();
+    cluster.format_with(3, InitialQuorum::Unsaid);
+    cluster.spawn(3).await;
+    assert_eq!(applied_writes(&cluster, 3, "replaced").await, writes);
 }

@@ -11,27 +11,23 @@
 //! of a static quorum after `kill -9`. The transactional id `billing` aborted and then committed one
 //! record in `payments`. Each of [`GROUPS`] has committed offset 7 of `orders-0`.
 
-use std::fs;
 use std::path::Path;
-use std::time::Duration;
 
 use klamm_client::{
-    Admin, Bootstrap, ClientConfig, ConfigResource, Consumer, ConsumerOptions, OffsetReset,
-    Producer, ProducerOptions, ProducerRecord, ServerAddress, TopicPartition,
+    Admin, ConfigResource, Producer, ProducerOptions, ProducerRecord, ServerAddress,
 };
-use klamm_config::Properties;
-use klamm_protocol::Request;
 use klamm_protocol::messages::describe_transactions::DescribeTransactionsRequest;
 use klamm_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic};
 use klamm_protocol::messages::metadata::MetadataRequest;
 use klamm_protocol::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
-use klamm_server::settings::ServerSettings;
-use klamm_server::{EmbeddedCluster, ServerNode};
+use klamm_server::EmbeddedCluster;
+use klamm_testkit::call;
 use tempfile::TempDir;
-use tokio::time::{Instant, sleep};
 
-use crate::quorum::fixture::{Quorum, call};
-use crate::{PATIENCE, TOPIC};
+use super::TOPIC;
+use crate::fixture::clients::{client_config, consume};
+use crate::fixture::requests::call_until;
+use crate::fixture::{COMBINED, Cluster, Role, copy_dir};
 
 const STORED_RECORDS: usize = 50;
 /// A classic group, a KIP-848 group, and one whose offsets the two transactions committed.
@@ -56,42 +52,31 @@ async fn embedded_cluster_directory_of_format_1_opens() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn crashed_node_directory_of_format_1_opens() {
-    let dir = copy_fixture("node");
-    let text = format!(
-        "node.id=1\n\
-         process.roles=broker,controller\n\
-         listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0\n\
-         controller.listener.names=CONTROLLER\n\
-         controller.quorum.bootstrap.servers=127.0.0.1:1\n\
-         log.dirs={}\n",
-        dir.path().display()
-    );
-    let properties = Properties::parse("server.properties", &text).unwrap();
-    let (settings, _) = ServerSettings::read(&properties).unwrap();
-    let mut node = ServerNode::start(settings).await.unwrap();
-    node.ready().await.unwrap();
-    assert_complete_and_writable(&node.broker_addresses()[0].to_string()).await;
-    node.stop().await.unwrap();
+    let mut cluster = Cluster::new(Role::Combined, [COMBINED]);
+    copy_fixture_to("node", &cluster.path(COMBINED));
+    cluster.start(COMBINED).await;
+    assert_complete_and_writable(&cluster.broker_address(COMBINED).to_string()).await;
+    cluster.stop(COMBINED).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn single_voter_directory_of_format_1_grows_to_three_voters() {
-    let mut quorum = Quorum::new(3);
-    copy_fixture_to("node", &quorum.path(1));
-    quorum.cluster_id = "2vo5BUS9RxGrg0WrfKXlSw".into();
-    quorum.set("controller.quorum.auto.join.enable", "true");
-    quorum.start_observer(2).await;
-    quorum.start_observer(3).await;
-    quorum.roles = "broker,controller";
-    quorum.start(1).await;
-    quorum.write().await;
-    quorum.caught_up(3).await;
+    let mut cluster = Cluster::quorum(Role::Controller, 3);
+    copy_fixture_to("node", &cluster.path(1));
+    cluster.id = "2vo5BUS9RxGrg0WrfKXlSw";
+    cluster.set("controller.quorum.auto.join.enable", "true");
+    cluster.start_observer(2).await;
+    cluster.start_observer(3).await;
+    cluster.roles.insert(1, Role::Combined);
+    cluster.spawn(1).await;
+    cluster.commit_write().await;
+    cluster.wait_for_voters(3).await;
 
-    quorum.kill(1).await;
-    quorum.write().await;
-    quorum.start(1).await;
-    quorum.ready().await;
-    assert_complete_and_writable(&quorum.broker_address(1).to_string()).await;
+    cluster.kill(1).await;
+    cluster.commit_write().await;
+    cluster.spawn(1).await;
+    cluster.ready().await;
+    assert_complete_and_writable(&cluster.broker_address(1).to_string()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -110,19 +95,17 @@ async fn embedded_cluster_directory_of_637cdc60_opens() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn crashed_quorum_directories_of_637cdc60_open() {
-    let mut quorum = Quorum::new(3);
-    let voters = [1, 2, 3].map(|id| format!("{id}@{}", quorum.address(id)));
-    quorum.set("controller.quorum.voters", &voters.join(","));
+    let mut cluster = Cluster::quorum(Role::Combined, 3);
+    cluster.set_static_voters(1..=3);
     for (key, value) in NO_EXPIRY {
-        quorum.set(key, value);
+        cluster.set(key, value);
     }
-    quorum.roles = "broker,controller";
     for id in 1..=3 {
-        copy_fixture_to(&format!("637cdc60/node-{id}"), &quorum.path(id));
-        quorum.start(id).await;
+        copy_fixture_to(&format!("637cdc60/node-{id}"), &cluster.path(id));
+        cluster.spawn(id).await;
     }
-    quorum.ready().await;
-    let brokers = [1, 2, 3].map(|id| quorum.broker_address(id));
+    cluster.ready().await;
+    let brokers = [1, 2, 3].map(|id| cluster.broker_address(id));
     assert_complete_and_writable(&brokers[0].to_string()).await;
     assert_coordinator_state(&brokers).await;
 }
@@ -139,7 +122,7 @@ async fn assert_coordinator_state(brokers: &[ServerAddress]) {
             require_stable: true,
             ..Default::default()
         };
-        let response = first_success(brokers, &request, |it| it.groups[0].error_code == 0).await;
+        let response = call_until(brokers, &request, |it| it.groups[0].error_code == 0).await;
         let committed = response.groups[0].topics[0].partitions[0].committed_offset;
         assert_eq!(committed, 7, "{group}");
     }
@@ -148,7 +131,7 @@ async fn assert_coordinator_state(brokers: &[ServerAddress]) {
         transactional_ids: vec!["billing".into()],
         ..Default::default()
     };
-    let response = first_success(brokers, &request, |it| {
+    let response = call_until(brokers, &request, |it| {
         it.transaction_states[0].error_code == 0
     })
     .await;
@@ -177,7 +160,7 @@ async fn assert_coordinator_state(brokers: &[ServerAddress]) {
     };
     // Two records and their markers.
     let is_stable = |it: &FetchResponse| it.responses[0].partitions[0].last_stable_offset == 4;
-    let response = first_success(brokers, &request, is_stable).await;
+    let response = call_until(brokers, &request, is_stable).await;
     let aborted = response.responses[0].partitions[0]
         .aborted_transactions
         .iter();
@@ -187,30 +170,9 @@ async fn assert_coordinator_state(brokers: &[ServerAddress]) {
     );
 }
 
-/// Sends a request to the brokers in turn until a response is accepted.
-async fn first_success<R: Request>(
-    brokers: &[ServerAddress],
-    request: &R,
-    accept: impl Fn(&R::Response) -> bool,
-) -> R::Response {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        for broker in brokers {
-            let response = call(broker, request).await;
-            if accept(&response) {
-                return response;
-            }
-            assert!(Instant::now() < deadline, "{response:?}");
-        }
-        sleep(Duration::from_millis(10)).await;
-    }
-}
-
 /// Appends one record to each partition and expects it right after the stored ones.
 async fn assert_complete_and_writable(servers: &str) {
-    let servers = ServerAddress::parse_list(servers).unwrap();
-    let mut config = ClientConfig::new(Bootstrap::Brokers(servers));
-    config.default_api_timeout = PATIENCE;
+    let config = client_config(ServerAddress::parse_list(servers).unwrap());
 
     let admin = Admin::connect(config.clone()).await.unwrap();
     let topics = [ConfigResource::topic(TOPIC)];
@@ -220,11 +182,6 @@ async fn assert_complete_and_writable(servers: &str) {
 
     let producer = Producer::connect(config.clone(), ProducerOptions::default());
     let producer = producer.await.unwrap();
-    let options = ConsumerOptions {
-        offset_reset: OffsetReset::Earliest,
-        ..ConsumerOptions::default()
-    };
-    let mut consumer = Consumer::connect(config, options).await.unwrap();
     for partition in 0..2 {
         let value = |number| format!("{partition}-{number}");
         let record = ProducerRecord::new(TOPIC)
@@ -232,15 +189,7 @@ async fn assert_complete_and_writable(servers: &str) {
             .value(value(STORED_RECORDS));
         producer.send(record).await.unwrap().await.unwrap();
 
-        consumer.assign([TopicPartition::new(TOPIC, partition)]);
-        let mut values = Vec::new();
-        while values.last() != Some(&value(STORED_RECORDS)) {
-            let fetched = consumer.poll(PATIENCE).await.unwrap();
-            assert!(!fetched.is_empty(), "timed out after {values:?}");
-            for record in fetched.iter().flat_map(|fetched| fetched.records()) {
-                values.push(String::from_utf8(record.unwrap().value().unwrap().into()).unwrap());
-            }
-        }
+        let values = consume(config.clone(), TOPIC, partition, STORED_RECORDS + 1).await;
         assert_eq!(values, (0..=STORED_RECORDS).map(value).collect::<Vec<_>>());
     }
     producer.close().await;
@@ -253,19 +202,5 @@ fn copy_fixture(name: &str) -> TempDir {
 }
 
 pub(crate) fn copy_fixture_to(name: &str, to: &Path) {
-    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/embedded/format-1");
-    copy_tree(&fixtures.join(name), to);
-}
-
-pub(crate) fn copy_tree(from: &Path, to: &Path) {
-    fs::create_dir_all(to).unwrap();
-    for entry in fs::read_dir(from).unwrap() {
-        let entry = entry.unwrap();
-        let target = to.join(entry.file_name());
-        if entry.file_type().unwrap().is_dir() {
-            copy_tree(&entry.path(), &target);
-        } else {
-            fs::copy(entry.path(), target).unwrap();
-        }
-    }
+    copy_dir(format!("embedded/format-1/{name}"), to);
 }

@@ -33,9 +33,11 @@ async fn secured_cluster_replicates_and_keeps_its_credentials() {
         .unwrap()
         .await
         .unwrap();
-    let leader = until(&admin, "a full ISR", |_, isr| isr == 3).await;
+    let leader = wait_for(&admin, TOPIC, has_isr_size(3)).await[0]
+        .leader
+        .unwrap();
     cluster.stop_broker(leader).await.unwrap();
-    until(&admin, "a new leader", |now, _| now != leader).await;
+    wait_for(&admin, TOPIC, has_other_leader(leader)).await;
     cluster.stop().await.unwrap();
 
     let cluster = builder.start().await.unwrap();
@@ -52,7 +54,7 @@ async fn secured_cluster_replicates_and_keeps_its_credentials() {
         .await
         .unwrap();
     consumer.assign([TopicPartition::new(TOPIC, 0)]);
-    let fetched = consumer.poll(PATIENCE).await.unwrap();
+    let fetched = consumer.poll(TIMEOUT).await.unwrap();
     assert!(fetched[0].records().next().unwrap().unwrap().value() == Some(value.as_bytes()));
     cluster.stop().await.unwrap();
 }

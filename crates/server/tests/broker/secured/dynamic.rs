@@ -4,13 +4,12 @@
 //! regenerated. The release stored these configs for node 1 without applying them: a missing file
 //! as the trust store of the listener CONTROLLER, and an unrelated inline CA as that of ADMIN.
 
-use std::path::Path;
-
 use klamm_protocol::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
 
 use super::*;
+use crate::fixture::copy_dir;
 
 const IGNORED: &str = "klamm.ignored.dynamic.security.configs";
 const CONTROLLER_TRUST: &str = "listener.name.controller.ssl.truststore.location";
@@ -44,7 +43,7 @@ impl Files {
     }
 
     /// Sets a config of `node`, or deletes it if `value` is `None`.
-    async fn alter(&self, admin: &Connection, node: i32, key: &str, value: Option<&str>) {
+    async fn alter(&self, admin: &Client, node: i32, key: &str, value: Option<&str>) {
         let value = value.map(|value| value.replace("DIR", self.0.path().to_str().unwrap()));
         let config = AlterableConfig {
             name: key.into(),
@@ -61,7 +60,7 @@ impl Files {
             }],
             ..Default::default()
         };
-        assert_eq!(call(admin, request).await.responses[0].error_code, 0);
+        assert_eq!(admin.call(&request).await.responses[0].error_code, 0);
     }
 }
 
@@ -126,11 +125,8 @@ async fn broker_applies_stored_stores_before_it_serves_clients() {
     assert_eq!(files.admitted(port(&broker, TLS)).await, ["other"]);
 
     trust(2, None).await;
-    let deadline = Instant::now() + PATIENCE;
-    while files.admitted(port(&broker, TLS)).await != ["alice"] {
-        assert!(Instant::now() < deadline, "the deletion is never applied");
-        sleep(Duration::from_millis(10)).await;
-    }
+    let is_applied = async || files.admitted(port(&broker, TLS)).await == ["alice"];
+    eventually("the deletion to be applied", is_applied).await;
     broker.stop().await.unwrap();
 
     trust(2, Some("DIR/missing")).await;
@@ -161,15 +157,7 @@ async fn stored_trust_config_that_is_not_dynamic_must_match_the_file() {
 #[tokio::test(flavor = "multi_thread")]
 async fn configs_stored_by_637cdc60_are_applied_or_can_be_removed() {
     let files = Files::new();
-    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/broker/secured/637cdc60");
-    for dir in ["", "__cluster_metadata-0"] {
-        let target = files.0.path().join("data").join(dir);
-        fs::create_dir(&target).unwrap();
-        let entries = fs::read_dir(stored.join(dir)).unwrap().map(Result::unwrap);
-        for entry in entries.filter(|entry| entry.path().is_file()) {
-            fs::copy(entry.path(), target.join(entry.file_name())).unwrap();
-        }
-    }
+    copy_dir("broker/secured/637cdc60", &files.0.path().join("data"));
     let ignore = format!("{IGNORED}={CONTROLLER_TRUST}");
     let error = files.try_start(CONTROLLER).await.unwrap_err();
     assert!(error.contains(&format!("{ignore} ")), "{error}");

@@ -1,24 +1,23 @@
 //! Paused brokers and network partitions.
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use klamm_client::{
-    Admin, Bootstrap, BrokerId, ClientConfig, ErrorCode, Producer, ProducerOptions, ProducerRecord,
+    Admin, BrokerId, ClientConfig, ErrorCode, Producer, ProducerOptions, ProducerRecord,
     ServerAddress,
 };
-use klamm_net::{Connection, ConnectionOptions, TcpConnector};
 use klamm_protocol::messages::api_versions::ApiVersionsRequest;
 use klamm_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use klamm_protocol::records::{BatchBuilder, BatchOptions, NewRecord};
 use klamm_server::{EmbeddedCluster, EmbeddedError};
-use tokio::time::Instant;
+use klamm_testkit::{Client, TIMEOUT};
 
-use crate::{PATIENCE, TOPIC, clients, consume, create, produce, until};
+use super::{TOPIC, clients, create, produce};
+use crate::fixture::clients::{client_config, consume, has_isr_size, has_other_leader, wait_for};
 
 const CONTROLLER: BrokerId = EmbeddedCluster::CONTROLLER;
-/// The last version of Produce in which topics are named.
-const NAMED: i16 = 12;
+/// The last version of Produce that identifies topics by name.
+const LAST_NAMED_VERSION: i16 = 12;
 
 /// Starts three brokers with short timeouts; returns the cluster, a client and the partition
 /// leader.
@@ -30,7 +29,9 @@ async fn start() -> (EmbeddedCluster, Admin, BrokerId) {
     let cluster = cluster.start().await.unwrap();
     let admin = Admin::connect(clients(&cluster)).await.unwrap();
     create(&admin).await;
-    let leader = until(&admin, "three in sync", |_, isr| isr == 3).await;
+    let leader = wait_for(&admin, TOPIC, has_isr_size(3)).await[0]
+        .leader
+        .unwrap();
     (cluster, admin, leader)
 }
 
@@ -41,25 +42,17 @@ fn others(cluster: &EmbeddedCluster, id: BrokerId) -> Vec<(BrokerId, SocketAddr)
         .collect()
 }
 
-/// A client that knows only these brokers.
+/// A client configuration with only these bootstrap servers.
 fn clients_of(brokers: &[(BrokerId, SocketAddr)]) -> ClientConfig {
     let servers = brokers.iter().map(|(_, address)| address.to_string());
     let servers = servers.collect::<Vec<_>>().join(",");
-    let mut config = ClientConfig::new(Bootstrap::Brokers(
-        ServerAddress::parse_list(&servers).unwrap(),
-    ));
-    config.default_api_timeout = PATIENCE;
-    config
+    client_config(ServerAddress::parse_list(&servers).unwrap())
 }
 
-async fn connect(cluster: &EmbeddedCluster, id: BrokerId) -> Connection {
+async fn connect(cluster: &EmbeddedCluster, id: BrokerId) -> Client {
     let mut brokers = cluster.brokers();
     let address = brokers.find_map(|(other, address)| address.filter(|_| other == id));
-    let address = address.unwrap();
-    let server = ServerAddress::new(address.ip().to_string(), address.port());
-    let (connector, options) = (TcpConnector::default(), ConnectionOptions::default());
-    let opened = Connection::open(&connector, &server, options, Instant::now() + PATIENCE).await;
-    opened.unwrap()
+    Client::connect(&address.unwrap().to_string().parse().unwrap()).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -71,10 +64,13 @@ async fn partitioned_follower_leaves_and_rejoins_the_isr() {
     // A caught-up follower stays in sync even if unreachable. It misses this record, which is
     // acknowledged once the ISR shrinks.
     produce(&cluster, &["during"]).await;
-    until(&admin, "a smaller ISR", |_, isr| isr == 2).await;
+    wait_for(&admin, TOPIC, has_isr_size(2)).await;
     cluster.heal(leader, follower).unwrap();
-    until(&admin, "three in sync", |_, isr| isr == 3).await;
-    assert_eq!(consume(&cluster, 2).await, ["before", "during"]);
+    wait_for(&admin, TOPIC, has_isr_size(3)).await;
+    assert_eq!(
+        consume(clients(&cluster), TOPIC, 0, 2).await,
+        ["before", "during"]
+    );
     cluster.stop().await.unwrap();
 }
 
@@ -85,32 +81,26 @@ async fn paused_broker_does_not_respond_until_resumed() {
     let rest = others(&cluster, follower);
     let admin = Admin::connect(clients_of(&rest)).await.unwrap();
     let connection = connect(&cluster, follower).await;
-    let ask = |connection: Connection| async move {
-        let deadline = Instant::now() + PATIENCE;
-        let request = ApiVersionsRequest::default();
-        connection
-            .call(0, &request, deadline, |_| Duration::ZERO)
-            .await
-    };
-    ask(connection.clone()).await.unwrap();
+    let request = ApiVersionsRequest::default();
+    connection.call_version(0, &request).await;
     cluster.pause_broker(follower).unwrap();
-    let asked = tokio::spawn(ask(connection));
-    until(&admin, "a smaller ISR", |_, isr| isr == 2).await;
-    assert!(!asked.is_finished());
+    let pending = tokio::spawn(async move { connection.call_version(0, &request).await });
+    wait_for(&admin, TOPIC, has_isr_size(2)).await;
+    assert!(!pending.is_finished());
     cluster.resume_broker(follower).unwrap();
-    asked.await.unwrap().unwrap();
-    until(&admin, "three in sync", |_, isr| isr == 3).await;
+    pending.await.unwrap();
+    wait_for(&admin, TOPIC, has_isr_size(3)).await;
     // A paused broker can be killed and restarted.
     cluster.pause_broker(follower).unwrap();
     cluster.kill_broker(follower).await.unwrap();
     cluster.start_broker(follower).await.unwrap();
-    until(&admin, "three in sync", |_, isr| isr == 3).await;
+    wait_for(&admin, TOPIC, has_isr_size(3)).await;
     cluster.stop().await.unwrap();
 }
 
 /// A deposed leader must not acknowledge an acks=all write.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stale_leader_acknowledges_nothing() {
+async fn stale_leader_acknowledges_nothing() {
     let (mut cluster, _, leader) = start().await;
     let rest = others(&cluster, leader);
     produce(&cluster, &["before"]).await;
@@ -132,7 +122,7 @@ async fn a_stale_leader_acknowledges_nothing() {
         };
         let request = ProduceRequest {
             acks: -1,
-            timeout_ms: PATIENCE.as_millis() as i32,
+            timeout_ms: TIMEOUT.as_millis() as i32,
             topic_data: vec![TopicProduceData {
                 name: TOPIC.into(),
                 partition_data: vec![data],
@@ -140,13 +130,11 @@ async fn a_stale_leader_acknowledges_nothing() {
             }],
             ..ProduceRequest::default()
         };
-        let deadline = Instant::now() + 2 * PATIENCE;
-        let answer = connection.call(NAMED, &request, deadline, |_| Duration::ZERO);
-        let answer = answer.await.unwrap();
-        ErrorCode(answer.responses[0].partition_responses[0].error_code)
+        let response = connection.call_version(LAST_NAMED_VERSION, &request).await;
+        ErrorCode(response.responses[0].partition_responses[0].error_code)
     });
     let admin = Admin::connect(clients_of(&rest)).await.unwrap();
-    until(&admin, "another leader", |now, _| now != leader).await;
+    wait_for(&admin, TOPIC, has_other_leader(leader)).await;
     let options = ProducerOptions::default();
     let producer = Producer::connect(clients_of(&rest), options).await.unwrap();
     let record = ProducerRecord::new(TOPIC).partition(0).value("after");
@@ -155,8 +143,11 @@ async fn a_stale_leader_acknowledges_nothing() {
     cluster.heal_all();
     // The stale leader learns of its successor.
     assert_ne!(stale.await.unwrap(), ErrorCode::NONE);
-    until(&admin, "three in sync", |_, isr| isr == 3).await;
-    assert_eq!(consume(&cluster, 2).await, ["before", "after"]);
+    wait_for(&admin, TOPIC, has_isr_size(3)).await;
+    assert_eq!(
+        consume(clients(&cluster), TOPIC, 0, 2).await,
+        ["before", "after"]
+    );
     cluster.stop().await.unwrap();
 }
 
@@ -165,7 +156,8 @@ async fn absent_node_cannot_be_paused_or_partitioned() {
     let builder = EmbeddedCluster::builder().brokers(1);
     let mut cluster = builder.start().await.unwrap();
     let (one, two) = (BrokerId(1), BrokerId(2));
-    let unknown = |done: Result<(), EmbeddedError>| matches!(done, Err(EmbeddedError::Unknown(_)));
+    let unknown =
+        |result: Result<(), EmbeddedError>| matches!(result, Err(EmbeddedError::Unknown(_)));
     assert!(unknown(cluster.pause_broker(two)));
     assert!(unknown(cluster.resume_broker(CONTROLLER)));
     assert!(unknown(cluster.part(one, two)));

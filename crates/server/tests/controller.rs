@@ -1,4 +1,4 @@
-//! A controller in this process, on real sockets and directories, with brokers that follow a script.
+//! An in-process controller with scripted brokers, using real sockets and directories.
 
 mod brokers;
 mod connections;
@@ -10,6 +10,5 @@ mod quotas;
 mod rebalance;
 mod snapshots;
 mod starts;
-mod support;
 mod tokens;
 mod voters;

@@ -1,10 +1,8 @@
 //! Clusters in one process.
 
-#![allow(clippy::unwrap_used, reason = "it is a test")]
-
 mod controllers;
 mod damage;
-mod parted;
+mod faults;
 mod quorum;
 mod released;
 mod secured;
@@ -15,21 +13,22 @@ use std::task::Poll;
 use std::time::Duration;
 
 use klamm_client::{
-    Admin, Bootstrap, BrokerId, ClientConfig, Consumer, ConsumerOptions, ElectLeadersOptions,
-    ElectionScope, ElectionType, ErrorCode, NewTopic, OffsetReset, Placement, Producer,
-    ProducerOptions, ProducerRecord, ServerAddress, TopicPartition, TopicSelection,
+    Admin, ClientConfig, Consumer, ConsumerOptions, ElectLeadersOptions, ElectionScope,
+    ElectionType, ErrorCode, NewTopic, OffsetReset, Producer, ProducerOptions, ProducerRecord,
+    ServerAddress, TopicPartition,
 };
 use klamm_server::{BrokerFatal, EmbeddedCluster, EmbeddedError, LifecycleError};
+use klamm_testkit::TIMEOUT;
 
-/// The timeout for conditions, which normally hold within milliseconds.
-const PATIENCE: Duration = Duration::from_secs(120);
+use crate::fixture::clients::{
+    assigned_topic, client_config, consume, has_isr_size, has_leader, has_other_leader, wait_for,
+};
+use crate::fixture::file_names;
+
 const TOPIC: &str = "orders";
 
 fn clients(cluster: &EmbeddedCluster) -> ClientConfig {
-    let servers = ServerAddress::parse_list(&cluster.bootstrap_servers()).unwrap();
-    let mut config = ClientConfig::new(Bootstrap::Brokers(servers));
-    config.default_api_timeout = PATIENCE;
-    config
+    client_config(ServerAddress::parse_list(&cluster.bootstrap_servers()).unwrap())
 }
 
 async fn create(admin: &Admin) {
@@ -59,66 +58,28 @@ async fn produce(cluster: &EmbeddedCluster, values: &[&'static str]) {
     producer.close().await;
 }
 
-async fn consume(cluster: &EmbeddedCluster, count: usize) -> Vec<String> {
-    let options = ConsumerOptions {
-        offset_reset: OffsetReset::Earliest,
-        ..ConsumerOptions::default()
-    };
-    let mut consumer = Consumer::connect(clients(cluster), options).await.unwrap();
-    consumer.assign([TopicPartition::new(TOPIC, 0)]);
-    let mut values = Vec::new();
-    while values.len() < count {
-        let read = consumer.poll(PATIENCE).await.unwrap();
-        assert!(!read.is_empty(), "{} of {count} records", values.len());
-        for record in read.iter().flat_map(|read| read.records()) {
-            let value = record.unwrap().value().unwrap().to_vec();
-            values.push(String::from_utf8(value).unwrap());
-        }
-    }
-    values
-}
-
-/// Waits until the partition has the given leader and ISR.
-async fn until(admin: &Admin, what: &str, is_so: impl Fn(BrokerId, usize) -> bool) -> BrokerId {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
-    loop {
-        let topics = admin
-            .describe_topics(&TopicSelection::named([TOPIC]), Default::default())
-            .await
-            .unwrap();
-        let topic = topics.into_values().next().unwrap();
-        if let Ok(topic) = topic
-            && let Some(partition) = topic.partitions.first()
-            && let Some(leader) = partition.leader
-            && is_so(leader, partition.isr.len())
-        {
-            return leader;
-        }
-        assert!(tokio::time::Instant::now() < deadline, "{what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_leader_is_elected_again() {
     let mut cluster = EmbeddedCluster::builder().start().await.unwrap();
     let admin = Admin::connect(clients(&cluster)).await.unwrap();
     create(&admin).await;
-    let leader = until(&admin, "three in sync", |_, isr| isr == 3).await;
+    let leader = wait_for(&admin, TOPIC, has_isr_size(3)).await[0]
+        .leader
+        .unwrap();
     produce(&cluster, &["a", "b"]).await;
     cluster.kill_broker(leader).await.unwrap();
     assert!(matches!(
         cluster.kill_broker(leader).await,
         Err(EmbeddedError::RunsNot(_))
     ));
-    until(&admin, "another leader", |now, _| now != leader).await;
+    wait_for(&admin, TOPIC, has_other_leader(leader)).await;
     produce(&cluster, &["c"]).await;
     cluster.start_broker(leader).await.unwrap();
     assert!(matches!(
         cluster.start_broker(leader).await,
         Err(EmbeddedError::Runs(_))
     ));
-    until(&admin, "three in sync", |_, isr| isr == 3).await;
+    wait_for(&admin, TOPIC, has_isr_size(3)).await;
     let partition = TopicPartition::new(TOPIC, 0);
     let elected = admin.elect_leaders(
         ElectionType::Preferred,
@@ -126,8 +87,11 @@ async fn killed_leader_is_elected_again() {
         ElectLeadersOptions::default(),
     );
     elected.all().await.unwrap();
-    until(&admin, "its preferred leader", |now, _| now == leader).await;
-    assert_eq!(consume(&cluster, 3).await, ["a", "b", "c"]);
+    wait_for(&admin, TOPIC, has_leader(leader)).await;
+    assert_eq!(
+        consume(clients(&cluster), TOPIC, 0, 3).await,
+        ["a", "b", "c"]
+    );
     cluster.stop().await.unwrap();
 }
 
@@ -137,39 +101,38 @@ async fn broker_exits_when_its_directory_fails() {
     let mut cluster = EmbeddedCluster::builder().start().await.unwrap();
     let admin = Admin::connect(clients(&cluster)).await.unwrap();
     create(&admin).await;
-    let leader = until(&admin, "three in sync", |_, isr| isr == 3).await;
+    let leader = wait_for(&admin, TOPIC, has_isr_size(3)).await[0]
+        .leader
+        .unwrap();
     let dir = cluster.dir().join(format!("broker-{leader}"));
-    std::fs::rename(&dir, cluster.dir().join("gone")).unwrap();
+    std::fs::rename(&dir, cluster.dir().join("moved")).unwrap();
     // Creating a log now fails.
-    let topic = NewTopic {
-        placement: Placement::Assigned(vec![vec![leader]]),
-        ..NewTopic::new("new", 1, 1)
-    };
+    let topic = assigned_topic("new", &[leader.0]);
     // The broker may exit before it responds.
     let _ = admin.create_topics(&[topic], Default::default()).await;
-    let failed = tokio::time::timeout(PATIENCE, cluster.failed()).await;
+    let failed = tokio::time::timeout(TIMEOUT, cluster.failed()).await;
     let Ok(EmbeddedError::Broker { id, source }) = failed else {
-        panic!("a broker has ended");
+        panic!("expected a broker failure");
     };
     assert_eq!(id, leader);
-    let lost = matches!(source, BrokerFatal::Lifecycle(LifecycleError::NoLogDir(_)));
-    assert!(lost, "{source}");
-    until(&admin, "another leader", |now, _| now != leader).await;
+    let is_expected = matches!(source, BrokerFatal::Lifecycle(LifecycleError::NoLogDir(_)));
+    assert!(is_expected, "{source}");
+    wait_for(&admin, TOPIC, has_other_leader(leader)).await;
     produce(&cluster, &["a"]).await;
-    assert_eq!(consume(&cluster, 1).await, ["a"]);
+    assert_eq!(consume(clients(&cluster), TOPIC, 0, 1).await, ["a"]);
     cluster.stop().await.unwrap();
 }
 
 /// Polls a future up to `times` times, and drops it if it is still pending.
-async fn polled<T>(times: usize, work: impl Future<Output = T>) -> Option<T> {
-    let mut work = pin!(work);
-    let mut left = times;
+async fn poll_at_most<T>(times: usize, future: impl Future<Output = T>) -> Option<T> {
+    let mut future = pin!(future);
+    let mut remaining = times;
     poll_fn(|context| {
-        if left == 0 {
+        if remaining == 0 {
             return Poll::Ready(None);
         }
-        left -= 1;
-        work.as_mut().poll(context).map(Some)
+        remaining -= 1;
+        future.as_mut().poll(context).map(Some)
     })
     .await
 }
@@ -180,8 +143,8 @@ async fn cancelled_start_leaves_nothing_running() {
     let dir = tempfile::tempdir().unwrap();
     let builder = EmbeddedCluster::builder().dir(dir.path()).brokers(2);
     for times in 0.. {
-        if let Some(started) = polled(times, builder.clone().start()).await {
-            assert!(times > 2, "it waits for nodes");
+        if let Some(started) = poll_at_most(times, builder.clone().start()).await {
+            assert!(times > 2, "startup waits for the nodes");
             started.unwrap().stop().await.unwrap();
             break;
         }
@@ -205,11 +168,9 @@ async fn persistent_cluster_resumes() {
         "{fewer:?}"
     );
     let mut cluster = builder.start().await.unwrap();
-    assert_eq!(consume(&cluster, 1).await, ["kept"]);
+    assert_eq!(consume(clients(&cluster), TOPIC, 0, 1).await, ["kept"]);
     for id in 1..=3 {
-        let entries = std::fs::read_dir(dir.join(format!("broker-{id}"))).unwrap();
-        let names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
-        let names: Vec<String> = names.collect();
+        let names = file_names(&dir.join(format!("broker-{id}")));
         assert!(
             names.iter().any(|name| name == "__cluster_metadata-0"),
             "{names:?}"
@@ -223,14 +184,17 @@ async fn persistent_cluster_resumes() {
     cluster.stop_controller().await.unwrap();
     cluster.start_controller().await.unwrap();
     produce(&cluster, &["and more"]).await;
-    assert_eq!(consume(&cluster, 2).await, ["kept", "and more"]);
+    assert_eq!(
+        consume(clients(&cluster), TOPIC, 0, 2).await,
+        ["kept", "and more"]
+    );
     cluster.stop().await.unwrap();
 }
 
 /// A failed node is cleaned up whether or not its error was read, and the other nodes stop cleanly.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_can_be_stopped_when_a_node_has_failed() {
-    for (name, is_asked) in [
+async fn cluster_stops_after_a_node_has_failed() {
+    for (name, reads_error) in [
         ("broker-1", true),
         ("broker-1", false),
         ("controller", true),
@@ -242,11 +206,11 @@ async fn a_cluster_can_be_stopped_when_a_node_has_failed() {
             .property("internal.metadata.log.segment.bytes", "1024")
             // Brokers must not wait for the failed controller.
             .property("klamm.controlled.shutdown.timeout.ms", "800000");
-        let home = tempfile::tempdir().unwrap();
-        let mut cluster = builder.dir(home.path()).start().await.unwrap();
-        let log = home.path().join(name).join("__cluster_metadata-0");
-        std::fs::rename(&log, home.path().join("moved")).unwrap();
-        if is_asked {
+        let dir = tempfile::tempdir().unwrap();
+        let mut cluster = builder.dir(dir.path()).start().await.unwrap();
+        let log = dir.path().join(name).join("__cluster_metadata-0");
+        std::fs::rename(&log, dir.path().join("moved")).unwrap();
+        if reads_error {
             let failed = cluster.failed().await;
             match name {
                 "controller" => assert!(matches!(failed, EmbeddedError::Controller(_))),
@@ -254,31 +218,29 @@ async fn a_cluster_can_be_stopped_when_a_node_has_failed() {
             }
             assert!(matches!(cluster.failed().await, EmbeddedError::Ended(_)));
         }
-        let stopped = tokio::time::timeout(PATIENCE, cluster.stop()).await;
-        let stopped = stopped.expect("nobody is waited for");
-        assert!(stopped.is_ok() || !is_asked, "{stopped:?}");
+        let stopped = tokio::time::timeout(TIMEOUT, cluster.stop()).await;
+        let stopped = stopped.expect("the shutdown does not wait for the failed node");
+        assert!(stopped.is_ok() || !reads_error, "{stopped:?}");
         for id in 1..=2 {
-            let mark = home
-                .path()
-                .join(format!("broker-{id}/.kafka_cleanshutdown"));
-            assert!(mark.exists(), "{name}, {id}, {is_asked}");
+            let marker = dir.path().join(format!("broker-{id}/.kafka_cleanshutdown"));
+            assert!(marker.exists(), "{name}, {id}, {reads_error}");
         }
     }
 }
 
 #[tokio::test]
 async fn invalid_configuration_is_rejected() {
-    let refused = |builder: klamm_server::EmbeddedClusterBuilder| async {
+    let start_error = |builder: klamm_server::EmbeddedClusterBuilder| async {
         builder.start().await.map(|_| ()).unwrap_err()
     };
     let builder = EmbeddedCluster::builder;
-    let error = refused(builder().brokers(0)).await;
+    let error = start_error(builder().brokers(0)).await;
     assert!(matches!(error, EmbeddedError::Count(0)), "{error}");
-    let error = refused(builder().first_port(65_534)).await;
+    let error = start_error(builder().first_port(65_534)).await;
     assert!(matches!(error, EmbeddedError::Ports { .. }), "{error}");
-    let error = refused(builder().property("node.id", "7")).await;
+    let error = start_error(builder().property("node.id", "7")).await;
     assert!(matches!(error, EmbeddedError::OwnProperty(_)), "{error}");
-    let error = refused(builder().property("num.partitions", "no")).await;
+    let error = start_error(builder().property("num.partitions", "no")).await;
     assert!(matches!(error, EmbeddedError::Config { .. }), "{error}");
     // The error names no file and no particular node.
     assert!(
@@ -286,19 +248,19 @@ async fn invalid_configuration_is_rejected() {
         "{error}"
     );
     let protocols = builder().property("listener.security.protocol.map", "A:PLAINTEXT");
-    let error = refused(protocols).await;
+    let error = start_error(protocols).await;
     assert!(error.to_string().starts_with("listeners="), "{error}");
     let own = " (set by the embedded cluster): ";
     assert!(error.to_string().contains(own), "{error}");
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap();
-    let error = refused(builder().brokers(1).first_port(address.port())).await;
-    let said = format!("broker 1 cannot listen on {address}: ");
-    assert!(error.to_string().starts_with(&said), "{error}");
+    let error = start_error(builder().brokers(1).first_port(address.port())).await;
+    let expected = format!("broker 1 cannot listen on {address}: ");
+    assert!(error.to_string().starts_with(&expected), "{error}");
     assert!(!error.to_string().contains("listeners"), "{error}");
-    let error = refused(builder().dir("/dev/null/a")).await;
+    let error = start_error(builder().dir("/dev/null/a")).await;
     assert!(matches!(error, EmbeddedError::Dir { .. }), "{error}");
-    let error = refused(builder().dir("a,b")).await;
+    let error = start_error(builder().dir("a,b")).await;
     assert!(matches!(error, EmbeddedError::DirName(_)), "{error}");
 }
 

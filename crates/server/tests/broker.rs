@@ -1,11 +1,8 @@
 //! API and failure tests of an in-process controller and brokers, using real sockets, real
 //! directories and klamm's clients.
 
-#![allow(clippy::unwrap_used, reason = "it is a test")]
-
 mod authorization;
 mod auto_creation;
-mod cluster;
 mod combined;
 mod crashes;
 mod directories;
@@ -20,6 +17,5 @@ mod records;
 mod secured;
 mod settings;
 mod stops;
-mod support;
 mod transactions;
 mod versions;
