@@ -7,10 +7,11 @@ use klamm_client::{
     NewTopic, ServerAddress, TopicSelection,
 };
 use klamm_server::EmbeddedCluster;
+use klamm_testkit::eventually;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStderr};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
 use crate::support::{finish, interrupt, klamm, start};
 
@@ -190,19 +191,14 @@ async fn cluster(brokers: u16) -> (EmbeddedCluster, Admin) {
 
 /// Waits until exactly these topics exist; metadata reaches brokers asynchronously.
 async fn wait_for_topics(admin: &Admin, wanted: &[&str]) {
-    let mut seen = Vec::new();
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while Instant::now() < deadline {
+    eventually(&format!("the topics {wanted:?}"), async || {
         let topics = admin
             .describe_topics(&TopicSelection::All, Default::default())
             .await;
-        seen = topics.expect("a response").into_keys().collect();
-        if seen == wanted {
-            return;
-        }
-        sleep(Duration::from_millis(10)).await;
-    }
-    panic!("the topics are {seen:?}, not {wanted:?}");
+        let names = Vec::from_iter(topics.expect("a response").into_keys());
+        (names == wanted).then_some(()).ok_or(names)
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,13 +1,14 @@
 //! A broker whose disk is full, as a process among others.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use klamm_client::{
     Admin, Bootstrap, BrokerId, ClientConfig, Consumer, ConsumerOptions, NewTopic, OffsetReset,
     Placement, Producer, ProducerOptions, ProducerRecord, ServerAddress, TopicPartition,
 };
 use klamm_server::EmbeddedCluster;
+use klamm_testkit::eventually;
 
 use crate::support::{finish, klamm, start_within};
 
@@ -39,17 +40,13 @@ async fn formatted(cluster: &EmbeddedCluster, admin: &Admin, dir: &Path) -> Stri
     config
 }
 
-/// Makes the topic once all brokers serve, so that the first replica leads.
+/// Creates the topic once all brokers are ready, so that the first replica is the leader.
 async fn create(admin: &Admin) {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
+    eventually("three brokers", async || {
         let described = admin.describe_cluster(Default::default()).await;
-        if described.expect("an answer").brokers.len() == 3 {
-            break;
-        }
-        assert!(Instant::now() < deadline, "the broker does not serve");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+        described.expect("a response").brokers.len() == 3
+    })
+    .await;
     let replicas = [FULL, 1, 2].map(BrokerId).to_vec();
     let topic = NewTopic {
         placement: Placement::Assigned(vec![replicas]),

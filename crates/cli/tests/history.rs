@@ -1,10 +1,10 @@
 //! `klamm history` against an embedded cluster.
 
 use std::fs;
-use std::time::Duration;
 
 use klamm_client::{Admin, Bootstrap, BrokerId, ClientConfig, NewTopic, Placement, ServerAddress};
 use klamm_server::EmbeddedCluster;
+use klamm_testkit::eventually;
 use serde_json::{Value, json};
 
 use crate::support::klamm;
@@ -43,16 +43,6 @@ fn outline(history: &Value) -> Value {
         .collect()
 }
 
-async fn until(mut condition: impl AsyncFnMut() -> bool) {
-    let poll = async {
-        while !condition().await {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    let result = tokio::time::timeout(Duration::from_secs(120), poll).await;
-    result.expect("the condition holds");
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn failover_is_reported_from_before_the_latest_snapshot() {
     let mut cluster = EmbeddedCluster::builder()
@@ -65,7 +55,10 @@ async fn failover_is_reported_from_before_the_latest_snapshot() {
     create_topic(&cluster, "orders", &[1, 2]).await;
     cluster.stop_broker(BrokerId(1)).await.unwrap();
     cluster.kill_broker(BrokerId(2)).await.unwrap();
-    until(async || history(&live).await["changes"][2].is_object()).await;
+    eventually("three changes", async || {
+        history(&live).await["changes"][2].is_object()
+    })
+    .await;
 
     let fetched = history(&live).await;
     let expected = json!([
@@ -114,7 +107,7 @@ async fn trimmed_log_starts_at_its_oldest_snapshot() {
     create_topic(&cluster, "orders", &[1]).await;
     let [live, dir] = sources(&cluster).map(|source| source + " --topic orders");
     let mut count = 0;
-    until(async || {
+    eventually("the log to be trimmed", async || {
         count += 1;
         create_topic(&cluster, &format!("{count:0240}"), &[1]).await;
         outline(&history(&live).await) == json!([])

@@ -1,5 +1,4 @@
 use std::process::Stdio;
-use std::time::Duration;
 
 use expect_test::expect;
 use klamm_net::testing::Reply;
@@ -7,6 +6,7 @@ use klamm_protocol::Request;
 use klamm_protocol::messages::elect_leaders::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
 };
+use klamm_testkit::eventually;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 use tokio::signal::unix::SignalKind;
@@ -80,7 +80,7 @@ async fn sighup_is_ignored_under_nohup() {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    until(|| !cluster.elections().is_empty()).await;
+    eventually("an election", async || !cluster.elections().is_empty()).await;
     signal(&child, Signal::HUP);
     assert_eq!(finish(child).await.code, Some(0));
     assert_eq!(cluster.elections(), [Some(1); 3]);
@@ -110,13 +110,13 @@ async fn ctrl_c_before_the_answer_says_what_is_unknown() {
         "elect {} {PREFERRED} --output plain",
         cluster.flag()
     ));
-    let asked = || {
+    let is_requested = async || {
         !cluster
             .server
             .versions_of(ElectLeadersRequest::KEY)
             .is_empty()
     };
-    until(asked).await;
+    eventually("an ElectLeaders request", is_requested).await;
     interrupt(&child);
     let finished = finish(child).await;
     expect![[r#"
@@ -162,7 +162,10 @@ async fn ctrl_c_between_the_requests_of_a_call_keeps_what_was_answered() {
     });
     let what = "--election-type preferred --topic a --partition all --output json";
     let child = start(&format!("elect {} {what}", cluster.flag()));
-    until(|| cluster.server.versions_of(ElectLeadersRequest::KEY).len() == 2).await;
+    eventually("two ElectLeaders requests", async || {
+        cluster.server.versions_of(ElectLeadersRequest::KEY).len() == 2
+    })
+    .await;
     interrupt(&child);
     let finished = finish(child).await;
     assert_eq!(finished.code, Some(130), "{}", finished.stderr);
@@ -172,11 +175,5 @@ async fn ctrl_c_between_the_requests_of_a_call_keeps_what_was_answered() {
         "5000 elected, 0 not needed, 5005 failed (of these 5 not requested, 5000 unknown)",
     ] {
         assert!(finished.stderr.contains(line), "{}", finished.stderr);
-    }
-}
-
-async fn until(condition: impl Fn() -> bool) {
-    while !condition() {
-        tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }

@@ -6,7 +6,7 @@ use std::fs;
 use std::time::Duration;
 
 use expect_test::expect;
-use klamm_client::leadership::{Election, Executor, Poller, read_cluster};
+use klamm_client::leadership::{Election, Executor, read_cluster};
 use klamm_client::{
     Admin, Bootstrap, BrokerId, ClientConfig, NewTopic, Placement, Producer, ProducerRecord,
     ServerAddress, TopicPartition,
@@ -19,6 +19,7 @@ use klamm_protocol::messages::metadata::{
 };
 use klamm_protocol::{ErrorCode, Request};
 use klamm_server::EmbeddedCluster;
+use klamm_testkit::eventually;
 use serde_json::Value;
 use tokio::io::AsyncReadExt;
 use tokio::process::Child;
@@ -88,16 +89,13 @@ impl Fixture {
 
     /// Waits until every running broker's metadata satisfies the condition.
     async fn wait(&self, condition: impl Fn(&Cluster) -> bool) {
-        let mut poller = Poller::new(PATIENCE);
         for server in self.cluster.bootstrap_servers().split(',') {
             let admin = Admin::connect(config(server)).await.unwrap();
-            while !condition(&read_cluster(&admin).await.unwrap()) {
-                assert!(
-                    poller.tick().await,
-                    "timed out at {:?}",
-                    self.partitions().await
-                );
-            }
+            eventually(&format!("the metadata of {server}"), async || {
+                let cluster = read_cluster(&admin).await.unwrap();
+                condition(&cluster).then_some(()).ok_or(cluster)
+            })
+            .await;
         }
     }
 

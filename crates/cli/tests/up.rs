@@ -7,6 +7,7 @@ use klamm_client::{
     Admin, Bootstrap, ClientConfig, Consumer, ConsumerOptions, NewTopic, OffsetReset, Producer,
     ProducerOptions, ProducerRecord, ServerAddress, TopicPartition, TopicSelection,
 };
+use klamm_testkit::Poll;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::net::TcpStream;
@@ -240,16 +241,14 @@ async fn a_signal_at_the_start_leaves_nothing() {
         for node in ["controller", "broker-1", "broker-3"] {
             let temporary = tempfile::tempdir().expect("a temporary directory");
             let child = start_in(command, temporary.path());
-            let has_begun = || {
+            let has_dir = async || {
                 let clusters = listed(temporary.path());
                 clusters.iter().any(|cluster| cluster.join(node).exists())
             };
-            let begun = tokio::time::timeout(PATIENCE, async {
-                while !has_begun() {
-                    tokio::time::sleep(Duration::from_millis(1)).await;
-                }
-            });
-            begun.await.expect("it starts");
+            let poll = Poll::default().every(Duration::from_millis(1));
+            poll.until("the node's directory", has_dir)
+                .await
+                .expect("the node starts");
             signal(&child, Signal::INT);
             let finished = finish(child).await;
             assert_eq!(finished.code, Some(code), "{command}, {node}: {finished}");

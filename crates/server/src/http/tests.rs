@@ -20,13 +20,13 @@ const LIMITS: HttpLimits = HttpLimits {
 /// Responds with the request's path, in a body larger than the client's buffer.
 #[derive(Default)]
 struct Echo {
-    may_answer: Option<Arc<Notify>>,
+    may_respond: Option<Arc<Notify>>,
 }
 
 impl HttpServer for Echo {
     async fn answer(&self, request: Request<Incoming>) -> Response<Full<Bytes>> {
-        if let Some(may_answer) = &self.may_answer {
-            may_answer.notified().await;
+        if let Some(may_respond) = &self.may_respond {
+            may_respond.notified().await;
         }
         let mut body = request.uri().path().as_bytes().to_vec();
         body.resize(1 << 20, b'.');
@@ -51,14 +51,18 @@ fn connect(server: Echo) -> Connected {
     }
 }
 
+/// Asserts that a connection's task finishes within `limit`.
+async fn assert_finishes(served: JoinHandle<()>, limit: Duration) {
+    let finished = tokio::time::timeout(limit + Duration::from_secs(1), served).await;
+    finished.expect("the connection is closed in time").unwrap();
+}
+
 #[tokio::test(start_paused = true)]
 async fn incomplete_request_times_out() {
-    for said in [&b""[..], b"GET / HT", &GET[..GET.len() - 2]] {
+    for sent in [&b""[..], b"GET / HT", &GET[..GET.len() - 2]] {
         let mut connected = connect(Echo::default());
-        connected.client.write_all(said).await.unwrap();
-        let start = Instant::now();
-        connected.served.await.unwrap();
-        assert!(start.elapsed() < LIMITS.connection_time, "{said:?}");
+        connected.client.write_all(sent).await.unwrap();
+        assert_finishes(connected.served, LIMITS.head_time).await;
     }
 }
 
@@ -66,17 +70,17 @@ async fn incomplete_request_times_out() {
 async fn stalled_reader_is_disconnected() {
     let mut connected = connect(Echo::default());
     connected.client.write_all(GET).await.unwrap();
-    connected.served.await.unwrap();
-    let mut answer = Vec::new();
-    connected.client.read_to_end(&mut answer).await.unwrap();
-    assert!(answer.starts_with(b"HTTP/1.1 200") && answer.len() < 1 << 20);
+    assert_finishes(connected.served, LIMITS.connection_time + DRAIN_TIMEOUT).await;
+    let mut response = Vec::new();
+    connected.client.read_to_end(&mut response).await.unwrap();
+    assert!(response.starts_with(b"HTTP/1.1 200") && response.len() < 1 << 20);
 }
 
 #[tokio::test(start_paused = true)]
 async fn shutdown_sends_the_pending_response() {
-    let may_answer = Arc::new(Notify::new());
+    let may_respond = Arc::new(Notify::new());
     let mut connected = connect(Echo {
-        may_answer: Some(Arc::clone(&may_answer)),
+        may_respond: Some(Arc::clone(&may_respond)),
     });
     connected.client.write_all(GET).await.unwrap();
     // The clock advances only when all tasks are idle.
@@ -84,72 +88,72 @@ async fn shutdown_sends_the_pending_response() {
     connected.close.send(true).unwrap();
     sleep(Duration::from_secs(1)).await;
     assert!(!connected.served.is_finished());
-    may_answer.notify_one();
-    let mut answer = Vec::new();
-    connected.client.read_to_end(&mut answer).await.unwrap();
-    assert!(answer.len() > 1 << 20);
-    connected.served.await.unwrap();
+    may_respond.notify_one();
+    let mut response = Vec::new();
+    connected.client.read_to_end(&mut response).await.unwrap();
+    assert!(response.len() > 1 << 20);
+    assert_finishes(connected.served, DRAIN_TIMEOUT).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn shutdown_abandons_a_stuck_handler() {
     let mut connected = connect(Echo {
-        may_answer: Some(Arc::default()),
+        may_respond: Some(Arc::default()),
     });
     connected.client.write_all(GET).await.unwrap();
     sleep(Duration::from_secs(1)).await;
     connected.close.send(true).unwrap();
-    connected.served.await.unwrap();
+    assert_finishes(connected.served, DRAIN_TIMEOUT).await;
 }
 
 /// In-memory connections.
-struct Given {
+struct MemoryListener {
     streams: mpsc::UnboundedReceiver<DuplexStream>,
-    taken: Arc<AtomicUsize>,
+    accepted: Arc<AtomicUsize>,
 }
 
-impl Accept for Given {
+impl Accept for MemoryListener {
     type Stream = DuplexStream;
 
     async fn accept(&mut self) -> io::Result<DuplexStream> {
         let stream = self.streams.recv().await;
         let stream = stream.ok_or(io::ErrorKind::NotConnected)?;
-        self.taken.fetch_add(1, Ordering::Relaxed);
+        self.accepted.fetch_add(1, Ordering::Relaxed);
         Ok(stream)
     }
 }
 
 struct Accepting {
-    give: mpsc::UnboundedSender<DuplexStream>,
-    taken: Arc<AtomicUsize>,
+    connections: mpsc::UnboundedSender<DuplexStream>,
+    accepted: Arc<AtomicUsize>,
     _open: watch::Sender<bool>,
 }
 
 impl Accepting {
     fn new(server: Echo) -> Self {
-        let (give, streams) = mpsc::unbounded_channel();
-        let taken = Arc::<AtomicUsize>::default();
-        let given = Given {
+        let (connections, streams) = mpsc::unbounded_channel();
+        let accepted = Arc::<AtomicUsize>::default();
+        let listener = MemoryListener {
             streams,
-            taken: Arc::clone(&taken),
+            accepted: Arc::clone(&accepted),
         };
         let (open, closing) = watch::channel(false);
-        tokio::spawn(accept(given, Arc::new(server), LIMITS, closing));
+        tokio::spawn(accept(listener, Arc::new(server), LIMITS, closing));
         Self {
-            give,
-            taken,
+            connections,
+            accepted,
             _open: open,
         }
     }
 
     fn connect(&self) -> DuplexStream {
         let (client, stream) = duplex(1 << 21);
-        self.give.send(stream).unwrap();
+        self.connections.send(stream).unwrap();
         client
     }
 
-    fn taken(&self) -> usize {
-        self.taken.load(Ordering::Relaxed)
+    fn accepted(&self) -> usize {
+        self.accepted.load(Ordering::Relaxed)
     }
 }
 
@@ -159,9 +163,10 @@ async fn assert_response(client: &mut DuplexStream) {
     assert_eq!(&start, b"HTTP/1.1 200");
 }
 
-async fn is_closed(client: &mut DuplexStream) {
+async fn assert_closed(client: &mut DuplexStream) {
     let mut rest = Vec::new();
-    client.read_to_end(&mut rest).await.unwrap();
+    let read = tokio::time::timeout(LIMITS.head_time, client.read_to_end(&mut rest)).await;
+    read.expect("the connection is closed in time").unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -179,7 +184,7 @@ async fn idle_connections_are_evicted() {
         let mut late = accepting.connect();
         late.write_all(GET).await.unwrap();
         assert_response(&mut late).await;
-        is_closed(client).await;
+        assert_closed(client).await;
         // The new connection stays open.
         tokio::spawn(async move {
             let _late = late;
@@ -191,9 +196,9 @@ async fn idle_connections_are_evicted() {
 
 #[tokio::test(start_paused = true)]
 async fn connection_limit_is_enforced() {
-    let may_answer = Arc::new(Notify::new());
+    let may_respond = Arc::new(Notify::new());
     let accepting = Accepting::new(Echo {
-        may_answer: Some(Arc::clone(&may_answer)),
+        may_respond: Some(Arc::clone(&may_respond)),
     });
     let mut clients = Vec::new();
     for _ in 0..LIMITS.connections + 5 {
@@ -201,13 +206,14 @@ async fn connection_limit_is_enforced() {
         client.write_all(GET).await.unwrap();
         clients.push(client);
     }
-    // The clock advances only when all tasks are idle. The extra connection is accepted but not served.
+    // The clock advances only when all tasks are idle. The extra connection is accepted but not
+    // served.
     sleep(Duration::from_secs(1)).await;
-    assert_eq!(accepting.taken(), LIMITS.connections + 1);
+    assert_eq!(accepting.accepted(), LIMITS.connections + 1);
     // The oldest connection gets its response before it is evicted.
-    may_answer.notify_one();
+    may_respond.notify_one();
     assert_response(&mut clients[0]).await;
-    is_closed(&mut clients[0]).await;
+    assert_closed(&mut clients[0]).await;
     sleep(Duration::from_secs(1)).await;
-    assert_eq!(accepting.taken(), LIMITS.connections + 2);
+    assert_eq!(accepting.accepted(), LIMITS.connections + 2);
 }

@@ -426,8 +426,7 @@ mod tests {
 
     /// Requests `path` until the response has this status and body.
     async fn wait_for_http(node: &ControllerNode, path: &str, status: u16, body: &str) {
-        let deadline = Instant::now() + Duration::from_secs(60);
-        loop {
+        klamm_testkit::eventually(path, async || {
             let mut stream = TcpStream::connect(node.http_address().unwrap())
                 .await
                 .unwrap();
@@ -435,12 +434,12 @@ mod tests {
             stream.write_all(request.as_bytes()).await.unwrap();
             let mut response = String::new();
             stream.read_to_string(&mut response).await.unwrap();
-            if response.starts_with(&format!("HTTP/1.0 {status}")) && response.contains(body) {
-                return;
-            }
-            assert!(Instant::now() < deadline, "{path}: {response}");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+            let has_status = response.starts_with(&format!("HTTP/1.0 {status}"));
+            (has_status && response.contains(body))
+                .then_some(())
+                .ok_or(response)
+        })
+        .await;
     }
 
     #[tokio::test]

@@ -1,9 +1,10 @@
 //! Metadata updates and shutdown while a large topic's replicas are being created.
 
 use klamm_protocol::ErrorCode;
+use klamm_testkit::eventually;
 
 use super::clients::{batch, produce};
-use super::cluster::{Cluster, TOPIC, eventually, place};
+use super::cluster::{Cluster, TOPIC, place};
 
 const PARTITIONS: usize = 100;
 
@@ -12,7 +13,7 @@ async fn with_backlog() -> Cluster {
     let cluster = Cluster::start(2, "").await;
     cluster.create(&[&[2, 1][..]; PARTITIONS]);
     let replicas = cluster.replicas(1);
-    eventually("a backlog", || replicas.has_backlog().then_some(())).await;
+    eventually("a backlog", async || replicas.has_backlog().then_some(())).await;
     replicas.create_from_backlog().await;
     cluster
 }
@@ -50,7 +51,7 @@ async fn deleted_topic_leaves_no_logs() {
     let cluster = with_backlog().await;
     cluster.remove_topic();
     let shared = &cluster.replicas(1).0;
-    eventually("the deletion", || {
+    eventually("the deletion", async || {
         shared.all_hosted().is_empty().then_some(())
     })
     .await;

@@ -13,6 +13,7 @@ use klamm_protocol::data::metadata::{
     TopicRecord,
 };
 use klamm_protocol::{BrokerId, PartitionIndex, Uuid};
+use klamm_testkit::eventually;
 use tokio::sync::{mpsc, watch};
 
 use super::controller::Controller;
@@ -285,7 +286,7 @@ impl Cluster {
 
     /// Waits until a broker has applied a partition's current metadata.
     pub(super) async fn hosts(&self, id: i32, index: i32) {
-        let until = || {
+        let is_applied = async || {
             let image = self.controller.image();
             let wanted = image.topics().partition(place(index))?.partition_epoch();
             let shared = &self.replicas(id).0;
@@ -295,24 +296,9 @@ impl Cluster {
             });
             (known.ok()? >= wanted).then_some(())
         };
-        eventually("the metadata is known", until).await;
+        eventually("the metadata to be applied", is_applied).await;
         // The rest of that metadata update, such as recalling followers, happens under this lock.
         drop(self.replicas(id).0.publishing_stopped.lock());
-    }
-}
-
-/// Polls until `found` returns a value.
-pub(super) async fn eventually<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> T {
-    let deadline = tokio::time::Instant::now() + TIMEOUT;
-    loop {
-        if let Some(found) = found() {
-            return found;
-        }
-        assert!(
-            tokio::time::Instant::now() < deadline,
-            "not in time: {what}"
-        );
-        tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
 

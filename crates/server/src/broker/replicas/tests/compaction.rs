@@ -3,9 +3,10 @@
 use std::fs;
 
 use klamm_protocol::records::{BatchBuilder, BatchOptions, NewRecord};
+use klamm_testkit::eventually;
 
 use super::clients::{fetch, produce, values};
-use super::cluster::{Cluster, TOPIC, eventually};
+use super::cluster::{Cluster, TOPIC};
 
 /// Every batch rolls a segment, and every closed segment is compacted.
 const EAGER: &str =
@@ -38,7 +39,7 @@ async fn produce_keys(cluster: &Cluster, keys: &[u8]) {
 
 async fn await_checkpoint(cluster: &Cluster, id: i32, expected: &str) {
     let file = cluster.dir(id).join("cleaner-offset-checkpoint");
-    eventually("the cleaner checkpoint", || {
+    eventually("the cleaner checkpoint", async || {
         fs::read_to_string(&file)
             .ok()
             .filter(|text| text == expected)

@@ -4,9 +4,10 @@ use klamm_log::Log;
 use klamm_protocol::Offset;
 use klamm_protocol::data::metadata::ConfigRecord;
 use klamm_protocol::records::{BatchBuilder, BatchOptions, NewRecord};
+use klamm_testkit::eventually;
 
 use super::clients::{batch, produce};
-use super::cluster::{Cluster, eventually, place};
+use super::cluster::{Cluster, place};
 use crate::broker::replicas::periodic::retain;
 
 fn offset(cluster: &Cluster, broker: i32, get: fn(&Log) -> Offset) -> i64 {
@@ -87,7 +88,7 @@ async fn flush_ms_syncs_idle_logs_and_follows_changes() {
     produce(cluster.replicas(1), 0, -1, batch(&["a"])).await;
     assert!(flushed_to(0).is_some());
     cluster.configure("flush.ms", "5");
-    eventually("a flush after the change", || flushed_to(1)).await;
+    eventually("a flush after the change", async || flushed_to(1)).await;
     produce(cluster.replicas(1), 0, -1, batch(&["b"])).await;
-    eventually("a flush after the append", || flushed_to(2)).await;
+    eventually("a flush after the append", async || flushed_to(2)).await;
 }

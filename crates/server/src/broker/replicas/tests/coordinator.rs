@@ -6,11 +6,12 @@ use std::time::Duration;
 use klamm_coordinator::{Context, Coordinator, Outbox, Record, ReplayError, RequestId};
 use klamm_protocol::data::metadata::PartitionChangeRecord;
 use klamm_protocol::{BrokerId, ErrorCode, LeaderEpoch, Offset, PartitionIndex};
+use klamm_testkit::eventually;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{pause, sleep, timeout};
 
-use super::cluster::{Cluster, TIMEOUT, TOPIC, TOPIC_ID, eventually};
+use super::cluster::{Cluster, TIMEOUT, TOPIC, TOPIC_ID};
 use crate::broker::coordinator::{Driver, Host, Shard};
 use crate::settings::HostConfig;
 
@@ -118,7 +119,7 @@ async fn requests_do_not_wait_below_min_isr() {
     let unavailable = Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
 
     let shrink = async {
-        eventually("the append", || (end() == 1).then_some(())).await;
+        eventually("the append", async || (end() == 1).then_some(())).await;
         cluster.controller.write(&[PartitionChangeRecord {
             topic_id: TOPIC_ID,
             partition_id: 0,

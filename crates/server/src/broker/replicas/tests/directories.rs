@@ -4,6 +4,7 @@
 use klamm_protocol::ErrorCode;
 use klamm_protocol::Uuid;
 use klamm_protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
+use klamm_testkit::eventually;
 
 use super::clients::{batch, fetch, produce};
 use super::cluster::{Cluster, TOPIC, place};
@@ -55,8 +56,8 @@ async fn directory_failure_fails_waiting_requests() {
         let broker = broker.clone();
         tokio::spawn(async move { produce(&broker, 0, -1, batch(&["a"])).await })
     };
-    let written = || (!cluster.log_bytes(1, 0).is_empty()).then_some(());
-    super::cluster::eventually("the batch is written", written).await;
+    let written = async || (!cluster.log_bytes(1, 0).is_empty()).then_some(());
+    eventually("the append", written).await;
     let dir = broker.0.hosted(place(0)).unwrap().dir.clone();
     let error = std::io::Error::other("test");
     broker.0.fail_dir(

@@ -10,9 +10,10 @@ use klamm_metadata::Record;
 use klamm_protocol::ErrorCode;
 use klamm_protocol::data::metadata::PartitionChangeRecord;
 use klamm_protocol::messages::fetch::{FetchRequest, FetchResponse};
+use klamm_testkit::eventually;
 
 use super::clients::{FETCH, batch, fetch_request, produce};
-use super::cluster::{Cluster, TIMEOUT, TOPIC_ID, eventually, place};
+use super::cluster::{Cluster, TIMEOUT, TOPIC_ID, place};
 
 const LONG: &str = "replica.fetch.wait.max.ms=600000\nreplica.lag.time.max.ms=1000000\n";
 
@@ -45,7 +46,7 @@ async fn two_brokers(is_apache: bool) -> Cluster {
 async fn await_fetch_in_current_epoch(cluster: &Cluster, index: i32) {
     let image = cluster.controller.image();
     let partition = image.topics().partition(place(index)).unwrap();
-    let fetched = || {
+    let fetched = async || {
         let epochs = cluster.leaders.fetched_epochs.lock().unwrap();
         epochs.get(&(index, partition.leader_epoch().0)).copied()
     };
@@ -55,7 +56,7 @@ async fn await_fetch_in_current_epoch(cluster: &Cluster, index: i32) {
 async fn await_next_fetch(cluster: &Cluster, leader: i32) {
     let fetches = || cluster.leaders.fetches.lock().unwrap();
     let seen = fetches().len();
-    let next = || fetches()[seen..].iter().position(|(id, _)| *id == leader);
+    let next = async || fetches()[seen..].iter().position(|(id, _)| *id == leader);
     eventually("another fetch", next).await;
 }
 
@@ -129,7 +130,7 @@ async fn followers_fetch_from_a_new_apache_leader_immediately() {
 async fn first_fetch_includes_all_partitions() {
     let cluster = Cluster::start(2, LONG).await;
     cluster.create(&[&[1, 2][..]; 40]);
-    let first = || {
+    let first = async || {
         let fetches = cluster.leaders.fetches.lock().unwrap();
         fetches.first().copied()
     };

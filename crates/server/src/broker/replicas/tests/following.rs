@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use klamm_protocol::ErrorCode;
+use klamm_testkit::eventually;
 
 use super::clients::{batch, batch_from, fetch, produce, values};
-use super::cluster::{Cluster, TOPIC, eventually};
+use super::cluster::{Cluster, TOPIC};
 
 /// Followers that are slow leave the ISR soon.
 const SOON: &str = "replica.lag.time.max.ms=300\n";
@@ -18,21 +19,21 @@ async fn settled(cluster: &Cluster, index: i32, ids: &[i32]) {
 
 /// Waits until the logs of a partition are the same.
 async fn equal(cluster: &Cluster, index: i32, ids: &[i32], len: usize) {
-    let same = || {
+    let same = async || {
         let first = cluster.log_bytes(ids[0], index);
         let others = ids.iter().all(|id| cluster.log_bytes(*id, index) == first);
         (others && first.len() >= len).then_some(())
     };
-    eventually("the logs are the same", same).await;
+    eventually("identical logs", same).await;
 }
 
 async fn isr(cluster: &Cluster, expected: &[i32]) {
-    let is = || {
+    let is = async || {
         let mut isr = cluster.controller.isr(0);
         isr.sort_unstable();
         (isr == expected).then_some(())
     };
-    eventually(&format!("the ISR is {expected:?}"), is).await;
+    eventually(&format!("ISR {expected:?}"), is).await;
 }
 
 #[tokio::test]
@@ -58,15 +59,8 @@ async fn acknowledged_records_are_on_all_replicas() {
         assert_eq!(values(&fetched), sent);
         // Consumers may read from a follower, up to what it knows to be committed.
         let follower = cluster.replicas(3);
-        let known = || async { fetch(follower, index, 0).await.high_watermark };
-        let deadline = tokio::time::Instant::now() + super::cluster::TIMEOUT;
-        while known().await < 20 {
-            assert!(
-                tokio::time::Instant::now() < deadline,
-                "the follower learns it"
-            );
-            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-        }
+        let is_committed = async || fetch(follower, index, 0).await.high_watermark >= 20;
+        eventually("the follower's high watermark", is_committed).await;
         assert_eq!(values(&fetch(follower, index, 0).await), sent);
     }
 }
@@ -121,7 +115,7 @@ async fn lost_isr_proposal_is_resent() {
     settled(&cluster, 0, &[1, 2]).await;
     cluster.kill(2).await;
     produce(cluster.replicas(1), 0, 1, batch(&["a"])).await;
-    eventually("a proposal", || {
+    eventually("a proposal", async || {
         (cluster.controller.unheard() > 0).then_some(())
     })
     .await;

@@ -5,11 +5,12 @@ use std::future::Future;
 use klamm_protocol::ErrorCode;
 use klamm_protocol::messages::fetch::FetchPartition;
 use klamm_protocol::records::Batches;
+use klamm_testkit::eventually;
 
 use super::clients::{
     FETCH, PRODUCE, batch, batch_from, fetch, fetch_request, produce, produce_request, values,
 };
-use super::cluster::{Cluster, TIMEOUT, TOPIC_ID, eventually};
+use super::cluster::{Cluster, TIMEOUT, TOPIC_ID};
 use crate::broker::replicas::Produced;
 
 async fn alone() -> Cluster {
@@ -190,8 +191,8 @@ async fn uncommitted_produce_times_out() {
         let broker = broker.clone();
         tokio::spawn(async move { produce(&broker, 0, -1, batch(&["b"])).await })
     };
-    let written = || (cluster.log_bytes(1, 0).len() > 100).then_some(());
-    eventually("the batch is written", written).await;
+    let written = async || (cluster.log_bytes(1, 0).len() > 100).then_some(());
+    eventually("the append", written).await;
     cluster.controller.elect(0, 2, &[2]);
     let answer = waiting.await.unwrap();
     assert_eq!(code(answer.error_code), ErrorCode::NOT_LEADER_OR_FOLLOWER);

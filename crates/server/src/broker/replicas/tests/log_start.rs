@@ -2,9 +2,10 @@
 
 use klamm_log::{OffsetCheckpoint, OsDir, PartitionMetadata};
 use klamm_protocol::Uuid;
+use klamm_testkit::eventually;
 
 use super::clients::{batch, batch_from, fetch, produce, values};
-use super::cluster::{Cluster, eventually};
+use super::cluster::Cluster;
 use super::offsets::delete;
 use super::removal::{rejoin, with_lagging_follower};
 use crate::broker::replicas::log_dir::CHECKPOINTS;
@@ -55,8 +56,8 @@ async fn crash_and_restart(cluster: &mut Cluster, id: i32) {
 
 async fn recreate_topic(cluster: &Cluster) {
     cluster.remove_topic();
-    let is_removed = || cluster.replicas(1).0.all_hosted().is_empty().then_some(());
-    eventually("the replica is removed", is_removed).await;
+    let is_removed = async || cluster.replicas(1).0.all_hosted().is_empty().then_some(());
+    eventually("the replica's removal", is_removed).await;
     cluster.create(&[&[1]]);
     cluster.hosts(1, 0).await;
 }
@@ -161,8 +162,8 @@ async fn emptied_log_recognizes_a_duplicate_after_a_crash() {
         }
         for id in [1, 2] {
             let segment = cluster.dir(id).join("orders-0/00000000000000000000.log");
-            let is_empty = || (!segment.exists()).then_some(());
-            eventually("the log is empty", is_empty).await;
+            let is_empty = async || (!segment.exists()).then_some(());
+            eventually("an empty log", is_empty).await;
         }
         for id in [1, 2] {
             cluster.kill(id).await;

@@ -12,6 +12,7 @@ use klamm_protocol::messages::offset_for_leader_epoch::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use klamm_protocol::records::{BatchBuilder, BatchOptions, NewRecord};
+use klamm_testkit::eventually;
 
 use super::clients::{batch, fetch, produce, values};
 use super::cluster::{Cluster, TOPIC};
@@ -262,12 +263,12 @@ async fn records_are_deleted_everywhere() {
     let start = start.with(&context, |state| Ok(state.log.start().0));
     assert_eq!(start.unwrap(), 3);
     cluster.configure("cleanup.policy", "compact");
-    let configured = || {
+    let configured = async || {
         let hosted = broker.0.hosted(super::cluster::place(0)).unwrap();
         let topic = hosted.with(&broker.0.context(), |state| Ok(state.topic.clone()));
         topic.unwrap().compacts.then_some(())
     };
-    super::cluster::eventually("the config is known", configured).await;
+    eventually("the config to be applied", configured).await;
     assert_eq!(
         delete(broker, 0, -1).await,
         Err(ErrorCode::POLICY_VIOLATION)
@@ -281,12 +282,12 @@ async fn retention_deletes_old_records() {
     cluster.configure("retention.ms", "1000");
     cluster.hosts(1, 0).await;
     let broker = cluster.replicas(1);
-    let configured = || {
+    let configured = async || {
         let hosted = broker.0.hosted(super::cluster::place(0)).unwrap();
         let topic = hosted.with(&broker.0.context(), |state| Ok(state.topic.clone()));
         (topic.unwrap().retention.ms == Some(1000)).then_some(())
     };
-    super::cluster::eventually("the config is known", configured).await;
+    eventually("the config to be applied", configured).await;
     for timestamp in [100, 300] {
         produce(broker, 0, 1, at(timestamp)).await;
     }

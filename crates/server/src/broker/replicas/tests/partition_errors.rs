@@ -16,10 +16,11 @@ use klamm_protocol::messages::offset_for_leader_epoch::{
 };
 use klamm_protocol::{ErrorCode, Uuid};
 use klamm_replica::TransactionMarker;
+use klamm_testkit::eventually;
 use tokio::time::timeout;
 
 use super::clients::{FETCH, batch, fetch_request, produce, produce_request};
-use super::cluster::{Cluster, LISTENER, TOPIC, TOPIC_ID, eventually};
+use super::cluster::{Cluster, LISTENER, TOPIC, TOPIC_ID};
 use super::offsets::{delete, list_request};
 use crate::broker::replicas::{Produced, Replicas};
 
@@ -137,8 +138,8 @@ async fn start(state: State) -> Cluster {
             .write(&[topic(other_id).into(), partition.into()]);
     }
     let (shared, image) = (&cluster.replicas(1).0, cluster.controller.image());
-    let is_applied = || (shared.image().topics() == image.topics()).then_some(());
-    eventually("the metadata is applied", is_applied).await;
+    let is_applied = async || (shared.image().topics() == image.topics()).then_some(());
+    eventually("the metadata to be applied", is_applied).await;
     drop(shared.publishing_stopped.lock());
     cluster
 }

@@ -3,12 +3,13 @@
 use std::future::Future;
 
 use expect_test::expect;
+use klamm_testkit::eventually;
 use tracing::Dispatch;
 use tracing::dispatcher::{set_default, with_default};
 use tracing::subscriber::NoSubscriber;
 
 use super::clients::{batch, produce};
-use super::cluster::{Cluster, eventually};
+use super::cluster::Cluster;
 use super::offsets::{at, delete};
 use crate::broker::replicas::periodic;
 
@@ -50,8 +51,8 @@ pub(super) async fn with_lagging_follower() -> Cluster {
 
 pub(super) async fn rejoin(cluster: &mut Cluster, id: i32) {
     cluster.start_broker(id).await;
-    let is_in_sync = || cluster.controller.isr(0).contains(&id).then_some(());
-    eventually("the broker rejoins the ISR", is_in_sync).await;
+    let is_in_sync = async || cluster.controller.isr(0).contains(&id).then_some(());
+    eventually("the broker to rejoin the ISR", is_in_sync).await;
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use klamm_log::{CleanShutdown, OsDir};
 use klamm_metadata::BrokerEpoch;
 use klamm_protocol::ErrorCode;
+use klamm_testkit::eventually;
 
 use super::clients::{batch, batch_from, fetch, produce, values};
 use super::cluster::{Cluster, TOPIC};
@@ -99,8 +100,8 @@ async fn killed_broker_recovers_its_records() {
 async fn topic_deletion_removes_its_logs() {
     let mut cluster = with_records().await;
     cluster.remove_topic();
-    let gone = || (!cluster.dir(1).join(format!("{TOPIC}-0")).exists()).then_some(());
-    super::cluster::eventually("the log is set aside", gone).await;
+    let gone = async || (!cluster.dir(1).join(format!("{TOPIC}-0")).exists()).then_some(());
+    eventually("the log to be renamed", gone).await;
     let refused = produce(cluster.replicas(1), 0, 1, batch(&["a"])).await;
     assert_eq!(ErrorCode(refused.error_code), ErrorCode::UNKNOWN_TOPIC_ID);
     // A recreated topic starts empty, even if the broker was offline meanwhile.
@@ -125,8 +126,8 @@ async fn recreated_topic_recovers_from_a_torn_write() {
     cluster.start_broker(1).await;
     cluster.hosts(1, 0).await;
     cluster.remove_topic();
-    let gone = || (!cluster.dir(1).join(format!("{TOPIC}-0")).exists()).then_some(());
-    super::cluster::eventually("the log is set aside", gone).await;
+    let gone = async || (!cluster.dir(1).join(format!("{TOPIC}-0")).exists()).then_some(());
+    eventually("the log to be renamed", gone).await;
     cluster.create(&[&[1]]);
     cluster.hosts(1, 0).await;
     produce(cluster.replicas(1), 0, 1, batch(&["a"])).await;
@@ -147,12 +148,12 @@ async fn unknown_log_is_kept_as_stray() {
     cluster.kill(1).await;
     cluster.remove_topic();
     cluster.start_broker(1).await;
-    let stray = || {
+    let stray = async || {
         let names = std::fs::read_dir(cluster.dir(1)).unwrap();
         let mut names = names.map(|entry| entry.unwrap().file_name());
         names.find(|name| name.to_string_lossy().ends_with("-stray"))
     };
-    let stray = super::cluster::eventually("the log is set aside", stray).await;
+    let stray = eventually("the log to be renamed", stray).await;
     assert!(stray.to_string_lossy().starts_with("orders-0."));
     let kept = cluster.dir(1).join(stray).join("00000000000000000000.log");
     assert!(std::fs::metadata(kept).unwrap().len() > 0);

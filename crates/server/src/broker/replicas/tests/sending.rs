@@ -8,11 +8,12 @@ use klamm_log::{Log, LogOptions, OpenFiles, Recover};
 use klamm_net::write_segments;
 use klamm_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchResponse};
 use klamm_protocol::{BrokerId, LeaderEpoch, Offset, frame};
+use klamm_testkit::eventually;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpSocket, TcpStream};
 
 use super::clients::{FETCH, batch, fetch_request, produce};
-use super::cluster::{Cluster, eventually, place};
+use super::cluster::{Cluster, place};
 use crate::broker::replicas::fetch::{MIN_REGION_BYTES, SegmentRegion};
 
 /// The approximate overhead of a single-record batch.
@@ -126,8 +127,8 @@ fn sent(cluster: &Cluster, id: i32) -> u64 {
 }
 
 async fn begins(cluster: &Cluster) {
-    let begun = || (sent(cluster, 1) > 0).then_some(());
-    eventually("the answer begins", begun).await;
+    let begun = async || (sent(cluster, 1) > 0).then_some(());
+    eventually("the start of the response", begun).await;
 }
 
 const LENS: [usize; 12] = [
@@ -155,14 +156,14 @@ async fn a_slow_reader_gets_the_bytes_of_the_files() {
     // Later appends and deletion do not affect the response.
     fill(&cluster, 10, 1 << 20).await;
     cluster.remove_topic();
-    let removed = || cluster.log_dirs(1).is_empty().then_some(());
-    eventually("the files are removed", removed).await;
+    let removed = async || cluster.log_dirs(1).is_empty().then_some(());
+    eventually("the files' removal", removed).await;
     assert_is_all(&decoded(frame_of(stream).await), &files);
     let lens = files.iter().map(Vec::len);
     let long = lens.filter(|len| *len >= MIN_REGION_BYTES).sum::<usize>();
     assert_eq!(sent(&cluster, 1), long as u64);
-    let released = || (cluster.replicas(1).0.regions.permits_in_use() == 0).then_some(());
-    eventually("no file is kept open", released).await;
+    let released = async || (cluster.replicas(1).0.regions.permits_in_use() == 0).then_some(());
+    eventually("the files to be closed", released).await;
 }
 
 #[tokio::test]
@@ -210,8 +211,8 @@ async fn stalled_reader_holds_few_files_until_it_times_out() {
     fill_all(&cluster, &lens).await;
     let mut stream = asked(&cluster, &request(lens.len() as i32)).await;
     let taken = |places| (cluster.replicas(1).0.regions.permits_in_use() == places).then_some(());
-    eventually("what is sent is let go", || taken(most - 1)).await;
-    eventually("the connection ends", || taken(0)).await;
+    eventually("the sent files to be released", async || taken(most - 1)).await;
+    eventually("the connection to close", async || taken(0)).await;
     let mut got = Vec::new();
     let _ = stream.read_to_end(&mut got).await;
     assert!(!is_whole(&got));
@@ -227,8 +228,8 @@ async fn truncated_file_closes_the_connection() {
     assert!(is_whole(&whole));
     let before = sent(&cluster, 1);
     let stream = asked(&cluster, &request(2)).await;
-    let begun = || (sent(&cluster, 1) > before).then_some(());
-    eventually("the answer begins", begun).await;
+    let begun = async || (sent(&cluster, 1) > before).then_some(());
+    eventually("the start of the response", begun).await;
     assert!(
         sent(&cluster, 1) - before < CUT as u64,
         "it waits for its reader"
@@ -259,8 +260,8 @@ async fn rewritten_log_closes_the_connection() {
     let whole = frame_of(asked(&cluster, &request(1)).await).await;
     let before = sent(&cluster, 1);
     let stream = asked(&cluster, &request(1)).await;
-    let begun = || (sent(&cluster, 1) > before).then_some(());
-    eventually("the answer begins", begun).await;
+    let begun = async || (sent(&cluster, 1) > before).then_some(());
+    eventually("the start of the response", begun).await;
     let shared = &cluster.replicas(1).0;
     let hosted = shared.hosted(place(0)).unwrap();
     let cut = shared.with(&hosted, &shared.context(), |state| {
@@ -286,8 +287,8 @@ async fn followers_replicate_by_zero_copy() {
     cluster.hosts(2, 0).await;
     fill(&cluster, 0, 4 << 20).await;
     let wanted = cluster.log_bytes(1, 0);
-    let same = || (cluster.log_bytes(2, 0) == wanted).then_some(());
-    eventually("the follower has it", same).await;
+    let same = async || (cluster.log_bytes(2, 0) == wanted).then_some(());
+    eventually("the follower to catch up", same).await;
     assert!(sent(&cluster, 1) >= 1 << 20, "{}", sent(&cluster, 1));
     assert_eq!(sent(&cluster, 2), 0);
 }

@@ -8,8 +8,9 @@ use klamm_protocol::messages::api_versions::{ApiVersion, ApiVersionsRequest, Api
 use klamm_protocol::messages::fetch::FetchRequest;
 use klamm_protocol::messages::list_offsets::ListOffsetsRequest;
 use klamm_protocol::{ApiKey, Request, frame};
+use klamm_testkit::eventually;
 
-use super::cluster::{LISTENER, eventually, place};
+use super::cluster::{LISTENER, place};
 use crate::broker::replicas::Replicas;
 use crate::broker::replicas::fetch::Fetched;
 use crate::rpc::{Origin, RequestError, RequestResult, Service, decode, respond};
@@ -70,14 +71,14 @@ impl Serving {
                 .unwrap()
                 .insert((index, epoch));
             if self.leaders.is_apache && !is_new {
-                let shared = &self.replicas.0;
-                let is_known = || {
+                let shared = Arc::clone(&self.replicas.0);
+                let is_known = async move || {
                     let hosted = shared.hosted(place(index))?;
                     let known =
                         hosted.with(&shared.context(), |state| Ok(state.replica.leader_epoch()));
                     (known.ok()?.0 >= epoch).then_some(())
                 };
-                eventually("the leader knows the epoch", is_known).await;
+                eventually("the leader to apply the epoch", is_known).await;
             }
         }
     }

@@ -9,9 +9,10 @@ use klamm_protocol::messages::produce::ProduceRequest;
 use klamm_protocol::records::BatchOptions;
 use klamm_protocol::{ErrorCode, LeaderEpoch};
 use klamm_replica::TransactionMarker;
+use klamm_testkit::eventually;
 
 use super::clients::{FETCH, PRODUCE, batch, batch_of, fetch_request, produce, produce_request};
-use super::cluster::{Cluster, LISTENER, TOPIC, eventually};
+use super::cluster::{Cluster, LISTENER, TOPIC};
 use crate::broker::replicas::leader_log::PendingCommit;
 use crate::broker::replicas::{Produced, Replicas};
 
@@ -129,7 +130,7 @@ async fn transactions_survive_failover_restarts_and_missing_indexes() {
 
     // The follower completes its roll in the background.
     let file = |suffix| cluster.dir(2).join(format!("{TOPIC}-0/{:020}.{suffix}", 1));
-    eventually("the snapshot of the roll", || {
+    eventually("the snapshot of the roll", async || {
         file("snapshot").exists().then_some(())
     })
     .await;
