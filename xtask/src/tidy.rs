@@ -2,6 +2,7 @@
 
 mod bans;
 mod layers;
+mod links;
 mod module_layers;
 mod modules;
 mod source;
@@ -46,10 +47,10 @@ impl fmt::Display for Finding {
 pub(crate) fn run(root: &Path) -> Result<bool, String> {
     let paths = files(root)?;
     let mut sources = Vec::new();
-    for path in paths {
+    for path in &paths {
         // Binary files are skipped.
-        if let Ok(text) = fs::read_to_string(root.join(&path)) {
-            sources.push(Source::new(path, text));
+        if let Ok(text) = fs::read_to_string(root.join(path)) {
+            sources.push(Source::new(path.clone(), text));
         }
     }
     let mut findings = Vec::new();
@@ -58,6 +59,7 @@ pub(crate) fn run(root: &Path) -> Result<bool, String> {
         module_layers::check(source, &mut findings);
         width::check(source, &mut findings);
     }
+    links::check(&paths, &sources, &mut findings);
     modules::check(&sources, &mut findings);
     layers::check(&metadata(root)?, &sources, &mut findings);
     findings.sort();
