@@ -28,3 +28,4 @@ mod support;
 mod terminal;
 mod trouble;
 mod up;
+mod walk_through;

@@ -23,7 +23,7 @@ async fn up(flags: &str) -> (Child, Value) {
     ready(start(&format!("up --port 0 --output json {flags}"))).await
 }
 
-async fn ready(mut child: Child) -> (Child, Value) {
+pub(crate) async fn ready(mut child: Child) -> (Child, Value) {
     let stdout = child.stdout.take().expect("a pipe");
     let line = BufReader::new(stdout).lines().next_line().await;
     let line = line.expect("text").expect("it says where it is");

@@ -59,6 +59,13 @@ pub(crate) fn start_within(limit: &str, words: &str) -> Child {
     spawn(&mut shell, words)
 }
 
+/// Starts klamm in a working directory, with `NAME=VALUE` environment variables.
+pub(crate) fn start_with_env(words: &str, directory: &Path, variables: &[String]) -> Child {
+    let mut env = Command::new("env");
+    env.current_dir(directory).args(variables).arg(KLAMM);
+    spawn(&mut env, words)
+}
+
 fn spawn(command: &mut Command, words: &str) -> Child {
     command
         .args(words.split_whitespace())
