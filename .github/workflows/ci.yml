@@ -4,6 +4,9 @@ on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
 
 permissions:
   contents: read
@@ -24,3 +27,40 @@ jobs:
           cache: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: bash .ci/run
+
+  checks:
+    runs-on: ubuntu-latest
+    container: rust:1.95-trixie
+    timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        suite: [advisories, msrv, semver]
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # semver builds the released commits.
+          fetch-depth: 0
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: bash .ci/full ${{ matrix.suite }}
+
+  # .ci/full draws a seed, and prints how to replay it.
+  fresh-seeds:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-latest
+    container:
+      image: rust:1.95-trixie
+      options: --init
+    timeout-minutes: 360
+    strategy:
+      fail-fast: false
+      matrix:
+        suites: [tests, codec controller twins, safety, lifecycle]
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: interop/clients/go/go.mod
+          cache: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: bash .ci/full install ${{ matrix.suites }}

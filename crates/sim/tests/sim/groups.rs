@@ -2,6 +2,8 @@
 
 use klamm_sim::{GroupFault, run_groups};
 
+use crate::shifted;
+
 #[test]
 fn groups_keep_their_offsets_and_converge() {
     let seeds = if std::env::var_os("KLAMM_FULL").is_some() {
@@ -10,8 +12,9 @@ fn groups_keep_their_offsets_and_converge() {
         50
     };
     let run = |seed| run_groups(seed, None).unwrap_or_else(|violation| panic!("{violation}"));
-    let reports: Vec<_> = (0..seeds).map(run).collect();
-    assert_eq!(run(0), reports[0], "a run must be deterministic");
+    let seeds = shifted(0..seeds);
+    let reports: Vec<_> = seeds.clone().map(run).collect();
+    assert_eq!(run(seeds.start), reports[0], "a run must be deterministic");
     assert!(reports.iter().all(|it| it.checked_offsets > 0));
     assert!(reports.iter().map(|it| it.lost_records).sum::<usize>() > 100);
     assert!(reports.iter().map(|it| it.compacted_records).sum::<usize>() > 100);

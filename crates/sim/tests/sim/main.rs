@@ -1,4 +1,5 @@
-//! Simulation invariant tests. `KLAMM_FULL=1` runs ten times as many seeds.
+//! Simulation invariant tests. `KLAMM_FULL=1` runs ten times as many seeds, and `KLAMM_SEED`
+//! selects other ones.
 
 mod controller;
 mod groups;
@@ -9,6 +10,13 @@ use std::time::Duration;
 
 use klamm_sim::{Plan, run, trace};
 
+/// Shifts a range of seeds by `KLAMM_SEED`. Tests that look for a certain event keep their seeds.
+fn shifted(seeds: Range<u64>) -> Range<u64> {
+    let shift =
+        std::env::var("KLAMM_SEED").map_or(0, |seed| seed.parse().expect("KLAMM_SEED is a number"));
+    seeds.start + shift..seeds.end + shift
+}
+
 /// Runs one shard of the seeds, so that tests run in parallel.
 fn hold(plan: fn(u64) -> Plan, share: Range<u64>) {
     let factor = if std::env::var_os("KLAMM_FULL").is_some() {
@@ -16,7 +24,7 @@ fn hold(plan: fn(u64) -> Plan, share: Range<u64>) {
     } else {
         1
     };
-    for seed in share.start * factor..share.end * factor {
+    for seed in shifted(share.start * factor..share.end * factor) {
         if let Err(failure) = run(plan(seed)) {
             panic!("{failure}");
         }

@@ -2,10 +2,13 @@
 
 use klamm_sim::transactions::{Fault, Statistics, run};
 
+use crate::shifted;
+
 #[test]
 fn transactions_are_atomic_and_never_hang() {
     let is_full = std::env::var_os("KLAMM_FULL").is_some();
-    let seeds = 0..if is_full { 2_000 } else { 100 };
+    let seeds = shifted(0..if is_full { 2_000 } else { 100 });
+    let first = seeds.start;
     let runs: Vec<_> = seeds.map(|seed| run(seed, None).unwrap()).collect();
     let total = |count: fn(&Statistics) -> u64| runs.iter().map(count).sum::<u64>();
     assert!(total(|run| run.commits) > 1_000);
@@ -13,7 +16,7 @@ fn transactions_are_atomic_and_never_hang() {
     assert!(total(|run| run.timeouts) > 50);
     assert!(total(|run| run.overflows) > 50);
     assert!(total(|run| run.truncated) > 50);
-    assert_eq!(run(7, None), Ok(runs[7]));
+    assert_eq!(run(first + 7, None), Ok(runs[7]));
 }
 
 #[test]
