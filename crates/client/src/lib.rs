@@ -1,5 +1,7 @@
 //! A Kafka client: admin calls, records, metadata, retries and deadlines.
 //!
+//! This crate is meant for applications.
+//!
 //! [`Producer`] writes records, [`Consumer`] reads them, and [`Admin`] inspects and changes
 //! clusters. [`ClientBuilder`] creates any of them from a Kafka properties file, including TLS and
 //! SASL.

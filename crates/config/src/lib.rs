@@ -1,5 +1,7 @@
 //! Kafka's properties files and key tables: text in, typed values out.
 //!
+//! This crate is a building block of klamm. Applications should start with `klamm-client`.
+//!
 //! This crate does no I/O: the caller supplies the text, a file name for messages, and a [`Lookup`]
 //! for config providers. [`Properties`] parses the format of `java.util.Properties`, a [`KeyTable`]
 //! defines keys and their valid values, and [`ClientSettings`] is a parsed client configuration.

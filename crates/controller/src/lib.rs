@@ -1,6 +1,8 @@
 //! The logic of a Kafka controller: leader election, ISR changes, replica placement and the admin
 //! APIs.
 //!
+//! This crate is a building block of klamm. Applications should start with `klamm-client`.
+//!
 //! This crate is pure: no clock, socket, file or randomness. Handlers read the cluster's
 //! [`Image`](klamm_metadata::Image) and return records; they never modify it.
 //!
@@ -16,7 +18,7 @@
 //!
 //! Elections and partition changes are tested exhaustively against a reference model.
 //! `interop/tests/controller` compares them, and the config, feature, ACL, quota and credential handlers,
-//! with Apache Kafka's classes. `docs/differences.md` lists the intentional differences.
+//! with Apache Kafka's classes. `docs/reference/differences.md` lists the intentional differences.
 
 mod allocate_producer_ids;
 mod alter_client_quotas;

@@ -86,7 +86,7 @@ pub enum Error<E> {
     /// replace an existing cluster's metadata.
     #[error(
         "the metadata snapshot at offset {0} has no metadata.version; follow \"Replacing a disk\" \
-         in docs/quorum.md"
+         in docs/guides/quorum.md"
     )]
     NoMetadataVersion(Offset),
     /// The records that a controller appends on becoming active could not be written.

@@ -1,5 +1,7 @@
 //! The runtime shared by the group and transaction coordinators.
 //!
+//! This crate is a building block of klamm. Applications should start with `klamm-client`.
+//!
 //! A [`Coordinator`] is the state stored in one partition of an internal topic. It lives on that
 //! partition's leader for one leader epoch: [`replay`] rebuilds it from the log, and a [`Runtime`]
 //! then feeds it requests, timeouts and metadata changes.

@@ -1,4 +1,4 @@
-//! JSON output. `docs/explain.md` documents the keys.
+//! JSON output. `docs/reference/klamm-explain.md` documents the keys.
 
 mod bytes;
 mod capture;

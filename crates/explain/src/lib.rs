@@ -1,5 +1,7 @@
 //! Explains Kafka messages, captures and logs byte by byte.
 //!
+//! This crate is a building block of klamm. Applications should start with `klamm-client`.
+//!
 //! [`decode`] interprets the message schemas, which are parsed on first use, and returns a [`Tree`]
 //! whose nodes cover every input byte. Malformed input yields a partial tree and a list of
 //! [`Problem`]s. The [`text`], [`json`] and [`html`] modules render trees. [`smallest_frame`]

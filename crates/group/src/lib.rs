@@ -1,5 +1,7 @@
 //! Kafka's group coordinator: classic groups, consumer groups (KIP-848) and committed offsets.
 //!
+//! This crate is a building block of klamm. Applications should start with `klamm-client`.
+//!
 //! A [`GroupCoordinator`] holds the groups of one `__consumer_offsets` partition, and reads and
 //! writes the same records as Apache Kafka. A [`klamm_coordinator::Runtime`] passes it each
 //! [`GroupCall`] and releases the [`Response`] once the state behind it is committed.

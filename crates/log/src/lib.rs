@@ -1,9 +1,11 @@
 //! Kafka's on-disk storage: partition logs with their segments and indexes, metadata snapshots, and
 //! state files.
 //!
-//! The files are compatible with Apache Kafka in both directions. This is the only klamm crate that
-//! accesses data files. It uses blocking `pread` and `pwritev` calls and no memory mapping, so
-//! servers call it from threads that may block.
+//! This crate is a building block of klamm. Applications should start with `klamm-client`.
+//!
+//! The files are compatible with Apache Kafka in both directions. This crate uses blocking `pread`
+//! and `pwritev` calls and no memory mapping, so any call may wait for the disk. The broker appends
+//! and reads on its runtime threads nevertheless, because those calls normally hit the page cache.
 //!
 //! Appends are durable only after a flush, and a failed write is rolled back. Recovery truncates a
 //! torn write but, unlike Apache Kafka, fails on other corruption (see [`Log::open`]). An index is

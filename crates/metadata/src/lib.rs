@@ -1,5 +1,7 @@
 //! An in-memory model of a Kafka cluster's metadata, built by replaying the metadata log.
 //!
+//! This crate is a building block of klamm. Applications should start with `klamm-client`.
+//!
 //! This crate is pure: no clock, socket, file or randomness.
 //!
 //! - [`Record`] is a metadata log record. [`MetadataVersion`] selects its encoding version, and

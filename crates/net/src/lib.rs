@@ -1,5 +1,7 @@
 //! Connections for the Kafka protocol: addresses, framing, pipelined requests and deadlines.
 //!
+//! This crate is a building block of klamm. Applications should start with `klamm-client`.
+//!
 //! - [`ServerAddress`]: a parsed `host:port`.
 //! - [`Connector`]: opens streams. [`TcpConnector`] is plain TCP, and [`SecureConnector`] adds TLS
 //!   and SASL.

@@ -1,4 +1,4 @@
-//! The plan file format, specified in `docs/leadership.md`.
+//! The plan file format, specified in `docs/guides/moving-leadership.md`.
 //!
 //! Every later release must read version 1. The checksum covers the serialization of the types
 //! below, so their field names and field order are part of the format.

@@ -1,5 +1,7 @@
 //! Plans changes of partition leadership. This crate does no I/O; `klamm-client` executes the plans.
 //!
+//! This crate is meant for applications, together with `klamm-client`.
+//!
 //! Kafka has no request that names a new leader. A [`Plan`] therefore reorders replica lists, which
 //! copies no data, and runs preferred leader elections. It records each original order, so it also
 //! serves as the journal from which the change is resumed or restored.

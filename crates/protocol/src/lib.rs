@@ -1,5 +1,7 @@
 //! The Kafka protocol of Apache Kafka 4.4.0: every message, record batches, frames and error codes.
 //!
+//! This crate is meant for applications that need raw messages; most need only `klamm-client`.
+//!
 //! This crate is pure: bytes in, values out. It opens no socket or file, reads no clock and,
 //! without the `compression` feature, needs no `std`.
 //!

@@ -80,7 +80,8 @@ impl fmt::Display for Diagnostic {
             } => write!(
                 f,
                 "node {replica} cannot fetch: its epoch {replica_epoch} is later than the \
-                 leader's epoch {epoch}; see \"A node is in a later epoch\" in docs/quorum.md"
+                 leader's epoch {epoch}; see \"A node is in a later epoch\" in \
+                 docs/guides/quorum.md"
             ),
             Self::EpochSkipped { replica, epoch } => write!(
                 f,

@@ -1,5 +1,7 @@
 //! Partition replication: the leader and follower state machine, without I/O.
 //!
+//! This crate is a building block of klamm. Applications should start with `klamm-client`.
+//!
 //! [`Replica`] is the local replica of a partition. Its inputs are partition metadata, Produce and
 //! Fetch requests, and responses from the leader and the controller. Its outputs are log writes,
 //! requests and responses; see its documentation for the contract. [`Producers`] tracks idempotent

@@ -1,5 +1,7 @@
 //! Kafka's message schemas as data.
 //!
+//! This crate is a building block of klamm. Applications should start with `klamm-client`.
+//!
 //! An Apache Kafka schema file defines a message's fields, their versions and their encoding. This
 //! crate parses schemas ([`Schema::parse`]), generates Rust from them ([`rust`]), and provides a
 //! reference encoder ([`value`]) for testing the generated code. Only [`load_dir`], which is meant

@@ -1,5 +1,7 @@
 //! TLS and SASL for Kafka connections, configured with Kafka's own properties.
 //!
+//! This crate is a building block of klamm. Applications should start with `klamm-client`.
+//!
 //! [`ClientSecurity`] turns `security.protocol`, `ssl.*` and `sasl.*` into a [`TlsClient`] and a
 //! [`SaslClient`]. This crate never touches a Kafka connection: `klamm-net` drives both handshakes.
 //! Its functions block, because they read key stores and contact identity providers.

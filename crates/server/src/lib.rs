@@ -1,6 +1,8 @@
 //! Kafka nodes: the sockets, files and threads around klamm's pure Raft, controller and replica
 //! cores.
 //!
+//! Applications use this crate in their tests, through [`EmbeddedCluster`].
+//!
 //! - [`settings`] parses and validates `server.properties`.
 //! - [`mod@format`] prepares a node's data directories.
 //! - [`ControllerNode`] runs a controller, [`BrokerNode`] a broker, and [`ServerNode`] either or

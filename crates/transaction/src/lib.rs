@@ -1,5 +1,7 @@
 //! The transaction coordinator for one partition of `__transaction_state`.
 //!
+//! This crate is a building block of klamm. Applications should start with `klamm-client`.
+//!
 //! A transaction is a two-phase commit. Its outcome is decided when a PrepareCommit or PrepareAbort
 //! record commits. The coordinator then writes a marker to each of the transaction's partitions,
 //! retrying until all are acknowledged, and records CompleteCommit or CompleteAbort. A coordinator

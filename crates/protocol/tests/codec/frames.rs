@@ -46,7 +46,7 @@ fn the_smallest_elect_leaders_frames_have_their_sizes() {
             (request.unwrap().len(), response.unwrap().len())
         })
         .collect();
-    // Version 2 is that of the reference; version 1 adds an int8 and an int16 to version 0.
+    // Version 1 adds an int8 and an int16 to version 0, and version 2 uses compact lengths.
     assert_eq!(sizes, [(32, 30), (33, 32), (29, 28)]);
 }
 

@@ -49,7 +49,7 @@ impl LockedDir {
             if let Err(FormatError::StrayLog { .. }) = check_no_log(&path) {
                 let file = path.join(MetaProperties::FILE_NAME);
                 let problem = "the file is missing, but the directory has a metadata log; restore \
-                               the file, or follow \"Replacing a disk\" in docs/quorum.md";
+                               the file, or follow \"Replacing a disk\" in docs/guides/quorum.md";
                 let problem = problem.to_owned();
                 return Err(LogError::Unreadable { file, problem }.into());
             }
