@@ -17,8 +17,8 @@
 //!   clean elections, unless a client requests an unclean one.
 //!
 //! Elections and partition changes are tested exhaustively against a reference model.
-//! `interop/tests/controller` compares them, and the config, feature, ACL, quota and credential handlers,
-//! with Apache Kafka's classes. `docs/reference/differences.md` lists the intentional
+//! `interop/tests/controller` compares them, and the config, feature, ACL, quota and credential
+//! handlers, with Apache Kafka's classes. `docs/reference/differences.md` lists the intentional
 //! differences.
 
 mod allocate_producer_ids;
