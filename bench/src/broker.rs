@@ -18,19 +18,19 @@ use machine::Machine;
 
 /// Partitions that are written to.
 const PARTITIONS: usize = 6;
-/// Partitions with which an idle cluster is looked at.
+/// The number of partitions with which an idle cluster is measured.
 const SOME: usize = 1_000;
 
-/// How much is done.
+/// The size of the workload.
 #[derive(Clone, Copy, Debug)]
 struct Size {
     samples: usize,
     small: Load,
     large: Load,
-    /// How long new replicas may keep a cluster busy, and how long it is looked at then.
+    /// How long new replicas may keep a cluster busy. It is then measured for `idle`.
     settle: Duration,
     idle: Duration,
-    /// Partitions that nobody writes to, while others are.
+    /// The number of idle partitions that exist during a produce load.
     many: usize,
 }
 
@@ -65,7 +65,7 @@ impl Size {
     };
 }
 
-/// Of the records of all partitions, what one has at least.
+/// Any one partition is assumed to hold at least `1 / SURE_SHARE` of all records.
 const SURE_SHARE: usize = 10;
 
 pub(crate) fn run(form: Form, report: &mut Report) -> Result<()> {

@@ -1,4 +1,4 @@
-//! Reads a large capture with `klamm explain`, beside reading the file alone and beside tshark.
+//! Times `klamm explain` on a large capture, against only reading the file and against tshark.
 
 mod traffic;
 
@@ -69,7 +69,7 @@ pub(crate) fn run(options: &Options, report: &mut Report) -> Result<()> {
     Ok(())
 }
 
-/// Seconds to read a file and do nothing with it.
+/// Returns the seconds taken to read a file and discard its contents.
 fn read_alone(path: &Path) -> std::io::Result<f64> {
     let mut file = File::open(path)?;
     let mut buffer = vec![0; 1 << 20];
@@ -78,7 +78,7 @@ fn read_alone(path: &Path) -> std::io::Result<f64> {
     Ok(start.elapsed().as_secs_f64())
 }
 
-/// Seconds that a command takes, whose output nobody reads.
+/// Returns the seconds that a command takes, with its output discarded.
 fn command(command: &[&str]) -> Result<f64> {
     let start = Instant::now();
     let status = Command::new(command[0])

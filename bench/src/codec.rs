@@ -1,4 +1,5 @@
-//! Encodes and decodes the same messages with klamm and with the `kafka-protocol` crate, in turns.
+//! Encodes and decodes the same messages alternately with klamm and with the `kafka-protocol`
+//! crate.
 
 mod measure;
 mod messages;

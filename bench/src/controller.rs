@@ -1,4 +1,4 @@
-//! Runs klamm's controller and Apache Kafka's in turns, on the same requests of the same driver.
+//! Runs klamm's controller and Apache Kafka's alternately, on the same requests of the same driver.
 
 mod failover;
 mod scale;
@@ -11,12 +11,12 @@ use scripted::Size;
 
 /// Partitions of the topic whose leaders are killed.
 const FAILOVER_PARTITIONS: usize = 300;
-/// How often a broker is killed.
+/// The number of broker kills.
 const FAILOVER_SAMPLES: usize = 5;
 
 pub(crate) fn run(form: Form, report: &mut Report) -> Result<()> {
     report.checks_only_memory = form.quick;
-    // The driver's brokers go on while the main thread waits for a process.
+    // The driver's brokers keep running while the main thread waits for a process.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()

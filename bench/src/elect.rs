@@ -1,4 +1,4 @@
-//! Runs `klamm elect` and Apache Kafka's own tool in turns, on one cluster and the same elections.
+//! Runs `klamm elect` and Apache Kafka's tool alternately, on one cluster and the same elections.
 
 mod cluster;
 mod process;

@@ -1,4 +1,4 @@
-//! Topics of scripted brokers, and what is measured on them.
+//! Topics on scripted brokers, and the timed operations on them.
 
 use std::time::{Duration, Instant};
 
@@ -15,23 +15,22 @@ use crate::{Client, Result, check};
 
 /// Partitions of each topic.
 pub(crate) const TOPIC_PARTITIONS: usize = 1_000;
-/// How long a server may take for a request.
+/// The request timeout.
 const TIMEOUT_MS: i32 = 120_000;
-/// Topics that a request changes where its time does not count: Apache Kafka writes no more than
-/// 10,000 records for one.
+/// Topics per untimed request. Apache Kafka writes at most 10,000 records per request.
 const PREPARED_TOPICS: usize = 5;
 
 /// Topics of [`TOPIC_PARTITIONS`] partitions, each with the brokers 1 and 2 as its replicas.
 #[derive(Debug)]
 pub(crate) struct Topics {
     names: Vec<String>,
-    /// Whether broker 2 is the preferred leader, and leads.
+    /// Whether broker 2 is both the preferred and the current leader.
     is_swapped: bool,
 }
 
 impl Topics {
-    /// Creates topics with so many partitions in all, `at_once` of the topics a request, and says how
-    /// long that took.
+    /// Creates topics with this many partitions in total, `at_once` topics per request, and returns
+    /// the elapsed time.
     pub(crate) async fn create(
         client: &Client,
         prefix: &str,
@@ -61,8 +60,8 @@ impl Topics {
         self.names.len() * TOPIC_PARTITIONS
     }
 
-    /// Makes every partition's other replica the preferred leader, by reassigning the same replicas in
-    /// another order: nothing is copied, and all need an election.
+    /// Makes every partition's other replica the preferred leader by reordering its replicas. No
+    /// data is copied, and every partition then needs an election.
     pub(crate) async fn swap(&mut self, client: &Client) -> Result<()> {
         self.is_swapped = !self.is_swapped;
         let replicas: [i32; 2] = if self.is_swapped { [2, 1] } else { [1, 2] };
@@ -96,8 +95,8 @@ impl Topics {
         Ok(())
     }
 
-    /// Elects the preferred leader of every partition, `at_once` of the topics a request, and says how
-    /// long that took.
+    /// Elects the preferred leader of every partition, `at_once` topics per request, and returns
+    /// the elapsed time.
     pub(crate) async fn elect(&self, client: &Client, at_once: usize) -> Result<Duration> {
         let requests: Vec<_> = self.names.chunks(at_once).map(election).collect();
         let mut elected = 0;

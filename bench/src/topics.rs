@@ -1,4 +1,4 @@
-//! The topics that are written to, and those that only have to be there.
+//! Creates and deletes the benchmarks' topics, both loaded and idle.
 
 use klamm_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use klamm_protocol::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
@@ -7,11 +7,11 @@ use klamm_testkit::Poll;
 
 use crate::{Client, Result, check};
 
-/// Every partition has so many replicas.
+/// The replication factor.
 pub(crate) const REPLICAS: usize = 3;
 const TIMEOUT_MS: i32 = 120_000;
 
-/// Creates a topic, and waits until every replica of it is in its ISR.
+/// Creates a topic, and waits until all of its ISRs are full.
 pub(crate) async fn create(client: &Client, name: &str, partitions: usize) -> Result<()> {
     let request = CreateTopicsRequest {
         topics: vec![CreatableTopic {
@@ -29,7 +29,7 @@ pub(crate) async fn create(client: &Client, name: &str, partitions: usize) -> Re
     in_sync(client, name, partitions, REPLICAS).await
 }
 
-/// Waits until every partition of a topic has a leader and so many replicas in its ISR.
+/// Waits until every partition of a topic has a leader and an ISR of the given size.
 pub(crate) async fn in_sync(
     client: &Client,
     name: &str,
@@ -53,7 +53,6 @@ pub(crate) async fn in_sync(
     response.await.map(drop)
 }
 
-/// Deletes a topic.
 pub(crate) async fn delete(client: &Client, name: &str) -> Result<()> {
     let request = DeleteTopicsRequest {
         topics: vec![DeleteTopicState {

@@ -1,13 +1,13 @@
-//! What a process uses, as Linux tells in `/proc`.
+//! The resource usage of a process, from Linux's `/proc`.
 
 use std::time::Duration;
 
 use crate::Result;
 
-/// Ticks of a second in `/proc/PID/stat`; the same on every architecture.
+/// Clock ticks per second in `/proc/PID/stat`; the same on every architecture.
 const TICKS: u32 = 100;
 
-/// The memory that is resident, in MiB.
+/// The resident memory, in MiB.
 pub(crate) fn resident_mib(pid: u32) -> Result<f64> {
     status_mib(pid, "VmRSS")
 }
@@ -26,12 +26,12 @@ fn status_mib(pid: u32, field: &str) -> Result<f64> {
     Ok(kib.ok_or(format!("the status of process {pid} has no {field}"))? / 1024.0)
 }
 
-/// How long all threads of a process have run, in its own code and in the kernel's.
+/// The user and system CPU time of all threads of a process.
 pub(crate) fn cpu_time(pid: u32) -> Result<Duration> {
     /// The fields `utime` and `stime`, counted after the command's name.
     const USED: [usize; 2] = [11, 12];
     let stat = read(pid, "stat")?;
-    // The name is in parentheses and may have any in itself.
+    // The command name is in parentheses and may itself contain parentheses.
     let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields);
     let fields: Vec<&str> = fields.split_whitespace().collect();
     let ticks = |at: usize| fields.get(at)?.parse::<u32>().ok();
@@ -50,10 +50,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_this_process() {
+    fn reads_the_usage_of_this_process() {
         let pid = std::process::id();
         assert!(resident_mib(pid).is_ok_and(|mib| mib > 0.1));
-        // A tick has passed when this ends.
+        // Spins until at least one tick of CPU time is recorded.
         while cpu_time(pid).unwrap() == Duration::ZERO {}
         assert!(cpu_time(0).is_err());
     }

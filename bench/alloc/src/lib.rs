@@ -1,7 +1,7 @@
-//! The system's allocator, counting what one piece of code asks of it.
+//! A wrapper of the system allocator that counts the allocations of a piece of code.
 //!
-//! Counting is off but within [`measure`], so that it costs a timed loop one predictable branch an
-//! allocation. The counters are the process's: measure on one thread while no other allocates.
+//! Counting is enabled only within [`measure`], so a timed loop pays one predictable branch per
+//! allocation. The counters are process-wide: measure on one thread while no other allocates.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicUsize, Ordering::Relaxed};
@@ -9,11 +9,11 @@ use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicUsize, Ordering::Relaxed}
 /// What a piece of code allocated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Allocated {
-    /// How many times memory was asked for; growing a block counts once more.
+    /// The number of allocations; growing a block counts as one more.
     pub count: usize,
-    /// How many bytes were asked for in all; growing a block counts the growth.
+    /// The total bytes requested; growing a block adds only the growth.
     pub bytes: usize,
-    /// The most bytes held at one time, without what was held before.
+    /// The peak bytes in use, excluding memory that was allocated before.
     pub peak: usize,
 }
 
@@ -27,7 +27,7 @@ static BYTES: AtomicUsize = AtomicUsize::new(0);
 static HELD: AtomicIsize = AtomicIsize::new(0);
 static PEAK: AtomicIsize = AtomicIsize::new(0);
 
-/// Runs `code` and says what it allocated.
+/// Runs `code`, and returns its result and its allocations.
 pub fn measure<T>(code: impl FnOnce() -> T) -> (T, Allocated) {
     COUNT.store(0, Relaxed);
     BYTES.store(0, Relaxed);
@@ -55,14 +55,14 @@ fn less(bytes: usize) {
     HELD.fetch_sub(bytes as isize, Relaxed);
 }
 
-// SAFETY: every call is passed on to the system's allocator as it is.
+// SAFETY: every call is forwarded unchanged to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         if ON.load(Relaxed) {
             more(layout.size());
         }
-        // SAFETY: the caller keeps the contract, which is the same.
+        // SAFETY: the caller upholds the same contract that `System` requires.
         unsafe { System.alloc(layout) }
     }
 

@@ -1,5 +1,5 @@
-//! One cluster at a time, with the machine to itself and the producer: brokers of the other kind take
-//! a third of a core when nobody uses them, and what they wrote goes to the same disk.
+//! Measures one cluster at a time, which shares the machine only with the producer. The other
+//! implementation's brokers would use a third of a core even when idle, and write to the same disk.
 
 use std::time::Instant;
 
@@ -12,7 +12,7 @@ use super::{PARTITIONS, SOME, SURE_SHARE, Size, machine};
 use crate::cluster::Cluster;
 use crate::{Client, Result, topics};
 
-/// A cluster that is looked at.
+/// The cluster under test.
 pub(crate) struct Alone<'a> {
     pub(crate) cluster: Cluster,
     pub(crate) machine: &'a Machine,
@@ -29,8 +29,7 @@ impl Alone<'_> {
         self.produce("1 KB", large, is_klamm, &mut figures.large)?;
         self.consume(large, &mut figures.consume)?;
         self.idle(figures)?;
-        // Apache Kafka's brokers do not come to an end of the load with 12,000 replicas on one small
-        // machine.
+        // Apache Kafka's brokers do not finish the load with 12,000 replicas on one small machine.
         if is_klamm {
             self.beside_many(&mut figures.beside_many)?;
         }
@@ -65,7 +64,7 @@ impl Alone<'_> {
         self.delete("read")
     }
 
-    /// Memory and CPU time with partitions that nobody uses.
+    /// Measures memory and CPU time with idle partitions.
     fn idle(&self, figures: &mut Figures) -> Result<()> {
         self.say("idle");
         self.create("some", SOME)?;
@@ -81,7 +80,7 @@ impl Alone<'_> {
         self.delete("some")
     }
 
-    /// What partitions that nobody uses cost: the same load without them is the peer.
+    /// Measures the cost of idle partitions. The baseline is the same load without them.
     fn beside_many(&self, costs: &mut Costs) -> Result<()> {
         let Size { large, many, .. } = self.size;
         self.produce("1 KB", large, false, costs)?;

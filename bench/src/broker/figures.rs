@@ -1,17 +1,17 @@
-//! What is measured, of both kinds of brokers, and the rows that it makes.
+//! The measurements of both broker implementations, and their report rows.
 
 use super::load::Cost;
 use super::{SOME, Size};
 use crate::{Row, Samples, Target, Unit};
 
-/// How many times less CPU time than Apache Kafka's brokers klamm's are to take.
+/// The target ratio of Apache Kafka's CPU time to klamm's.
 const CPU_TIME: f64 = 4.0;
-/// How many times as much a producer is to get through.
+/// The target ratio of klamm's producer throughput to Apache Kafka's.
 const SPEED: f64 = 2.5;
-/// The ratio from which on two runs of the same are taken for equal.
+/// The minimum ratio at which two runs of the same load count as equal.
 const UNCHANGED: f64 = 0.8;
 
-/// What a load costs, and how fast it is.
+/// The CPU cost and throughput of a load.
 #[derive(Debug, Default)]
 pub(crate) struct Costs {
     cpu: Samples,
@@ -44,7 +44,7 @@ pub(crate) struct Figures {
     pub(crate) consume: Costs,
     pub(crate) memory_with_some: Samples,
     pub(crate) cpu_with_some: Samples,
-    /// klamm beside many idle partitions; its peer is klamm without them.
+    /// klamm with many idle partitions; the baseline is klamm without them.
     pub(crate) beside_many: Costs,
     pub(crate) rejoin: Samples,
 }
@@ -82,7 +82,7 @@ impl Figures {
     }
 }
 
-/// 10^6 bytes in MiB.
+/// Converts MB (10^6 bytes) to MiB.
 fn mib(mb: f64) -> f64 {
     mb * 1e6 / f64::from(1 << 20)
 }

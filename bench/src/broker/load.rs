@@ -1,4 +1,4 @@
-//! Apache Kafka's own tools as the load, and what the brokers spend on it.
+//! Generates load with Apache Kafka's tools, and measures its cost on the brokers.
 
 use std::process::{Command, Stdio};
 use std::time::Instant;
@@ -8,14 +8,14 @@ use klamm_harness::java::Java;
 use crate::Result;
 use crate::cluster::Cluster;
 
-/// What is written or read.
+/// The records to produce or consume.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Load {
     pub(crate) records: usize,
     pub(crate) record_bytes: usize,
 }
 
-/// What it took.
+/// The measured cost of one load.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cost {
     pub(crate) cpu_seconds_per_gb: f64,
@@ -27,7 +27,8 @@ impl Load {
         (self.records * self.record_bytes) as f64
     }
 
-    /// `ProducerPerformance` with acks=all, which is its default; the throughput is what it says.
+    /// Runs `ProducerPerformance` with its default of acks=all, and uses the throughput that it
+    /// reports.
     pub(crate) fn produce(self, cluster: &Cluster, topic: &str) -> Result<Cost> {
         let mut command = tool("org.apache.kafka.tools.ProducerPerformance");
         command.args(["--topic", topic, "--throughput", "-1"]);
@@ -54,8 +55,8 @@ impl Load {
         })
     }
 
-    /// `ConsoleConsumer --partition`, from a partition that has as many records at least. Its time is
-    /// that of the whole process.
+    /// Runs `ConsoleConsumer --partition` on a partition that has at least this many records. The
+    /// time is that of the whole process.
     pub(crate) fn consume(self, cluster: &Cluster, topic: &str) -> Result<Cost> {
         let mut command = tool("org.apache.kafka.tools.consumer.ConsoleConsumer");
         command.args(["--topic", topic, "--partition", "0", "--offset", "earliest"]);

@@ -1,9 +1,9 @@
-//! What a load finds on the machine, whatever ran before: nothing that is still to be written, and
-//! memory that is full of files, as that of a server is that has run for long.
+//! Puts the machine in the same state before each load: no dirty pages, and a full page cache, as
+//! on a long-running server.
 //!
-//! A virtual machine gives memory that is free back to its host. Whoever uses it again pays for that:
-//! with records of 1 KB as much as klamm's brokers need for all of their own work, and how much of it
-//! is paid depends on what was there before. Memory that files are in is not given back.
+//! A virtual machine returns free memory to its host, and the next process to use that memory pays
+//! to fault it back in. With 1 KB records this costs as much as all the work of klamm's brokers,
+//! and the amount depends on what ran before. Page cache memory is not returned.
 
 use std::cell::Cell;
 use std::fs::File;
@@ -13,18 +13,18 @@ use std::process::Command;
 use crate::Result;
 
 const MEMINFO: &str = "/proc/meminfo";
-/// Read at once.
+/// Bytes per read.
 const CHUNK: usize = 16 << 20;
-/// Of all memory, how much may be free.
+/// At most `1 / FREE_SHARE` of the memory may remain free.
 const FREE_SHARE: u64 = 8;
-/// How much longer than the memory the file is: what is read next is not there yet.
+/// The file's size as a multiple of the memory size, so that the next read is never cached.
 const TIMES: u64 = 4;
 
-/// The machine that all of it runs on.
+/// The machine that runs the benchmark.
 #[derive(Debug)]
 pub(crate) struct Machine {
     memory: u64,
-    /// A file without a block on the disk, whose bytes take memory when they are read.
+    /// A sparse file with no disk blocks. Reading it fills the page cache.
     hole: File,
     position: Cell<u64>,
 }
@@ -41,14 +41,14 @@ impl Machine {
         })
     }
 
-    /// Makes it ready for a load.
+    /// Flushes dirty pages and fills the page cache before a load.
     pub(crate) fn make_ready(&self) -> Result<()> {
         sync()?;
         self.fill()
     }
 
-    /// Reads until little memory is free. Where that does not come about, since files are kept
-    /// elsewhere or not for long, it ends after as much as there is memory.
+    /// Reads until little memory is free. If the file is cached elsewhere or evicted early, that
+    /// never happens, so this stops after reading as many bytes as the machine has memory.
     fn fill(&self) -> Result<()> {
         let mut chunk = vec![0; CHUNK];
         let mut read = 0;
@@ -63,7 +63,7 @@ impl Machine {
     }
 }
 
-/// Until all that was written is on the disk, so that a load does not pay for the one before.
+/// Flushes all dirty pages, so that a load does not pay for the previous one.
 pub(crate) fn sync() -> Result<()> {
     let status = Command::new("sync").status();
     match status.map_err(|error| format!("sync: {error}"))? {

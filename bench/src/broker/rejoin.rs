@@ -1,4 +1,4 @@
-//! A broker that was killed starts again, among others that went on.
+//! Restarts a killed broker while the other brokers keep running.
 
 use std::time::{Duration, Instant};
 
@@ -10,11 +10,11 @@ use crate::cluster::HEAP_MIB;
 use crate::topics::{self, REPLICAS};
 
 const BROKERS: [u32; 3] = [1, 2, 3];
-/// The one that is killed.
+/// The id of the broker to kill.
 const KILLED: u32 = 3;
 const TOPIC: &str = "rejoined";
-/// How long it takes, each time, from the start of its process until every ISR is whole: a controller
-/// and three brokers, each a process of its own, and partitions that nobody writes to.
+/// Returns, for each sample, the time from the broker's process start until every ISR is full. The
+/// controller and the three brokers are separate processes, and the partitions are idle.
 pub(crate) fn measure(
     runtime: &Runtime,
     program: &Program,

@@ -1,5 +1,5 @@
-//! A capture of made-up but ordinary traffic: producers that write batches, consumers that fetch
-//! them, and the small requests that go with both, in packets of Ethernet's usual size.
+//! A capture of synthetic but typical traffic: producers that write batches, consumers that fetch
+//! them, and the small requests that accompany both, in packets of the usual Ethernet size.
 
 use std::io::{self, Write};
 
@@ -8,7 +8,7 @@ use klamm_protocol::frame::{encode_request, encode_response};
 use klamm_protocol::messages::{fetch, heartbeat, metadata, produce};
 use klamm_protocol::{Request, SmallString, Uuid};
 
-/// Data of a full segment.
+/// The payload size of a full TCP segment.
 const SEGMENT: usize = 1448;
 /// The connections of producers and of consumers.
 const CONNECTIONS: u16 = 16;
@@ -43,7 +43,7 @@ pub(crate) fn write(out: &mut impl Write, bytes: u64) -> io::Result<u64> {
     Ok(wire.written)
 }
 
-/// What is said.
+/// The client id and record payloads of the generated messages.
 struct Talk {
     client_id: SmallString,
     batch: Bytes,
@@ -77,8 +77,8 @@ impl Talk {
         let response = encode_response::<R>(id, version, response);
         let all = |segments: klamm_protocol::Segments| segments.into_bytes().to_vec();
         (
-            all(request.expect("the request fits its version")),
-            all(response.expect("the response fits its version")),
+            all(request.expect("the request encodes in its version")),
+            all(response.expect("the response encodes in its version")),
         )
     }
 
@@ -188,7 +188,7 @@ fn topic_id() -> Uuid {
     Uuid::from_bytes([0x5a; 16])
 }
 
-/// The file that packets go to.
+/// The writer of the capture file.
 struct Wire<'a, W> {
     out: &'a mut W,
     written: u64,

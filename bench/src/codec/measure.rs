@@ -6,7 +6,7 @@ use crate::{Samples, Target, Unit};
 /// How long to measure.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Plan {
-    /// Samples a row and side.
+    /// Samples per row and side.
     pub(crate) samples: usize,
     /// Length of one sample.
     sample: Duration,
@@ -67,7 +67,7 @@ fn fastest(sides: &[Side], plan: Plan) -> &Side {
     least.expect("every row has a peer").1
 }
 
-/// How often something runs in a sample. This also warms it up.
+/// Returns the number of iterations per sample. This also warms up `run`.
 fn repeats(run: &dyn Fn(u64), sample: Duration) -> u64 {
     let mut repeats = 1;
     loop {

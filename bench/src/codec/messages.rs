@@ -31,10 +31,10 @@ pub(crate) fn rows() -> Vec<Row> {
     rows
 }
 
-/// Adds the rows of a message, in the last version that both libraries know.
+/// Adds the rows of a message, in the latest version that both libraries support.
 ///
-/// Each side encodes what it decoded from one frame, and before anything is timed both must have
-/// encoded that very frame: they do the same work.
+/// Each side encodes the value that it decoded from one frame. Before timing, both must reproduce
+/// that frame exactly, which shows that they do the same work.
 fn both<K, P>(message: K, rows: &mut Vec<Row>)
 where
     K: Message,
@@ -42,10 +42,10 @@ where
 {
     let version = K::VERSIONS.max.min(P::VERSIONS.max);
     let frame = encode(&message, version).expect("the message is valid");
-    let ours = decode::<K>(&frame, version).expect("klamm reads what it wrote");
-    assert_eq!(ours.left, 0, "{} leaves bytes", K::NAME);
-    assert_eq!(ours.value, message, "{} comes back", K::NAME);
-    let theirs = P::decode(&mut frame.clone(), version).expect("the peer reads it too");
+    let ours = decode::<K>(&frame, version).expect("klamm decodes its own encoding");
+    assert_eq!(ours.left, 0, "{} has trailing bytes", K::NAME);
+    assert_eq!(ours.value, message, "{} round trip", K::NAME);
+    let theirs = P::decode(&mut frame.clone(), version).expect("the peer decodes the frame");
     assert_eq!(fresh(&theirs, version), frame, "{} by the peer", K::NAME);
     assert_eq!(sized(&theirs, version), frame, "{} by the peer", K::NAME);
     let segments = encode_segments(&ours.value, version).expect("the message is valid");
@@ -99,7 +99,7 @@ trait CloneBy: Decodable {
 
 impl<P: Decodable> CloneBy for P {}
 
-/// A side that makes a value and drops it.
+/// A side that builds a value and drops it.
 fn side<T>(how: &'static str, make: impl Fn() -> T + 'static) -> Side {
     Side {
         how,
@@ -111,7 +111,7 @@ fn side<T>(how: &'static str, make: impl Fn() -> T + 'static) -> Side {
     }
 }
 
-/// As in the peer's documentation: into a buffer that grows.
+/// Encodes into a growing buffer, as the peer's documentation does.
 fn fresh<P: Encodable>(message: &P, version: i16) -> Bytes {
     let mut buf = BytesMut::new();
     black_box(message)
@@ -120,7 +120,7 @@ fn fresh<P: Encodable>(message: &P, version: i16) -> Bytes {
     buf.freeze()
 }
 
-/// As the peer's API allows too: into a buffer of the right size.
+/// Encodes into a buffer of the exact size, which the peer's API also allows.
 fn sized<P: Encodable>(message: &P, version: i16) -> Bytes {
     let message = black_box(message);
     let size = message
@@ -147,7 +147,7 @@ fn elect_leaders_request() -> elect_leaders::ElectLeadersRequest {
 }
 
 fn elect_leaders_response() -> elect_leaders::ElectLeadersResponse {
-    // Two of ten were off their preferred leader, and one could not be elected.
+    // Two in ten were not on their preferred leader, and one election failed.
     let result = |partition| elect_leaders::PartitionResult {
         partition_id: partition,
         error_code: match partition {
@@ -310,7 +310,7 @@ fn api_versions_request() -> api_versions::ApiVersionsRequest {
     }
 }
 
-/// What a broker of 4.4.0 says: about 60 APIs, its features and their levels.
+/// The response of a 4.4.0 broker: about 60 APIs, its features and their levels.
 fn api_versions_response() -> api_versions::ApiVersionsResponse {
     const FEATURES: [&str; 6] = [
         "eligible.leader.replicas.version",
@@ -357,7 +357,7 @@ fn topic_id(index: u32) -> Uuid {
     Uuid::from_bytes(id)
 }
 
-/// Bytes in place of a batch: neither library looks into one here.
+/// Placeholder bytes for a record batch, which neither library parses here.
 fn batch(seed: i32) -> Bytes {
     (0..BATCH_LEN)
         .map(|index| (index as i32 * 31 + seed) as u8)

@@ -1,8 +1,8 @@
-/// One way of doing what a row measures.
+/// One implementation of the operation that a row measures.
 pub(crate) struct Side {
-    /// How it is done, where a library has more than one way.
+    /// The variant's label, if the library has more than one.
     pub(crate) how: &'static str,
-    /// Does it, as often as asked.
+    /// Runs the operation the given number of times.
     pub(crate) run: Box<dyn Fn(u64)>,
 }
 
@@ -12,13 +12,13 @@ pub(crate) struct Row {
     pub(crate) message: &'static str,
     /// `encode` or `decode`.
     pub(crate) operation: &'static str,
-    /// The version that both know.
+    /// The version that both libraries support.
     pub(crate) version: i16,
     /// Length of the encoded body, in bytes.
     pub(crate) len: usize,
-    /// klamm's way.
+    /// klamm's implementation.
     pub(crate) ours: Side,
-    /// The peer's ways; the fastest of them counts.
+    /// The peer's variants; the fastest counts.
     pub(crate) peer: Vec<Side>,
 }
 

@@ -1,4 +1,4 @@
-//! From `kill -9` of a broker until others lead all that it led, with real brokers.
+//! The time from `kill -9` of a real broker until all partitions that it led have new leaders.
 
 use std::time::{Duration, Instant};
 
@@ -24,7 +24,8 @@ pub(crate) struct Failover {
 }
 
 impl Failover {
-    /// Starts them, and creates a topic that all three lead equally.
+    /// Starts the nodes, and creates a topic whose leaders are spread evenly over the three
+    /// brokers.
     pub(crate) fn start(program: &Program, partitions: usize) -> Result<Self> {
         let spec = Spec::separate(1, 3).dynamic_quorum().as_scripts_do();
         let spec = spec.controllers(program.clone());
@@ -42,8 +43,8 @@ impl Failover {
         })
     }
 
-    /// Kills a broker, and says how long it took until both others told clients of new leaders for
-    /// all that it led. Afterwards it leads the same again.
+    /// Kills a broker, and returns the time until both other brokers report new leaders for all
+    /// partitions that it led. Then restores the broker and its leadership.
     pub(crate) fn sample(&self, runtime: &Runtime, nth: usize) -> Result<Duration> {
         let killed = BROKERS[nth % BROKERS.len()];
         let others = BROKERS.iter().filter(|id| **id != killed);
@@ -94,7 +95,7 @@ impl Failover {
         })
     }
 
-    /// Asks a broker until every partition is as wanted.
+    /// Polls a broker's metadata until every partition satisfies the condition.
     async fn until(
         &self,
         client: &Client,

@@ -1,4 +1,5 @@
-//! What is measured with scripted brokers: both controllers run all the time, and are asked in turns.
+//! Measurements with scripted brokers. Both controllers run throughout, and receive requests
+//! alternately.
 
 use std::time::Duration;
 
@@ -9,22 +10,21 @@ use tokio::time::sleep;
 use super::server::{CLUSTER, Server};
 use crate::{Client, Report, Result, Samples, TOPIC_PARTITIONS, Target, Topics, Unit, usage};
 
-/// The brokers' ids.
 const BROKERS: [i32; 3] = [1, 2, 3];
-/// How long a controller does nothing before its memory is looked at.
+/// How long a controller is idle before its memory is measured.
 const IDLE: Duration = Duration::from_secs(2);
-/// How many partitions Apache Kafka's controller elects for a request: at 10,000, which it allows, it
-/// fails with "Append failed because there are no records" and gives up its lead (4.4.0).
+/// Partitions per election request for Apache Kafka's controller. At 10,000, which it allows, it
+/// fails with "Append failed because there are no records" and resigns leadership (4.4.0).
 const APACHE_ELECTS: usize = 9_000;
-/// How many it creates: their records and those of the topics may be 10,000.
+/// Partitions per creation request. Partition and topic records together are limited to 10,000.
 const APACHE_CREATES: usize = 5_000;
 
-/// How much is measured.
+/// The number of samples to take.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Size {
-    /// How often each start and each operation on few partitions is measured.
+    /// Samples of each start, and of each operation on few partitions.
     samples: usize,
-    /// How often an operation on many partitions is.
+    /// Samples of each operation on many partitions.
     large_samples: usize,
 }
 
@@ -128,7 +128,7 @@ pub(crate) async fn measure(programs: &[Program], size: Size, report: &mut Repor
     Ok(())
 }
 
-/// Kills each controller that runs, and starts it.
+/// Kills each running controller, and starts it.
 async fn starts(sides: &mut [Side], count: usize) -> Result<Samples> {
     let mut samples = Samples::default();
     for _ in 0..count {
@@ -187,7 +187,7 @@ async fn delete(sides: &[Side], topics: Vec<Topics>) -> Result<()> {
     Ok(())
 }
 
-/// Elections of all partitions of the topics, which are off their preferred leaders before each.
+/// Times elections of all partitions. Before each, no partition is on its preferred leader.
 async fn elections(sides: &[Side], topics: &mut [Topics], count: usize) -> Result<Samples> {
     let mut samples = Samples::default();
     for _ in 0..count {

@@ -12,7 +12,7 @@ use tokio::runtime::Runtime;
 
 use crate::Result;
 
-/// How long the cluster gets for a change.
+/// The timeout for the cluster to apply a change.
 const DEADLINE: Duration = Duration::from_secs(120);
 
 /// A topic whose partitions each have two of the three brokers as replicas.
@@ -21,7 +21,7 @@ pub(crate) struct Topic {
     partitions: i32,
     brokers: Vec<Admin>,
     runtime: Runtime,
-    /// How often the preferred leaders were moved.
+    /// The number of times that the preferred leaders were moved.
     moves: Cell<i32>,
 }
 
@@ -68,9 +68,9 @@ impl Topic {
         self.partitions
     }
 
-    /// Makes the other replica of each partition the preferred leader: every one of them then needs
-    /// an election. Nothing is copied, since the replicas stay the same. Afterwards every broker
-    /// knows of it.
+    /// Makes each partition's other replica the preferred leader, so that every partition needs an
+    /// election. No data is copied, since the replica set is unchanged. Returns once every broker
+    /// reports the change.
     pub(crate) fn move_preferred_leaders(&self) -> Result<()> {
         self.moves.set(self.moves.get() + 1);
         let mut changes = BTreeMap::new();
@@ -94,7 +94,7 @@ impl Topic {
         Ok(())
     }
 
-    /// Elects every partition on a connection that is open.
+    /// Elects every partition's preferred leader on an open connection.
     pub(crate) fn elect(&self) -> Result<Times> {
         let partitions = (0..self.partitions).map(|p| TopicPartition::new(self.name, p));
         let partitions = ElectionScope::Partitions(partitions.collect());
@@ -119,7 +119,7 @@ impl Topic {
         Ok(Times { responded, visible })
     }
 
-    /// Asks a broker until what it knows of the topic is what is waited for.
+    /// Polls a broker until its metadata for the topic satisfies the condition.
     fn wait(
         &self,
         broker: &Admin,

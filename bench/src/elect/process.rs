@@ -1,7 +1,7 @@
 //! Time and memory of a whole process.
 //!
-//! The system tells the most memory that any child of a process held. Every sample therefore has a
-//! small parent of its own: this program again, started with [`MARKER`].
+//! The kernel reports only the peak memory over all children of a process. Every sample therefore
+//! has a small parent of its own: this program again, started with [`MARKER`].
 
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Instant;
@@ -17,9 +17,9 @@ const MARKER: &str = "--measure-one";
 /// The cost of one run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sample {
-    /// From start to end.
+    /// The wall-clock time from start to exit.
     pub(crate) milliseconds: f64,
-    /// The most memory held at one time (resident set).
+    /// The peak resident set size.
     pub(crate) mebibytes: f64,
 }
 

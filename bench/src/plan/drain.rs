@@ -1,4 +1,4 @@
-//! Drains one of three Apache Kafka brokers, in turns with klamm and with Apache's two tools.
+//! Drains one of three Apache Kafka brokers, alternately with klamm and with Apache's two tools.
 //!
 //! Both are timed as whole processes. klamm's time includes planning, saving the plan, and waiting
 //! until all brokers report the result. Apache's tools receive ready-made JSON files with the same

@@ -38,7 +38,7 @@ fn main() -> ExitCode {
     ));
     cluster.kill(VICTIM);
     cluster.wait_for_brokers(&[2, 3]);
-    cluster.wait_for_topic(TOPIC, "led by the others", |partitions| {
+    cluster.wait_for_topic(TOPIC, "led by the other brokers", |partitions| {
         partitions
             .iter()
             .all(|p| p.leader > 0 && p.leader != VICTIM as i32)

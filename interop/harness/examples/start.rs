@@ -1,5 +1,5 @@
-//! Starts three brokers, prints their addresses and how long it took, stops when Enter is pressed.
-//! Arguments are properties of the brokers: `controller.quorum.append.linger.ms=0`.
+//! Starts three brokers, prints their addresses and the startup time, and stops on Enter. Arguments
+//! are broker properties, such as `controller.quorum.append.linger.ms=0`.
 
 use std::time::Instant;
 

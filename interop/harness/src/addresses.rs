@@ -1,4 +1,4 @@
-//! Where the nodes of a cluster are found.
+//! The network addresses of a cluster's nodes.
 
 use crate::Nodes;
 use crate::kinds::Role;
@@ -20,13 +20,12 @@ impl Nodes {
         format!("127.0.0.1:{}", self.address(id).broker_port)
     }
 
-    /// Where clients of one broker say who they are.
+    /// The address of a broker's SASL listener.
     pub fn sasl(&self, id: u32) -> String {
         format!("127.0.0.1:{}", self.address(id).sasl_port)
     }
 
-    /// Where a controller tells its metrics, if it was asked to: klamm's by HTTP, Apache Kafka's by
-    /// JMX.
+    /// A controller's metrics port, if metrics are enabled: HTTP for klamm, JMX for Apache Kafka.
     pub fn metrics_port(&self, id: u32) -> u16 {
         self.address(id).metrics_port
     }

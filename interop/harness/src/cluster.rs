@@ -6,16 +6,17 @@ use crate::java::{Peer, PeerError, Value, json};
 use crate::nodes::Nodes;
 use crate::spec::Spec;
 
-/// A running cluster: its [`Nodes`], and Apache Kafka's Admin client and tools to ask them.
+/// A running cluster: its [`Nodes`], and Apache Kafka's Admin client and tools to query them.
 ///
-/// Its methods wait for what they say, and panic with the servers' logs when that takes too long.
+/// Its methods block until their result is available, and panic with the servers' logs on a
+/// timeout.
 #[derive(Debug)]
 pub struct Cluster {
     nodes: Nodes,
     asking: Asking,
 }
 
-/// Apache Kafka's code, which asks.
+/// The JVM that runs Apache Kafka's Admin client and tools.
 #[derive(Debug)]
 struct Asking(Mutex<Peer>);
 
@@ -39,42 +40,44 @@ impl Cluster {
     /// The active controller.
     ///
     /// # Panics
-    /// If there is none for too long.
+    /// If no controller becomes active in time.
     pub fn active_controller(&self) -> u32 {
         let mut leader = None;
         self.wait("an active controller", || {
             leader = self.asking.quorum_leader(self);
             leader.is_some()
         });
-        leader.expect("waited for it")
+        leader.expect("the wait found a leader")
     }
 
-    /// Waits until exactly these brokers are in service.
+    /// Waits until exactly these brokers are unfenced.
     ///
     /// # Panics
-    /// If that takes too long.
+    /// On a timeout.
     pub fn wait_for_brokers(&self, ids: &[u32]) {
-        self.wait(&format!("the brokers in service to be {ids:?}"), || {
+        self.wait(&format!("the unfenced brokers to be {ids:?}"), || {
             self.asking.alive(self) == ids
         });
     }
 
-    /// Waits until the active controller has heard of these brokers: one that has just begun knows of
-    /// nobody, and does not miss who never came.
+    /// Waits until the active controller lists these brokers as observers. A newly active
+    /// controller knows no observers, and cannot detect the loss of a broker that never contacted
+    /// it.
     ///
     /// # Panics
-    /// If that takes too long.
+    /// On a timeout.
     pub fn wait_for_observers(&self, ids: &[u32]) {
-        self.wait(&format!("{ids:?} to follow the controller"), || {
+        self.wait(&format!("{ids:?} to be quorum observers"), || {
             let observers = self.asking.observers(self);
             ids.iter().all(|id| observers.contains(id))
         });
     }
 
-    /// Asks Apache Kafka's Admin client, through the brokers, or the controllers where there are none.
+    /// Calls Apache Kafka's Admin client through the brokers, or through the controllers if the
+    /// cluster has no brokers.
     ///
     /// # Panics
-    /// If it fails.
+    /// If the call fails.
     pub fn admin(&self, op: &str, args: Value) -> Value {
         self.try_admin(op, args).unwrap_or_else(|e| {
             let client_log = self.asking.call(|peer| peer.stderr_tail());

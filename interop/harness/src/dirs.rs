@@ -1,4 +1,4 @@
-//! Where nodes keep their data.
+//! The nodes' log directories.
 
 use std::path::{Path, PathBuf};
 
@@ -32,26 +32,25 @@ impl Nodes {
         self.dir().join(format!("node-{id}/server.properties"))
     }
 
-    /// The directory in which a node has the directories of its partitions; of two the first, which
-    /// has the metadata.
+    /// A node's log directory. If it has two, this is the first, which holds the metadata log.
     pub fn data_dir(&self, id: u32) -> PathBuf {
         self.data_dirs(id).swap_remove(0)
     }
 
-    /// All of them.
+    /// All log directories of a node.
     pub fn data_dirs(&self, id: u32) -> Vec<PathBuf> {
         let dir = self.dir().join(format!("node-{id}"));
         self.spec.data_dirs(id, &dir)
     }
 }
 
-/// The id that a node has given to one of them, from its `meta.properties`.
+/// The id of a log directory, from its `meta.properties`.
 ///
 /// # Panics
-/// If there is none.
+/// If the directory has no id.
 pub fn directory_id(dir: &Path) -> String {
     let text = std::fs::read_to_string(dir.join("meta.properties"));
-    let text = text.expect("a node has written it");
+    let text = text.expect("the directory is formatted");
     let mut lines = text.lines();
     let id = lines.find_map(|line| line.strip_prefix("directory.id="));
     id.expect("a directory has an id").to_owned()

@@ -1,5 +1,5 @@
-//! Apache Kafka 4.4.0 as a peer: its jars, made ready by `interop/prepare`, and a long-lived JVM that
-//! answers questions put to Kafka's own code.
+//! Apache Kafka 4.4.0 as a peer: its jars, installed by `interop/prepare`, and a long-lived JVM
+//! that runs Kafka's own code on request.
 
 mod hex;
 mod jvm;
@@ -10,10 +10,10 @@ pub use jvm::{Java, Release};
 pub use peer::{Peer, PeerError};
 pub use serde_json::{Value, json};
 
-/// Reads JSON text.
+/// Parses JSON text.
 ///
 /// # Panics
-/// If it is none.
+/// If the text is not valid JSON.
 pub fn parse(text: &str) -> Value {
-    serde_json::from_str(text).unwrap_or_else(|e| panic!("{text:?} is no JSON: {e}"))
+    serde_json::from_str(text).unwrap_or_else(|e| panic!("{text:?} is not valid JSON: {e}"))
 }

@@ -1,6 +1,6 @@
 use std::path::PathBuf;
 
-/// What a node is, Kafka's `process.roles`.
+/// A node's `process.roles`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     /// Controller and broker in one process.
@@ -11,10 +11,10 @@ pub enum Role {
     Controller,
 }
 
-/// Whose code a node runs.
+/// The implementation that a node runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Program {
-    /// Apache Kafka's.
+    /// Apache Kafka.
     Apache,
     /// The `klamm` binary at this path.
     Klamm(PathBuf),

@@ -2,7 +2,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
-/// The `klamm` binary that `KLAMM` names, or else one that is built now.
+/// Returns the `klamm` binary that `KLAMM` names, or else builds one.
 ///
 /// # Panics
 /// If it cannot be built.
@@ -22,7 +22,7 @@ fn build() -> PathBuf {
         .expect("cargo runs");
     assert!(
         output.status.success(),
-        "klamm cannot be built: {}",
+        "failed to build klamm: {}",
         output.status
     );
     let messages = String::from_utf8(output.stdout).expect("cargo prints text");
@@ -33,5 +33,5 @@ fn build() -> PathBuf {
             message["executable"].as_str().map(PathBuf::from)
         })
         .next_back()
-        .expect("cargo says where the binary is")
+        .expect("cargo reports the binary's path")
 }

@@ -18,7 +18,8 @@ impl Nodes {
         Ok(segments)
     }
 
-    /// All of them in one: nodes may begin new ones at different offsets.
+    /// The concatenated segments of a replica, because nodes may roll segments at different
+    /// offsets.
     pub fn log_bytes(&self, node: u32, topic: &str, partition: usize) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
         for segment in self.segments(node, topic, partition)? {
@@ -28,7 +29,7 @@ impl Nodes {
     }
 }
 
-/// Where logs begin to differ.
+/// Returns the first byte position at which the logs differ, if any.
 pub fn unlike(logs: &[Vec<u8>]) -> Option<usize> {
     let (longest, shortest) = (
         logs.iter().map(Vec::len).max()?,

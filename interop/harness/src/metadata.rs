@@ -10,28 +10,28 @@ use crate::kinds::Role;
 /// A record of the metadata log.
 #[derive(Debug)]
 pub struct Logged {
-    /// Its place in the log.
+    /// The record's offset in the log.
     pub offset: i64,
     /// When it was appended.
     pub time_ms: i64,
-    /// `PARTITION_CHANGE_RECORD` and the like.
+    /// The record type, such as `PARTITION_CHANGE_RECORD`.
     pub kind: String,
     /// Its fields.
     pub data: Value,
 }
 
 impl Logged {
-    /// Whether a broker is fenced by it.
+    /// Whether the record fences the broker.
     pub fn fences(&self, broker: i32) -> bool {
         self.changes_broker(broker) && self.data["fenced"] == 1
     }
 
-    /// Whether a broker comes into service by it.
+    /// Whether the record unfences the broker.
     pub fn unfences(&self, broker: i32) -> bool {
         self.changes_broker(broker) && self.data["fenced"] == -1
     }
 
-    /// Whether a run of a broker is registered by it.
+    /// Whether the record registers an incarnation of the broker.
     pub fn registers(&self, broker: i32) -> bool {
         self.kind == "REGISTER_BROKER_RECORD" && self.data["brokerId"] == broker
     }
@@ -46,7 +46,8 @@ impl Logged {
         self.kind == "PARTITION_CHANGE_RECORD" && self.data["topicId"] == topic_id
     }
 
-    /// The leader that a partition of a topic gets; `None` if it is not changed.
+    /// The leader that the record assigns to a partition of the topic; `None` if it changes no
+    /// leader.
     pub fn new_leader(&self, topic_id: &str) -> Option<i64> {
         let leader = self.data["leader"].as_i64();
         leader.filter(|_| self.changes_partition_of(topic_id))
@@ -54,7 +55,7 @@ impl Logged {
 }
 
 impl Cluster {
-    /// The files of the metadata log with an extension, in the order of their offsets.
+    /// The metadata log's files with this extension, in offset order.
     ///
     /// # Panics
     /// If the first controller has none.
@@ -65,17 +66,17 @@ impl Cluster {
         let dir = self.data_dir(controller.id).join("__cluster_metadata-0");
         let mut files: Vec<PathBuf> = std::fs::read_dir(dir)
             .expect("a controller has the metadata log")
-            .map(|entry| entry.expect("its directory can be read").path())
+            .map(|entry| entry.expect("the directory is readable").path())
             .filter(|path| path.extension().is_some_and(|of_file| of_file == extension))
             .collect();
         files.sort_unstable();
         files
     }
 
-    /// What Apache Kafka's tool prints of files of the metadata log.
+    /// Dumps files of the metadata log with Apache Kafka's tool, and returns its output.
     ///
     /// # Panics
-    /// If it fails.
+    /// If the tool fails.
     pub fn dump_metadata(&self, files: &[PathBuf]) -> String {
         assert!(!files.is_empty(), "no files to dump");
         let files: Vec<String> = files
@@ -88,7 +89,7 @@ impl Cluster {
         said
     }
 
-    /// The records of the metadata log from an offset on.
+    /// The records of the metadata log, starting at an offset.
     ///
     /// # Panics
     /// If it cannot be read.
@@ -107,15 +108,15 @@ impl Cluster {
         records.last().map_or(0, |last| last.offset + 1)
     }
 
-    /// The id of a topic, from the record that made it.
+    /// The id of a topic, from the record that created it.
     ///
     /// # Panics
-    /// If there is none.
+    /// If no record created the topic.
     pub fn topic_id(&self, name: &str) -> String {
         let records = self.metadata_since(0);
         let made = |record: &&Logged| record.kind == "TOPIC_RECORD" && record.data["name"] == name;
         let record = records.iter().find(made);
-        let record = record.unwrap_or_else(|| panic!("no record made {name}"));
+        let record = record.unwrap_or_else(|| panic!("no record created {name}"));
         let id = record.data["topicId"].as_str();
         id.expect("a topic has an id").to_owned()
     }

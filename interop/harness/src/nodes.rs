@@ -15,20 +15,21 @@ use crate::{poll, stall};
 
 /// A start takes 15 s on two idle cores; a busy machine has taken two minutes.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(300);
-/// Whole starts, each with new ports, before ports in use are taken for the machine's fault.
+/// Start attempts, each with new ports, before port conflicts are treated as a fault of the
+/// machine.
 const STARTS: usize = 5;
-/// What a node may listen on.
+/// The number of ports reserved for each node.
 const PORTS: usize = 4;
 const PORT_IN_USE: &str = "Address already in use";
 
-/// The processes of a cluster, with their files, ports and proxies, and nobody to ask them anything.
+/// The processes of a cluster, with their files, ports and proxies, but without an Admin client.
 ///
-/// What they are not, such as a node with an id that none has, is a panic.
+/// Its methods panic on an invalid argument, such as an unknown node id.
 #[derive(Debug)]
 pub struct Nodes {
     nodes: Mutex<Vec<Node>>,
     pub(crate) addresses: Vec<Address>,
-    /// Brokers that were not told to start yet.
+    /// Spare brokers that have not been started yet.
     spares: Mutex<Vec<u32>>,
     proxy: Option<Proxy>,
     links: Links,
@@ -45,7 +46,7 @@ impl Nodes {
                 return nodes;
             }
         }
-        panic!("{STARTS} starts on different free ports all found some in use");
+        panic!("{STARTS} start attempts, each with new ports, failed with a port in use");
     }
 
     fn launch(spec: &Spec) -> Self {
@@ -104,7 +105,7 @@ impl Nodes {
         }
     }
 
-    /// Waits until they are ready; false if a port was taken by someone else meanwhile.
+    /// Waits until the nodes are ready. Returns false if another process took one of their ports.
     fn is_in_service(&self, mut is_ready: impl FnMut(&Self) -> bool) -> bool {
         let mut ended = None;
         let ready = poll(DEADLINE).until_blocking("readiness", || {
@@ -119,24 +120,24 @@ impl Nodes {
         }
         assert!(
             ready.is_ok(),
-            "the cluster is not in service after {DEADLINE:?}\n{}",
+            "the cluster is not ready after {DEADLINE:?}\n{}",
             self.tails()
         );
         true
     }
 
-    /// What brokers reach the controller through.
+    /// The proxy through which brokers reach the controller.
     ///
     /// # Panics
-    /// If the cluster was not asked to have it.
+    /// If the cluster was started without a proxy.
     pub fn proxy(&self) -> &Proxy {
-        self.proxy.as_ref().expect("a cluster with a proxy")
+        self.proxy.as_ref().expect("the cluster has a proxy")
     }
 
     /// The proxy through which one node connects to another.
     ///
     /// # Panics
-    /// If the cluster was not asked to have it.
+    /// If the cluster was started without a proxy for this link.
     pub fn link(&self, from: u32, to: u32) -> &Proxy {
         let link = self.links.between(from, to);
         let link = link.unwrap_or_else(|| panic!("there is no link from {from} to {to}"));
@@ -152,7 +153,7 @@ impl Nodes {
         ids
     }
 
-    /// The ids of the processes that run.
+    /// The ids of the running processes.
     pub fn process_ids(&self) -> Vec<u32> {
         self.nodes().iter().filter_map(Node::process_id).collect()
     }
@@ -162,27 +163,27 @@ impl Nodes {
         &self.id
     }
 
-    /// A directory that goes away with the cluster.
+    /// A temporary directory that is deleted with the cluster.
     pub fn dir(&self) -> &Path {
         self.dir.path()
     }
 
-    /// Has the directory stay.
+    /// Keeps the directory when the cluster is dropped.
     pub fn keep(&mut self) {
         self.dir.disable_cleanup(true);
     }
 
-    /// Kills a node at once, as a crash does.
+    /// Kills a node with SIGKILL, to simulate a crash.
     pub fn kill(&self, id: u32) {
         self.node(id, Node::kill);
     }
 
-    /// Kills every node; what it held stays until it is dropped.
+    /// Kills every node. The cluster's other resources remain until it is dropped.
     pub fn end(&self) {
         self.nodes().iter_mut().for_each(Node::kill);
     }
 
-    /// Stops a node with its controlled shutdown.
+    /// Stops a node with a controlled shutdown.
     pub fn stop(&self, id: u32) {
         self.node(id, Node::stop);
     }
@@ -192,12 +193,12 @@ impl Nodes {
         self.node(id, |node| node.signal(signal));
     }
 
-    /// Has a node that runs do nothing, with all it has open, until it is resumed.
+    /// Freezes a running node until it is resumed. Its sockets and files stay open.
     pub fn pause(&self, id: u32) {
         self.node(id, |node| node.signal("STOP"));
     }
 
-    /// Has a node that was paused go on.
+    /// Resumes a paused node.
     pub fn resume(&self, id: u32) {
         self.node(id, |node| node.signal("CONT"));
     }
@@ -225,12 +226,13 @@ impl Nodes {
         self.join(id);
     }
 
-    /// Sets a property of a node from its next start on.
+    /// Sets a property for a node's next start.
     pub fn set_property(&self, id: u32, key: &str, value: &str) {
         self.node(id, |node| node.set_property(key, value));
     }
 
-    /// Starts a node that was killed or stopped with other code, on its directory and ports.
+    /// Restarts a killed or stopped node with another implementation, on the same directory and
+    /// ports.
     pub fn restart_as(&self, id: u32, program: Program) {
         self.node(id, |node| {
             node.program = program;
@@ -241,7 +243,7 @@ impl Nodes {
     /// Waits for a condition, polling it.
     ///
     /// # Panics
-    /// If a node ends by itself, or the condition does not hold in time.
+    /// If a node exits unexpectedly, or on a timeout.
     pub fn wait(&self, what: &str, mut done: impl FnMut() -> bool) {
         let mut ended = None;
         let held = poll(DEADLINE).until_blocking(what, || {
@@ -256,7 +258,7 @@ impl Nodes {
         }
         assert!(
             held.is_ok(),
-            "waited {DEADLINE:?} in vain for {what}\n{}",
+            "timed out after {DEADLINE:?} waiting for {what}\n{}",
             self.tails()
         );
     }
@@ -266,18 +268,18 @@ impl Nodes {
         self.nodes().iter().map(Node::tail).collect()
     }
 
-    /// A node whose log has a text in it.
+    /// Returns the id of a node whose log contains `text`.
     pub fn log_contains(&self, text: &str) -> Option<u32> {
         let nodes = self.nodes();
         let found = nodes.iter().find(|node| node.log_contains(text));
         found.map(|node| node.id)
     }
 
-    /// What became of a node that ended by itself.
+    /// Describes a node that has exited unexpectedly, if any.
     pub fn ended(&self) -> Option<String> {
         self.nodes().iter_mut().find_map(|node| {
             let status = node.exit_status()?;
-            Some(format!("node {} ended with {status}", node.id))
+            Some(format!("node {} exited with {status}", node.id))
         })
     }
 

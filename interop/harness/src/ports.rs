@@ -12,13 +12,13 @@ const TRIES: usize = 1_000;
 /// stopped node of another cluster in this process.
 static CURSOR: LazyLock<AtomicUsize> = LazyLock::new(|| fastrand::usize(..RANGE.len()).into());
 
-/// Ports of 127.0.0.1 that are free right now, each different.
+/// Returns distinct ports of 127.0.0.1 that are currently free.
 ///
-/// They are free to be taken by another process until the server binds them; the caller starts over
-/// with new ones when that happens.
+/// Another process may take a port before the server binds it. The caller then retries with new
+/// ports.
 ///
 /// # Panics
-/// If there are not so many.
+/// If too few ports are free.
 pub fn free_ports(count: usize) -> Vec<u16> {
     let mut held: Vec<(u16, TcpListener)> = Vec::new();
     for _ in 0..TRIES {
@@ -32,7 +32,7 @@ pub fn free_ports(count: usize) -> Vec<u16> {
     }
     assert!(
         held.len() == count,
-        "no {count} free ports in {RANGE:?} after {TRIES} tries"
+        "failed to find {count} free ports in {RANGE:?} after {TRIES} tries"
     );
     held.into_iter().map(|(port, _)| port).collect()
 }

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 
-/// A TCP proxy on 127.0.0.1 whose connections a test can cut, or make wait.
+/// A TCP proxy on 127.0.0.1 whose connections a test can close or stall.
 ///
-/// It goes away with this value, and so do its connections.
+/// Dropping it stops the proxy and closes its connections.
 #[derive(Debug)]
 pub struct Proxy {
     port: u16,
@@ -19,14 +19,14 @@ struct Shared {
     target: u16,
     is_over: AtomicBool,
     connections: Mutex<Connections>,
-    /// Connections may be carried on, or have ended.
+    /// Notified when connections may resume or have been closed.
     changed: Condvar,
 }
 
 #[derive(Debug, Default)]
 struct Connections {
     state: State,
-    /// How many there have been.
+    /// The total number of connections so far.
     count: usize,
     open: BTreeMap<usize, [TcpStream; 2]>,
 }
@@ -40,11 +40,11 @@ enum State {
 }
 
 impl Proxy {
-    /// Listens, and connects who comes with a port of 127.0.0.1.
+    /// Starts listening, and forwards each connection to the port `target` of 127.0.0.1.
     pub(crate) fn start(target: u16) -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
         let listener = listener.expect("127.0.0.1 has a free port");
-        let address = listener.local_addr().expect("it is bound");
+        let address = listener.local_addr().expect("the listener is bound");
         let shared = Arc::new(Shared {
             target,
             is_over: AtomicBool::new(false),
@@ -58,7 +58,7 @@ impl Proxy {
                     return;
                 }
                 if let Ok(stream) = stream {
-                    // Who comes while the target is away is told so by the end of the connection.
+                    // If the target is unreachable, the client sees its connection close.
                     let _ = accepting.connect(stream);
                 }
             }
@@ -73,31 +73,31 @@ impl Proxy {
         self.port
     }
 
-    /// How many connections there are now, and how many there have been.
+    /// Returns the number of open connections, and the total number so far.
     pub fn connections(&self) -> (usize, usize) {
         let connections = self.shared.connections();
         (connections.open.len(), connections.count)
     }
 
-    /// Ends all connections; new ones come through.
+    /// Closes all current connections. New connections are still accepted.
     pub fn cut(&self) {
         self.shared.connections().cut();
         self.shared.changed.notify_all();
     }
 
-    /// Ends all connections, and each new one at once.
+    /// Closes all current connections, and closes each new one immediately.
     pub fn close(&self) {
         self.set(State::Closed);
         self.cut();
     }
 
-    /// Holds back what is sent from now on, either way, the ends of connections included. New ones
-    /// are accepted.
+    /// Stops forwarding data and disconnects in both directions. New connections are still
+    /// accepted.
     pub fn stall(&self) {
         self.set(State::Stalled);
     }
 
-    /// Lets connections through again, and what was held back.
+    /// Resumes forwarding, including the data that was stalled.
     pub fn open(&self) {
         self.set(State::Open);
     }
@@ -112,7 +112,7 @@ impl Drop for Proxy {
     fn drop(&mut self) {
         self.shared.is_over.store(true, Ordering::Release);
         self.close();
-        // The thread that accepts sees it when somebody comes.
+        // Wakes the accept thread, which checks the flag after each connection.
         let _ = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port));
     }
 }
@@ -136,7 +136,7 @@ impl Shared {
         ];
         let number = {
             let mut connections = self.connections();
-            // Under the lock, so that none that was let in is left after `close`.
+            // Checked under the lock, so that no accepted connection survives `close`.
             if connections.state == State::Closed {
                 return Ok(());
             }
@@ -149,7 +149,7 @@ impl Shared {
             let shared = Arc::clone(self);
             thread::spawn(move || {
                 let _ = shared.carry(number, &from, &to);
-                // Kafka's connections end as a whole.
+                // Kafka does not use half-closed connections.
                 end(&[from, to]);
                 shared.connections().open.remove(&number);
                 shared.changed.notify_all();
@@ -158,7 +158,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Carries what comes one way, until the connection ends.
+    /// Forwards data in one direction until the connection closes.
     fn carry(&self, number: usize, mut from: &TcpStream, mut to: &TcpStream) -> io::Result<()> {
         let mut bytes = vec![0; 64 << 10];
         loop {
@@ -170,7 +170,7 @@ impl Shared {
         }
     }
 
-    /// Waits while connections are stalled; false if this one was cut.
+    /// Waits while the proxy is stalled. Returns false if this connection was closed.
     fn lets_through(&self, number: usize) -> bool {
         let waits = |connections: &mut Connections| {
             connections.state == State::Stalled && connections.open.contains_key(&number)

@@ -1,7 +1,7 @@
 //! A test runner for suites whose tests share something expensive, such as a cluster.
 //!
-//! The usual runner has no place to keep a shared value that is dropped at the end, and a cluster
-//! has to be. Tests run one after the other, in the order they are given.
+//! The standard runner cannot hold a shared fixture and drop it at the end, which a cluster
+//! requires. Tests run sequentially, in the given order.
 
 mod failures;
 
@@ -9,24 +9,24 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;
 use std::time::Instant;
 
-/// Whether the full form of a suite was asked for, with `KLAMM_FULL=1`, instead of the short one.
+/// Whether `KLAMM_FULL=1` selects the full form of a suite instead of the short one.
 pub fn is_full() -> bool {
     std::env::var("KLAMM_FULL").is_ok_and(|value| !value.is_empty() && value != "0")
 }
 
-/// A test: its name, and what it does with what the tests share.
+/// A test's name, and its function, which receives the shared fixture.
 #[derive(Debug)]
 pub struct Test<C>(pub &'static str, pub fn(&mut C));
 
-/// Of what a test said when it failed, what the summary repeats.
+/// The number of lines of a failure message that the summary repeats.
 const SUMMARY_LINES: usize = 5;
 
-/// Prepares what the tests share, runs those whose names contain an argument of the command line
-/// (all, without arguments), and says how each went.
+/// Prepares the shared fixture, runs the tests whose names contain a command-line argument (all
+/// tests without arguments), and prints each result.
 ///
-/// The first that fails is the last that runs, unless `--keep-going` is given: others would find what
-/// it left behind. What it said is repeated at the end, where the end of a long log shows it.
-/// `prepare` is not called when there is nothing to run, which is a failure.
+/// The run stops at the first failure unless `--keep-going` is given, because later tests would see
+/// the state that it left behind. The failure message is repeated at the end, where the tail of a
+/// long log shows it. If no test matches, the run fails without calling `prepare`.
 pub fn run<C>(suite: &str, tests: &[Test<C>], prepare: impl FnOnce() -> C) -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     if args.iter().any(|arg| arg == "--list") {

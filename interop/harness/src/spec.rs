@@ -13,23 +13,23 @@ pub struct Spec {
     pub(crate) nodes: Vec<(u32, Role)>,
     /// Brokers that do not start with the others.
     pub(crate) spares: Vec<u32>,
-    /// Each with the nodes that it is for; none is all of them.
+    /// Each property with the role that it applies to; `None` means all nodes.
     properties: Vec<(Option<Role>, String, String)>,
     format_args: Vec<String>,
     pub(crate) cluster_id: Option<String>,
     controllers: Program,
-    /// Nodes that are brokers and do not run Apache Kafka's code.
+    /// Broker nodes that do not run Apache Kafka.
     programs: Vec<(u32, Program)>,
-    /// What brokers run.
+    /// The Apache Kafka release that brokers run.
     pub(crate) release: Release,
     dynamic: bool,
     /// Whether brokers reach the controller through a proxy.
     pub(crate) proxied: bool,
     /// Whether each directed link between nodes has its own proxy.
     pub(crate) linked: bool,
-    /// Whether brokers have a listener for clients that say who they are.
+    /// Whether brokers have a SASL listener.
     sasl: bool,
-    /// Whether controllers tell their metrics.
+    /// Whether controllers expose metrics.
     pub(crate) metrics: bool,
     /// Brokers with a second log directory.
     pub(crate) second_dirs: Vec<u32>,
@@ -39,7 +39,7 @@ pub struct Spec {
     pub(crate) as_scripts_do: bool,
 }
 
-/// Where a node is found.
+/// A node's id, role and ports.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Address {
     pub(crate) id: u32,
@@ -47,13 +47,14 @@ pub(crate) struct Address {
     pub(crate) broker_port: u16,
     pub(crate) controller_port: u16,
     pub(crate) sasl_port: u16,
-    /// Where a controller tells its metrics: klamm's by HTTP, Apache Kafka's by JMX.
+    /// A controller's metrics port: HTTP for klamm, JMX for Apache Kafka.
     pub(crate) metrics_port: u16,
-    /// Where others reach the controller: its own port, or that of a proxy before it.
+    /// The port at which other nodes reach the controller: its own, or that of a proxy in front of
+    /// it.
     pub(crate) advertised_port: u16,
 }
 
-/// What every node gets: little memory, few threads, and no leadership that moves by itself.
+/// Defaults for every node: little memory, few threads, and no automatic leader rebalancing.
 const DEFAULTS: &[(&str, &str)] = &[
     ("controller.listener.names", "CONTROLLER"),
     ("inter.broker.listener.name", "PLAINTEXT"),
@@ -81,7 +82,7 @@ impl Spec {
         Self::of((1..=count).map(|id| (id, Role::Combined)).collect())
     }
 
-    /// Node 1 is a controller and a broker, and so many `brokers` with ids from 2 are with it.
+    /// Node 1 as a combined controller and broker, plus `brokers` brokers with ids from 2.
     pub fn combined_with(brokers: u32) -> Self {
         let brokers = (2..=1 + brokers).map(|id| (id, Role::Broker));
         Self::of(
@@ -141,7 +142,7 @@ impl Spec {
         self
     }
 
-    /// One more broker, with the next id, that starts when it is told to ([`Nodes::join`]).
+    /// Adds a broker with the next id, which starts only on [`Nodes::join`].
     #[must_use]
     pub fn spare_broker(mut self) -> Self {
         let brokers = self.nodes.iter().filter(|(_, role)| *role == Role::Broker);
@@ -151,7 +152,7 @@ impl Spec {
         self
     }
 
-    /// Brokers and clients find the only controller through [`Nodes::proxy`].
+    /// Brokers and clients reach the only controller through [`Nodes::proxy`].
     #[must_use]
     pub fn proxied_controller(mut self) -> Self {
         self.proxied = true;
@@ -166,21 +167,21 @@ impl Spec {
         self
     }
 
-    /// Brokers also have a listener for clients that authenticate, with SCRAM-SHA-256.
+    /// Adds a SASL listener with SCRAM-SHA-256 to the brokers.
     #[must_use]
     pub fn sasl_listener(mut self) -> Self {
         self.sasl = true;
         self
     }
 
-    /// Controllers tell their metrics, at [`Nodes::metrics_port`](crate::Nodes::metrics_port).
+    /// Controllers expose metrics at [`Nodes::metrics_port`](crate::Nodes::metrics_port).
     #[must_use]
     pub fn metrics(mut self) -> Self {
         self.metrics = true;
         self
     }
 
-    /// Which release of Apache Kafka brokers run; the latest unless set.
+    /// Sets the Apache Kafka release that brokers run. The default is the latest.
     #[must_use]
     pub fn brokers(mut self, release: Release) -> Self {
         self.release = release;
@@ -195,14 +196,14 @@ impl Spec {
         self
     }
 
-    /// The cluster's id, a random one unless set.
+    /// Sets the cluster id. The default is random.
     #[must_use]
     pub fn cluster_id(mut self, id: &str) -> Self {
         self.cluster_id = Some(id.to_owned());
         self
     }
 
-    /// Everyone may do everything until an ACL says otherwise.
+    /// Enables the authorizer, which allows everything until an ACL restricts it.
     #[must_use]
     pub fn authorizer(self) -> Self {
         self.property(
@@ -212,14 +213,14 @@ impl Spec {
         .property("allow.everyone.if.no.acl.found", "true")
     }
 
-    /// Whose code the nodes run that are controllers and nothing else; Apache Kafka's unless set.
+    /// Sets the implementation of the controller-only nodes. The default is Apache Kafka.
     #[must_use]
     pub fn controllers(mut self, program: Program) -> Self {
         self.controllers = program;
         self
     }
 
-    /// Whose code a node runs that is a broker, alone or not; Apache Kafka's unless set.
+    /// Sets the implementation of a broker or combined node. The default is Apache Kafka.
     #[must_use]
     pub fn broker(mut self, id: u32, program: Program) -> Self {
         self.programs.push((id, program));
@@ -233,34 +234,34 @@ impl Spec {
         self
     }
 
-    /// The heap of each node in MiB, 256 unless set.
+    /// Sets each node's heap size in MiB. The default is 256.
     #[must_use]
     pub fn heap_mib(mut self, heap_mib: u32) -> Self {
         self.heap_mib = heap_mib;
         self
     }
 
-    /// Runs the nodes as Apache Kafka's start script does, which is slower to start and faster in the
-    /// end: for benches.
+    /// Uses the JVM options of Apache Kafka's start script, for benchmarks. The nodes start more
+    /// slowly but run faster once warm.
     #[must_use]
     pub fn as_scripts_do(mut self) -> Self {
         self.as_scripts_do = true;
         self
     }
 
-    /// Starts the cluster and waits until every broker is in service.
+    /// Starts the cluster and waits until every broker is unfenced.
     ///
     /// # Panics
-    /// If that does not happen in time.
+    /// On a timeout.
     pub fn start(self) -> Cluster {
         Cluster::start(&self)
     }
 
-    /// Starts the nodes and waits until they are ready, as the caller sees it. Nobody is there to ask
-    /// them anything, and no Java is needed but for Apache Kafka's nodes.
+    /// Starts the nodes and waits until `ready` returns true. No Admin client is started, so only
+    /// Apache Kafka's nodes need Java.
     ///
     /// # Panics
-    /// If that does not happen in time.
+    /// On a timeout.
     pub fn start_nodes(self, ready: impl FnMut(&Nodes) -> bool) -> Nodes {
         Nodes::start(&self, ready)
     }
@@ -331,7 +332,7 @@ impl Spec {
         args
     }
 
-    /// The node's properties file; in Kafka the last of two values for a key counts.
+    /// The node's properties file. If a key appears twice, Kafka uses the last value.
     fn server_properties(
         &self,
         node: &Address,
@@ -341,7 +342,7 @@ impl Spec {
     ) -> String {
         let mut text = String::new();
         let mut line = |key: &str, value: &str| {
-            writeln!(text, "{key}={value}").expect("a String takes everything");
+            writeln!(text, "{key}={value}").expect("writing to a String succeeds");
         };
         line("node.id", &node.id.to_string());
         line("log.dirs", &self.log_dirs(node.id, dir));
@@ -390,7 +391,7 @@ impl Spec {
     }
 
     fn listeners(&self, node: &Address, links: &Links) -> Vec<(&'static str, String)> {
-        // Each with its port, and the one that others are told.
+        // Each listener with its bound port and its advertised port.
         let mut listeners = Vec::new();
         let mut lines = Vec::new();
         if node.role != Role::Controller {

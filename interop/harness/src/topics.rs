@@ -20,7 +20,7 @@ pub struct Partition {
 }
 
 impl Partition {
-    /// Whether the preferred leader leads.
+    /// Whether the preferred replica is the leader.
     pub fn is_preferred(&self) -> bool {
         self.replicas.first() == Some(&self.leader)
     }
@@ -31,7 +31,7 @@ impl Cluster {
     /// all of them have leaders and full ISRs.
     ///
     /// # Panics
-    /// If Apache Kafka refuses it, or takes too long.
+    /// If Apache Kafka rejects the topic, or on a timeout.
     pub fn create_topic(&self, topic: &str, replicas: &[&[i32]], configs: &[(&str, &str)]) {
         let configs: Value = configs.iter().copied().collect();
         self.admin(
@@ -47,21 +47,21 @@ impl Cluster {
         });
     }
 
-    /// The partitions of a topic. A broker that has just started may not know it yet, so this waits
-    /// until the one that is asked does.
+    /// The partitions of a topic. A broker that has just started may not have the topic's metadata
+    /// yet, so this retries until the queried broker does.
     ///
     /// # Panics
-    /// If none does in time.
+    /// On a timeout.
     pub fn partitions(&self, topic: &str) -> Vec<Partition> {
         let mut known = Vec::new();
-        self.wait(&format!("{topic} to be known"), || {
+        self.wait(&format!("{topic} to appear in the metadata"), || {
             known = self.partitions_now(topic);
             !known.is_empty()
         });
         known
     }
 
-    /// The partitions of a topic; none where the broker that is asked does not know it.
+    /// The partitions of a topic; empty if the queried broker does not know the topic.
     pub fn partitions_now(&self, topic: &str) -> Vec<Partition> {
         match self.try_admin("topics", json!({ "topics": [topic] })) {
             Ok(rows) => rows
@@ -77,7 +77,7 @@ impl Cluster {
     /// The partitions of every topic.
     ///
     /// # Panics
-    /// If no broker answers.
+    /// If no broker responds.
     pub fn all_partitions(&self) -> Vec<Partition> {
         let rows = self.admin("topics", json!({}));
         rows.as_array()
@@ -87,10 +87,10 @@ impl Cluster {
             .collect()
     }
 
-    /// Waits until a topic is known and its partitions satisfy a condition.
+    /// Waits until a topic exists and its partitions satisfy a condition.
     ///
     /// # Panics
-    /// If they do not in time.
+    /// On a timeout.
     pub fn wait_for_topic(&self, topic: &str, what: &str, ready: impl Fn(&[Partition]) -> bool) {
         self.wait(&format!("{topic}: {what}"), || {
             let partitions = self.partitions_now(topic);

@@ -1,4 +1,4 @@
-/// Bytes as lower-case hexadecimal, which is how they travel to the peer and back.
+/// Encodes bytes as lower-case hexadecimal, the format in which the peer exchanges them.
 pub fn hex(bytes: &[u8]) -> String {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     bytes
@@ -8,10 +8,10 @@ pub fn hex(bytes: &[u8]) -> String {
         .collect()
 }
 
-/// The bytes of hexadecimal text.
+/// Decodes hexadecimal text.
 ///
 /// # Panics
-/// If it is none: only the peer's own answers are read with it.
+/// If the text is not hexadecimal. Only the peer's responses are decoded with this function.
 pub fn unhex(text: &str) -> Vec<u8> {
     let digit = |d: u8| {
         char::from(d)
@@ -19,7 +19,7 @@ pub fn unhex(text: &str) -> Vec<u8> {
             .expect("the peer writes hexadecimal") as u8
     };
     let (pairs, rest) = text.as_bytes().as_chunks::<2>();
-    assert!(rest.is_empty(), "half a byte in hexadecimal from the peer");
+    assert!(rest.is_empty(), "the peer sent an odd number of hex digits");
     pairs
         .iter()
         .map(|[high, low]| digit(*high) << 4 | digit(*low))

@@ -5,9 +5,9 @@ use std::sync::OnceLock;
 /// A release of Apache Kafka.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Release {
-    /// The one that klamm is held to, 4.4.
+    /// 4.4, the release that klamm is tested against.
     Latest,
-    /// The oldest whose brokers are tried, 4.0.
+    /// 4.0, the oldest release whose brokers are tested.
     Oldest,
 }
 
@@ -19,10 +19,10 @@ pub struct Java {
 }
 
 impl Java {
-    /// Runs `interop/prepare`, once a process, and says where everything is.
+    /// Runs `interop/prepare` once per process, and returns the installation.
     ///
     /// # Panics
-    /// If it cannot be made ready: a suite that cannot run fails.
+    /// If the installation fails, so that a suite that cannot run fails.
     pub fn prepared() -> &'static Self {
         static READY: OnceLock<Java> = OnceLock::new();
         READY.get_or_init(Self::prepare)
@@ -52,13 +52,13 @@ impl Java {
         }
     }
 
-    /// The class path of everything.
+    /// The class path of the jars and the helper classes.
     pub fn classpath(&self) -> &str {
         &self.latest
     }
 
-    /// A JVM with the options of Apache Kafka's own start script (`kafka-run-class.sh`), to be compared
-    /// with; the caller adds the arguments of `class`.
+    /// A JVM with the options of Apache Kafka's start script (`kafka-run-class.sh`), for
+    /// comparisons. The caller adds the arguments of `class`.
     pub fn as_scripts_do(&self, class: &str, options: &[&str]) -> Command {
         let mut command = Command::new("java");
         command
@@ -80,8 +80,8 @@ impl Java {
         self.command_of(Release::Latest, class, heap_mib, options)
     }
 
-    /// The same with a release of Apache Kafka; of the helper only what needs no more of it than every
-    /// release has, such as starting a node.
+    /// Like [`Self::command`], for a given release of Apache Kafka. Only helper code that uses APIs
+    /// common to all releases works, such as starting a node.
     pub fn command_of(
         &self,
         release: Release,
@@ -96,7 +96,8 @@ impl Java {
         let mut command = Command::new("java");
         command
             .arg(format!("-Xmx{heap_mib}m"))
-            // Nothing here lives long enough for the second compiler or a parallel collector.
+            // These JVMs are too short-lived to benefit from the C2 compiler or a parallel
+            // collector.
             .args([
                 "-XX:+UseSerialGC",
                 "-XX:TieredStopAtLevel=1",

@@ -11,13 +11,13 @@ use serde_json::{Value, json};
 
 use super::Java;
 
-/// How long one answer may take; the slowest are tools that wait for a dead broker.
+/// The timeout of one call. The slowest calls are tools that wait for a dead broker.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(180);
 /// Lines of the child's standard error that are kept for an error message.
 const STDERR_LINES: usize = 40;
 
-/// A JVM that runs Apache Kafka's code on request. It ends when this value is dropped, and when
-/// this process dies, since its standard input ends then.
+/// A JVM that runs Apache Kafka's code on request. It exits when this value is dropped, and when
+/// this process dies, which closes its standard input.
 #[derive(Debug)]
 pub struct Peer {
     child: Child,
@@ -26,10 +26,10 @@ pub struct Peer {
     stderr: Arc<Mutex<VecDeque<String>>>,
 }
 
-/// Why the peer gave no answer.
+/// The error of a call to the peer.
 #[derive(Debug, thiserror::Error)]
 pub enum PeerError {
-    /// Apache Kafka's code threw.
+    /// Apache Kafka's code threw an exception.
     #[error("Apache Kafka says: {message} (at {at})")]
     Refused {
         /// The exception.
@@ -37,18 +37,18 @@ pub enum PeerError {
         /// The top of its stack trace.
         at: String,
     },
-    /// The JVM is gone, or its answer makes no sense.
+    /// The JVM has exited, or its response is missing or malformed.
     #[error("the Java helper broke ({cause}); its standard error ends with:\n{stderr}")]
     Broken {
-        /// What was seen.
+        /// The observed failure.
         cause: String,
-        /// The last lines.
+        /// The last lines of the JVM's standard error.
         stderr: String,
     },
 }
 
 impl Peer {
-    /// Starts a peer; it takes a second or two to answer its first call.
+    /// Starts a peer. Its first call takes a second or two.
     ///
     /// # Panics
     /// If no JVM can be started.
@@ -65,9 +65,9 @@ impl Peer {
             .stderr(Stdio::piped())
             .spawn()
             .unwrap_or_else(|e| panic!("cannot start java: {e}"));
-        let stdin = BufWriter::new(child.stdin.take().expect("stdin was asked for"));
-        let stdout = BufReader::new(child.stdout.take().expect("stdout was asked for"));
-        let errors = BufReader::new(child.stderr.take().expect("stderr was asked for"));
+        let stdin = BufWriter::new(child.stdin.take().expect("stdin is piped"));
+        let stdout = BufReader::new(child.stdout.take().expect("stdout is piped"));
+        let errors = BufReader::new(child.stderr.take().expect("stderr is piped"));
         let (sender, answers) = channel();
         thread::spawn(move || {
             for line in stdout.lines().map_while(Result::ok) {
@@ -95,7 +95,7 @@ impl Peer {
         }
     }
 
-    /// Asks for `op` with the fields of `args`, a JSON object.
+    /// Calls `op` with the fields of `args`, a JSON object.
     pub fn call(&mut self, op: &str, mut args: Value) -> Result<Value, PeerError> {
         args["op"] = op.into();
         if let Err(e) = writeln!(self.stdin, "{args}").and_then(|()| self.stdin.flush()) {
@@ -104,17 +104,17 @@ impl Peer {
         let line = match self.answers.recv_timeout(ANSWER_DEADLINE) {
             Ok(line) => line,
             Err(RecvTimeoutError::Timeout) => {
-                // The answer may still come, and would be taken for that of the next call.
+                // A late response would be mistaken for the response to the next call.
                 let _ = self.child.kill();
-                return Err(self.broken(format!("no answer to {op} in {ANSWER_DEADLINE:?}")));
+                return Err(self.broken(format!("no response to {op} in {ANSWER_DEADLINE:?}")));
             }
             Err(RecvTimeoutError::Disconnected) => {
                 let status = self.child.wait();
-                return Err(self.broken(format!("it ended during {op}: {status:?}")));
+                return Err(self.broken(format!("it exited during {op}: {status:?}")));
             }
         };
         let mut answer: Value = serde_json::from_str(&line)
-            .map_err(|e| self.broken(format!("{op} was answered with {line:?}: {e}")))?;
+            .map_err(|e| self.broken(format!("invalid response to {op}: {line:?}: {e}")))?;
         if let Some(error) = answer.get("error") {
             let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
             return Err(PeerError::Refused {
@@ -125,7 +125,8 @@ impl Peer {
         Ok(answer["ok"].take())
     }
 
-    /// Runs a class of `org.apache.kafka.tools` inside the peer: exit status, then what it printed.
+    /// Runs a class of `org.apache.kafka.tools` inside the peer. Returns its exit status and
+    /// output.
     pub fn tool(&mut self, tool: &str, args: &[&str]) -> Result<(i64, String), PeerError> {
         let answer = self.call("tool", json!({ "tool": tool, "args": args }))?;
         let text = |name: &str| answer[name].as_str().unwrap_or_default().to_owned();

@@ -8,7 +8,7 @@ use crate::poll;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// A connection through a proxy, and its other end.
+/// Both ends of a connection through a proxy.
 struct Ends {
     proxy: Proxy,
     listener: TcpListener,
@@ -50,7 +50,7 @@ fn byte(mut stream: &TcpStream) -> u8 {
 }
 
 #[test]
-fn what_was_stalled_comes_in_order() {
+fn stalled_data_is_delivered_in_order() {
     let ends = Ends::new();
     (&ends.client).write_all(&[1]).unwrap();
     assert_eq!(byte(&ends.server), 1);
@@ -58,7 +58,7 @@ fn what_was_stalled_comes_in_order() {
     (&ends.client).write_all(&[2]).unwrap();
     (&ends.server).write_all(&[3]).unwrap();
     ends.server.set_nonblocking(true).unwrap();
-    // It would come at once if it came.
+    // Forwarded data would arrive immediately.
     thread::sleep(Duration::from_millis(50));
     let error = (&ends.server).read(&mut [0]).unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::WouldBlock);
@@ -69,7 +69,7 @@ fn what_was_stalled_comes_in_order() {
 }
 
 #[test]
-fn what_was_stalled_is_gone_with_the_connection() {
+fn stalled_data_is_discarded_with_its_connection() {
     let ends = Ends::new();
     ends.proxy.stall();
     (&ends.client).write_all(&[1]).unwrap();
@@ -83,7 +83,7 @@ fn what_was_stalled_is_gone_with_the_connection() {
 }
 
 #[test]
-fn an_end_is_held_back_too() {
+fn stall_delays_a_disconnect() {
     let Ends {
         proxy,
         client,
@@ -102,7 +102,7 @@ fn an_end_is_held_back_too() {
 }
 
 #[test]
-fn nobody_comes_through_while_it_is_closed() {
+fn closed_proxy_drops_existing_and_new_connections() {
     let ends = Ends::new();
     ends.proxy.close();
     assert_eq!((&ends.client).read(&mut [0]).unwrap(), 0);

@@ -1,10 +1,10 @@
 use std::panic;
 use std::sync::{Mutex, PoisonError};
 
-/// What the first panic since the last look said, and where.
+/// The message and location of the first panic since the last `take`.
 static SAID: Mutex<Option<String>> = Mutex::new(None);
 
-/// Keeps what panics say, beside what is done with it anyway.
+/// Records panic messages, in addition to running the existing panic hook.
 pub(crate) fn keep() {
     let before = panic::take_hook();
     panic::set_hook(Box::new(move |info| {
@@ -15,7 +15,7 @@ pub(crate) fn keep() {
     }));
 }
 
-/// What the first panic since the last call said.
+/// Returns the message of the first panic since the last call.
 pub(crate) fn take() -> Option<String> {
     SAID.lock().unwrap_or_else(PoisonError::into_inner).take()
 }
