@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn seeds_are_counted() {
+    fn options_are_parsed_and_validated() {
         let args = |seeds: &[u64], jobs, is_verbose| {
             Ok(Args {
                 scenario: Scenario::Faults,

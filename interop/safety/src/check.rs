@@ -1,4 +1,4 @@
-//! What must be true of a run, whatever was done to the cluster.
+//! The invariants that every run must satisfy, whatever faults were injected.
 
 mod leaders;
 mod metadata;
@@ -16,39 +16,39 @@ use crate::record::Id;
 use crate::transactions::Observations;
 use crate::witness::{End, Seen, Told};
 
-/// All that was seen of a run.
+/// All observations of a run.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct History {
-    /// By producer and partition, in the order of their numbers.
+    /// By producer and partition, ordered by record number.
     pub(crate) sent: Vec<Vec<Vec<Sent>>>,
-    /// What a consumer read all along.
+    /// The records that a consumer read during the faults.
     pub(crate) along: Read,
-    /// What is there at the end.
+    /// The final contents of the partitions.
     pub(crate) there: Read,
-    /// What brokers said of leaders, each in the order in which it said so.
+    /// The leaders that brokers reported, in the order of each broker's responses.
     pub(crate) told: Vec<Told>,
-    /// What leaders said of the ends of logs.
+    /// The high watermarks and log end offsets that leaders reported.
     pub(crate) seen: Vec<Seen>,
     pub(crate) transactions: Observations,
     pub(crate) changes: Changes,
 }
 
-/// What is not as it must be.
+/// An invariant violation.
 #[derive(Clone, Debug, PartialEq, Error)]
 pub(crate) enum Fault {
     #[error("{0} was acknowledged, and is lost")]
     Lost(Id),
-    #[error("{0} is there twice, at the offsets {1} and {2}")]
+    #[error("{0} is duplicated at offsets {1} and {2}")]
     Doubled(Id, i64, i64),
-    #[error("{0} is at offset {1}, after number {2}")]
+    #[error("{0} is out of order at offset {1}, after number {2}")]
     OutOfOrder(Id, i64, usize),
-    #[error("{0} is at offset {1}, and was acknowledged at {2}")]
+    #[error("{0} is at offset {1}, but was acknowledged at {2}")]
     Misplaced(Id, i64, i64),
-    #[error("{0} is at offset {1}, and its producer says that it is not there: {2}")]
+    #[error("{0} is at offset {1}, but its producer reported it as not written: {2}")]
     Denied(Id, i64, String),
-    #[error("what is at offset {1} of partition {0} is no record that was sent to it")]
+    #[error("the record at offset {1} of partition {0} was never sent to that partition")]
     Alien(usize, i64),
-    #[error("{reader}: after offset {before} of partition {partition} comes {offset}")]
+    #[error("{reader}: partition {partition} jumped from offset {before} to {offset}")]
     Jump {
         reader: &'static str,
         partition: usize,
@@ -58,7 +58,7 @@ pub(crate) enum Fault {
     #[error("{0}: {1}")]
     Complaint(&'static str, String),
     #[error(
-        "at offset {offset} of partition {partition} {} was read, and {} is there at the end",
+        "offset {offset} of partition {partition} was read as {}, but the final log has {}",
         named(.read), named(.there)
     )]
     Changed {
@@ -67,25 +67,25 @@ pub(crate) enum Fault {
         read: Option<Id>,
         there: Option<Id>,
     },
-    #[error("the {} of {now} after {before}", back_text(*.end))]
+    #[error("the {} {now} after {before}", back_text(*.end))]
     Back { end: End, before: Seen, now: Seen },
-    #[error("{0}, and the log ends at {1}")]
+    #[error("{0}, but the log end offset is {1}")]
     Beyond(Seen, i64),
-    #[error("broker {broker} said that partition {partition} is in epoch {now} after {before}")]
+    #[error("broker {broker} reported epoch {now} for partition {partition} after epoch {before}")]
     EpochBack {
         broker: u32,
         partition: usize,
         before: i32,
         now: i32,
     },
-    #[error("in epoch {epoch} partition {partition} is led by {one} and by {other}")]
+    #[error("partition {partition} has two leaders in epoch {epoch}: {one} and {other}")]
     TwoLeaders {
         partition: usize,
         epoch: i32,
         one: i32,
         other: i32,
     },
-    #[error("the replicas of partition {partition} are unlike at byte {at}, with {lens:?} bytes")]
+    #[error("the replicas of partition {partition} differ at byte {at}; their sizes are {lens:?}")]
     Unlike {
         partition: usize,
         at: usize,
@@ -103,8 +103,8 @@ pub(crate) enum Fault {
 
 fn back_text(end: End) -> &'static str {
     match end {
-        End::HighWatermark => "high watermark went back:",
-        End::Log => "end of the log went back:",
+        End::HighWatermark => "high watermark decreased:",
+        End::Log => "log end offset decreased:",
     }
 }
 
@@ -112,7 +112,7 @@ fn named(id: &Option<Id>) -> String {
     id.map_or_else(|| "no record".to_owned(), |id| id.to_string())
 }
 
-/// All faults of a history.
+/// Returns all violations in a history.
 pub(crate) fn faults(history: &History) -> Vec<Fault> {
     let mut faults = Vec::new();
     records::check(history, &mut faults);
@@ -124,7 +124,7 @@ pub(crate) fn faults(history: &History) -> Vec<Fault> {
     faults
 }
 
-/// A history without faults, to be doctored.
+/// A valid history, which tests modify to cause violations.
 #[cfg(test)]
 fn sound() -> History {
     use std::time::Duration;
@@ -199,7 +199,7 @@ fn sound() -> History {
             seen(2, 1, End::HighWatermark, 2, 20),
             // The log of a new leader may be shorter.
             seen(2, 1, End::Log, 2, 20),
-            // The leader before it does not know yet.
+            // The previous leader is not yet aware of the new epoch.
             seen(1, 0, End::HighWatermark, 1, 30),
             seen(2, 1, End::HighWatermark, 4, 40),
         ],

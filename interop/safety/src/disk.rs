@@ -15,12 +15,12 @@ use crate::transactions::TOPICS;
 /// recovery point. A pending segment may follow it.
 ///
 /// # Panics
-/// If its files cannot be read or changed.
+/// If the node's files cannot be read or truncated.
 pub(crate) fn forget(nodes: &Nodes, node: u32, partitions: usize, rng: &mut Rng) {
-    let dir = OsDir::open(&nodes.data_dir(node)).expect("a node has its directory");
+    let dir = OsDir::open(&nodes.data_dir(node)).expect("failed to open the data directory");
     let flushed = OffsetCheckpoint::RecoveryPoint
         .read(&*dir)
-        .expect("checkpoints can be read");
+        .expect("failed to read the recovery point checkpoint");
     let logs = (0..partitions).map(|partition| (TOPIC, partition));
     for (topic, partition) in logs.chain(TOPICS.map(|topic| (topic, 0))) {
         let segments = nodes.segments(node, topic, partition);
@@ -28,7 +28,7 @@ pub(crate) fn forget(nodes: &Nodes, node: u32, partitions: usize, rng: &mut Rng)
         let Some(last) = segments.last() else {
             continue;
         };
-        let bytes = std::fs::read(last).expect("a segment can be read");
+        let bytes = std::fs::read(last).expect("failed to read a segment");
         let recovery_point = flushed
             .iter()
             .find(|it| it.topic == topic && it.partition.0 == partition as i32);
@@ -37,7 +37,7 @@ pub(crate) fn forget(nodes: &Nodes, node: u32, partitions: usize, rng: &mut Rng)
         let len = rng.usize(kept..=bytes.len());
         let file = OpenOptions::new().write(true).open(last);
         let cut = file.and_then(|file| file.set_len(len as u64));
-        cut.expect("a segment can be cut");
+        cut.expect("failed to truncate a segment");
     }
 }
 
@@ -51,7 +51,7 @@ pub(crate) fn has_pending_segment(nodes: &Nodes, node: u32, partition: usize) ->
     })
 }
 
-/// How many bytes of a segment have batches that begin before an offset.
+/// Returns the size in bytes of a segment's batches that lie below the recovery point.
 fn flushed_len(segment: Bytes, recovery_point: i64) -> usize {
     let mut batches = Batches::new(segment);
     let mut flushed = 0;

@@ -1,4 +1,4 @@
-//! Producers, and what becomes of each record.
+//! The producer workload, which tracks the outcome of each record.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,28 +20,28 @@ use crate::record::Id;
 
 pub(crate) const TOPIC: &str = "safety";
 const TICK: Duration = Duration::from_millis(5);
-/// What cannot be sent in time is not made up for beyond this.
+/// The maximum number of records per tick. A larger backlog is skipped.
 const MAX_DUE: u64 = 20;
 
 /// A record that was sent.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Sent {
-    /// How long it took until its end was known.
+    /// The time from sending the record until its outcome was known.
     pub(crate) took: Duration,
     pub(crate) outcome: Outcome,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// Acknowledged, at this offset where the leader tells.
+    /// Acknowledged, with the offset if the leader returned one.
     Acked(Option<i64>),
-    /// Given up; it may be there.
+    /// Failed; the record may have been written.
     Unknown,
-    /// Given up, and the producer says that it is not there.
+    /// Failed, and the producer reports that the record was not written.
     Denied(String),
 }
 
-/// Producers at work.
+/// The running producers.
 #[derive(Debug)]
 pub(crate) struct Running {
     stop: watch::Sender<bool>,
@@ -50,7 +50,7 @@ pub(crate) struct Running {
 }
 
 impl Running {
-    /// Begins to send.
+    /// Starts the producers.
     pub(crate) async fn begin(servers: &[ServerAddress], seed: u64, load: &Load) -> Self {
         let (stop, _) = watch::channel(false);
         let acked: Vec<_> = (0..load.partitions).map(|_| AtomicU64::new(0)).collect();
@@ -74,14 +74,14 @@ impl Running {
         }
     }
 
-    /// How many records of each partition are acknowledged.
+    /// Returns the number of acknowledged records in each partition.
     pub(crate) fn acked(&self) -> Vec<u64> {
         let counts = self.acked.iter();
         counts.map(|count| count.load(Ordering::Relaxed)).collect()
     }
 
-    /// Sends no more, and waits until it is known what became of each record: by producer and
-    /// partition, in the order of their numbers.
+    /// Stops sending and waits for all outcomes. Returns them by producer and partition, ordered by
+    /// record number.
     pub(crate) async fn end(self) -> Vec<Vec<Vec<Sent>>> {
         self.stop.send_replace(true);
         let mut sent = Vec::new();
@@ -106,7 +106,7 @@ async fn connect(servers: &[ServerAddress], sender: &Sender) -> Result<Producer,
     Producer::connect(config, options).await
 }
 
-/// A producer and what it does.
+/// The state of one producer's task.
 struct Work {
     number: usize,
     sender: Sender,
@@ -115,7 +115,7 @@ struct Work {
     acked: Arc<Vec<AtomicU64>>,
 }
 
-/// A record whose end is not known.
+/// A record whose outcome is pending.
 struct Waiting {
     began: Instant,
     delivery: Result<Delivery, ProduceError>,
@@ -145,7 +145,7 @@ impl Work {
                 let (queue, number) = &mut queues[partition];
                 let waiting = self.send(partition, *number).await;
                 *number += 1;
-                // Who waits for the ends goes when the queue goes.
+                // The task that awaits the outcomes exits only when the queue is dropped.
                 let _ = queue.send(waiting);
             }
         }

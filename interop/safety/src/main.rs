@@ -42,7 +42,7 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    // Built, where it is not given, before anything is measured.
+    // Build the binary, unless one is given, before timing starts.
     klamm_harness::binary();
     let start = Instant::now();
     let reports = all(&args);
@@ -65,7 +65,7 @@ fn main() -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Runs all seeds, some at a time.
+/// Runs all seeds, with limited concurrency.
 fn all(args: &Args) -> Vec<Report> {
     let next = AtomicUsize::new(0);
     let work = || {
@@ -112,7 +112,7 @@ fn print(report: &Report) {
     }
 }
 
-/// What a task that nobody aborts has ended with.
+/// Returns the result of a task that is never aborted.
 fn joined<T>(ended: Result<T, JoinError>) -> T {
     ended.unwrap_or_else(|error| resume_unwind(error.into_panic()))
 }

@@ -1,4 +1,4 @@
-//! What is done to a cluster. All of it comes from the seed.
+//! Fault plans. A plan is fully determined by its seed.
 
 mod draw;
 #[cfg(test)]
@@ -12,7 +12,7 @@ use klamm_client::Compression;
 pub(crate) const CONTROLLERS: [u32; 3] = [101, 102, 103];
 pub(crate) const BROKERS: [u32; 3] = [1, 2, 3];
 
-/// A run.
+/// The configuration, load and faults of one run.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Plan {
     pub(crate) seed: u64,
@@ -21,14 +21,14 @@ pub(crate) struct Plan {
     /// Properties of all nodes.
     pub(crate) properties: Vec<(&'static str, u64)>,
     pub(crate) load: Load,
-    /// A broker whose disk loses what was not flushed when it is killed: the machine's power fails.
-    /// No other broker is killed then. Two that lost records may be all that had them.
+    /// A broker that loses its unflushed data when it is killed, as in a power failure. No other
+    /// broker is killed in such a plan, because two brokers may hold the only copies of a record.
     pub(crate) forgetful: Option<u32>,
-    /// In the order of their times; after the last one nothing is broken.
+    /// Ordered by time. All faults are healed after the last step.
     pub(crate) steps: Vec<Step>,
 }
 
-/// The records that are sent.
+/// The producer workload.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Load {
     pub(crate) partitions: usize,
@@ -37,12 +37,12 @@ pub(crate) struct Load {
     pub(crate) producers: Vec<Sender>,
 }
 
-/// A producer.
+/// A producer's settings.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Sender {
-    /// How many records it sends a second.
+    /// Records per second.
     pub(crate) rate: u32,
-    /// The longest value.
+    /// The maximum value size.
     pub(crate) value_bytes: usize,
     pub(crate) linger: Duration,
     pub(crate) batch_size: usize,
@@ -52,7 +52,7 @@ pub(crate) struct Sender {
     pub(crate) compression: Compression,
 }
 
-/// Something that is done, so long after the load has begun.
+/// An action and its time, measured from the start of the load.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Step {
     pub(crate) at: Duration,
@@ -68,12 +68,12 @@ pub(crate) enum Action {
     Pause(u32),
     /// SIGCONT.
     Resume(u32),
-    /// Connections end, and there are no new ones.
+    /// Closes existing connections and prevents new ones.
     Cut(Ways),
-    /// Bytes wait.
+    /// Holds back traffic without closing connections.
     Stall(Ways),
     Heal(Ways),
-    /// Preferred leaders are elected.
+    /// Runs a preferred leader election.
     Elect,
 }
 
@@ -122,7 +122,7 @@ pub(crate) fn all_links() -> impl Iterator<Item = (u32, u32)> {
     pairs.filter(|(from, to)| from != to && (BROKERS.contains(from) || CONTROLLERS.contains(to)))
 }
 
-/// What a link does that several ways share, of which some are broken.
+/// The combined effect of all active faults on one link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LinkState {
     Open,
@@ -130,7 +130,7 @@ pub(crate) enum LinkState {
     Cut,
 }
 
-/// A link is as the worst of what is broken has it.
+/// Returns a link's state, which the most severe active fault determines.
 pub(crate) fn link_state(broken: &[Action], link: (u32, u32)) -> LinkState {
     let has = |ways: &Ways| ways.links().contains(&link);
     let is_cut = |action: &Action| matches!(action, Action::Cut(ways) if has(ways));
@@ -143,7 +143,7 @@ pub(crate) fn link_state(broken: &[Action], link: (u32, u32)) -> LinkState {
 }
 
 impl Action {
-    /// What undoes it; `None` where nothing is broken by it.
+    /// Returns the action that heals this one, or `None` if this one is not a fault.
     pub(crate) fn undone_by(self) -> Option<Self> {
         match self {
             Self::Kill(node) => Some(Self::Start(node)),
@@ -153,10 +153,10 @@ impl Action {
         }
     }
 
-    /// Takes note of it in the list of what is broken.
+    /// Applies this action to the list of active faults.
     pub(crate) fn note(self, broken: &mut Vec<Self>) {
         if self.undone_by().is_some() {
-            // Who is killed is not paused any more.
+            // A killed node is no longer paused.
             if let Self::Kill(node) = self {
                 broken.retain(|other| *other != Self::Pause(node));
             }

@@ -1,4 +1,4 @@
-//! Consumers: one that reads while things break, and one that reads everything at the end.
+//! Consumers: one reads during the faults, and another reads the final logs.
 
 use std::time::Duration;
 
@@ -14,16 +14,16 @@ use crate::record::{Id, Placed};
 const POLL: Duration = Duration::from_millis(100);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a consumer was given.
+/// The records and errors that a consumer received.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Read {
-    /// By partition, in the order in which it came.
+    /// By partition, in the order received.
     pub(crate) records: Vec<Vec<Placed>>,
-    /// What it said of partitions that it could not read on.
+    /// The errors that prevented reading a partition further.
     pub(crate) complaints: Vec<String>,
 }
 
-/// A consumer of all partitions from their beginnings.
+/// A consumer that reads all partitions from the beginning.
 pub(crate) struct Reader {
     consumer: Consumer,
     /// The position in each partition.
@@ -39,7 +39,7 @@ impl Reader {
         let mut config = ClientConfig::new(Bootstrap::Brokers(servers.to_vec()));
         config.request_timeout = REQUEST_TIMEOUT;
         let options = ConsumerOptions {
-            // What is not where it was is to be told of, not passed over.
+            // An invalid position must be reported, not silently reset.
             offset_reset: OffsetReset::None,
             ..ConsumerOptions::default()
         };
@@ -61,8 +61,8 @@ impl Reader {
         })
     }
 
-    /// Reads until `is_enough` says so of the position in every partition, and
-    /// gives what was read; false where that took too long.
+    /// Reads until `is_enough` accepts the position in every partition. Returns the records, and
+    /// `false` on timeout.
     pub(crate) async fn read_until(
         mut self,
         limit: Duration,
@@ -79,7 +79,7 @@ impl Reader {
             }
             match self.consumer.poll(POLL).await {
                 Ok(read) => read.iter().for_each(|read| self.take(read)),
-                // Brokers are away now and then.
+                // Brokers are sometimes unavailable.
                 Err(ConsumeError::Client(_)) => tokio::time::sleep(POLL).await,
                 Err(error) => self.read.complaints.push(error.to_string()),
             }

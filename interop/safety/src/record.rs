@@ -1,13 +1,13 @@
-//! The records: each says whose it is, and has bytes that follow from that.
+//! Self-verifying records: each value has its id, followed by bytes derived from that id.
 
 use std::fmt;
 
 use fastrand::Rng;
 
-/// Producer, partition and number, as the value begins with them.
+/// The size of a value's header: producer, partition and number.
 const HEAD_BYTES: usize = 16;
 
-/// A record. Those of a producer to a partition are numbered from 0.
+/// A record's id. Each producer numbers its records from 0 in each partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Id {
     pub(crate) producer: usize,
@@ -15,16 +15,16 @@ pub(crate) struct Id {
     pub(crate) number: usize,
 }
 
-/// A record where it lies.
+/// A record and its offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Placed {
     pub(crate) offset: i64,
-    /// `None` where it is not as any producer has made it.
+    /// `None` if no producer could have written the value.
     pub(crate) id: Option<Id>,
 }
 
 impl Id {
-    /// The value of the record, which is `bytes` long but for its head.
+    /// Returns the record's value: the header, followed by `bytes` bytes.
     pub(crate) fn value(self, bytes: usize) -> Vec<u8> {
         let mut value = Vec::with_capacity(HEAD_BYTES + bytes);
         value.extend((self.producer as u32).to_be_bytes());
@@ -39,7 +39,7 @@ impl Id {
         value
     }
 
-    /// Whose value this is, if every byte of it is right.
+    /// Returns the id in a value, or `None` if any byte is wrong.
     pub(crate) fn of(value: &[u8]) -> Option<Self> {
         let (producer, rest) = value.split_first_chunk()?;
         let (partition, rest) = rest.split_first_chunk()?;
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_says_whose_it_is_and_no_other_does() {
+    fn only_an_intact_value_yields_its_id() {
         let id = Id {
             producer: 2,
             partition: 1,

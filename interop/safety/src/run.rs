@@ -20,7 +20,7 @@ use crate::stage::{Stage, crash};
 use crate::transactions::Workload;
 use crate::witness::{Testimony, Witness};
 
-/// Longer than a whole run takes, whatever is waited for in it.
+/// Longer than any run, including all of its waits.
 const RUN_LIMIT: Duration = Duration::from_secs(1_800);
 
 /// Runs the plan of a seed, and checks the history.
@@ -30,7 +30,7 @@ pub(crate) fn run(seed: u64, is_verbose: bool) -> Report {
         println!("{plan}");
     }
     let began = Instant::now();
-    let runtime = Runtime::new().expect("threads can be started");
+    let runtime = Runtime::new().expect("failed to start the runtime");
     // Nodes exit with the thread that starts them, so the steps run on this one.
     let mut stage = Stage::set(&plan, &runtime);
     let mut report = Report::new(seed);
@@ -81,20 +81,20 @@ async fn play(plan: &Plan, stage: &mut Stage, is_verbose: bool, report: &mut Rep
             return found;
         }
     };
-    // All is whole again, and so it must work again.
+    // All faults are healed, so the cluster must recover.
     if let Err(fault) = stage.until_in_sync().await {
         found.push(fault);
         return found;
     }
     found.extend(until_all_take_records(&load).await);
     let Ok(sent) = timeout(LIMIT, load.end()).await else {
-        let what = format!("producers have not ended {LIMIT:?} after the last record");
+        let what = format!("producers have not finished {LIMIT:?} after the last record");
         found.push(Fault::Other(what));
         return found;
     };
     let transactions = workload.finish(BROKERS.len()).await;
     found.extend(stage.until_alike().await);
-    // What all replicas have is committed, though a leader that is new may not know it yet.
+    // Records on all replicas are committed, although a new leader may not know that yet.
     let ends = stage.log_ends();
     let last = reader(&stage.servers, partitions).await;
     let (there, is_all) = last
@@ -102,12 +102,12 @@ async fn play(plan: &Plan, stage: &mut Stage, is_verbose: bool, report: &mut Rep
         .await;
     if !is_all {
         found.push(Fault::Other(
-            "the records cannot be read to the end".to_owned(),
+            "failed to read to the end of the final logs".to_owned(),
         ));
     }
     let (along, is_all, testimony) = watching.end(&there).await;
     if !is_all {
-        let what = "the reader of all along does not come to the end";
+        let what = "the consumer that ran during the faults did not reach the log end";
         found.push(Fault::Other(what.to_owned()));
     }
     found.extend(crash(&stage.nodes).map(Fault::Other));
@@ -125,13 +125,13 @@ async fn play(plan: &Plan, stage: &mut Stage, is_verbose: bool, report: &mut Rep
     found
 }
 
-/// Takes the steps, each at its time.
+/// Executes each step at its scheduled time.
 async fn disturb(plan: &Plan, stage: &mut Stage, is_verbose: bool) -> Vec<Fault> {
     let began = Instant::now();
     let mut found = Vec::new();
     for step in &plan.steps {
         sleep_until(began + step.at).await;
-        // Before it is killed or started.
+        // Check for a crash before the step kills or restarts the node.
         found.extend(crash(&stage.nodes).map(Fault::Other));
         stage.act(step.action);
         if is_verbose {
@@ -142,7 +142,7 @@ async fn disturb(plan: &Plan, stage: &mut Stage, is_verbose: bool) -> Vec<Fault>
     found
 }
 
-/// Every partition acknowledges records that are sent from now on.
+/// Waits until every partition acknowledges new records.
 async fn until_all_take_records(load: &Running) -> Option<Fault> {
     const ENOUGH: u64 = 5;
     let before = load.acked();
@@ -160,11 +160,11 @@ async fn reader(servers: &[ServerAddress], partitions: usize) -> Reader {
     eventually("connecting a consumer", connect).await
 }
 
-/// Whoever looks at the cluster while things break.
+/// The tasks that observe the cluster during the faults.
 struct Watching {
     stop: watch::Sender<bool>,
     witnesses: Vec<JoinHandle<Testimony>>,
-    /// Where the reader is to come to, once that is known.
+    /// The offsets that the consumer must reach, once they are known.
     goal: watch::Sender<Option<Vec<i64>>>,
     reader: JoinHandle<(Read, bool)>,
 }
@@ -193,7 +193,8 @@ impl Watching {
         }
     }
 
-    /// What was seen, once the reader has come to the end of what is there; whether it has.
+    /// Waits for the consumer to reach the end of the final logs. Returns the observations, and
+    /// whether it reached the end.
     async fn end(self, there: &Read) -> (Read, bool, Testimony) {
         let ends = there.records.iter().map(|records| records.len() as i64);
         self.goal.send_replace(Some(ends.collect()));

@@ -20,15 +20,15 @@ use crate::plan::{Action, BROKERS, CONTROLLERS, LinkState, Plan, link_state};
 use crate::transactions;
 use crate::witness::metadata;
 
-/// An election that the cluster cannot have now is asked for in vain.
+/// The timeout of an election, which may be impossible during a fault.
 const ELECTION: Duration = Duration::from_secs(2);
 
-/// The nodes, and who asks them.
+/// The nodes and their admin client.
 pub(crate) struct Stage {
     pub(crate) nodes: Nodes,
     pub(crate) servers: Vec<ServerAddress>,
     admin: Admin,
-    /// What is broken now.
+    /// The active faults.
     broken: Vec<Action>,
     partitions: usize,
     forgetful: Option<u32>,
@@ -36,7 +36,7 @@ pub(crate) struct Stage {
 }
 
 impl Stage {
-    /// Starts the nodes and makes the topic. They end with the thread that calls this.
+    /// Starts the nodes and creates the topic. The nodes exit with the calling thread.
     pub(crate) fn set(plan: &Plan, runtime: &Runtime) -> Self {
         let mut spec = klamm_spec(&plan.properties)
             .linked()
@@ -69,7 +69,7 @@ impl Stage {
 
     async fn make_topic(&self, plan: &Plan) {
         let mut topic = NewTopic::new(TOPIC, 1, 3);
-        // Every broker leads, and every other may come next.
+        // Every broker is a preferred leader, and either of the others may succeed it.
         let replicas = (0..plan.load.partitions).map(|partition| {
             let mut replicas = BROKERS.map(|id| BrokerId(id as i32)).to_vec();
             replicas.rotate_left(partition % BROKERS.len());
@@ -84,7 +84,7 @@ impl Stage {
             let created = self.admin.create_topics(&topics, Default::default()).await;
             let mut created = created.map_err(|error| error.to_string())?.into_values();
             let refused = created.find_map(Result::err);
-            // An answer may have been lost.
+            // The response to an earlier attempt may have been lost.
             let refused = refused.filter(|error| error.code != ErrorCode::TOPIC_ALREADY_EXISTS);
             refused.map_or(Ok(()), |error| Err(error.to_string()))
         })
@@ -93,7 +93,7 @@ impl Stage {
         in_sync.unwrap_or_else(|fault| panic!("{fault}\n{}", self.nodes.tails()));
     }
 
-    /// Does something to the cluster.
+    /// Applies an action to the cluster.
     pub(crate) fn act(&mut self, action: Action) {
         action.note(&mut self.broken);
         match action {
@@ -124,7 +124,7 @@ impl Stage {
         }
     }
 
-    /// Nobody waits for it, and it may fail.
+    /// Starts a preferred leader election in the background, and ignores its result.
     fn elect(&self) {
         let admin = self.admin.clone();
         tokio::spawn(async move {
@@ -137,7 +137,7 @@ impl Stage {
         });
     }
 
-    /// Waits until every broker says that all of them serve, and that all replicas are in sync.
+    /// Waits until every broker reports all brokers as live and all replicas as in sync.
     pub(crate) async fn until_in_sync(&self) -> Result<(), Fault> {
         for server in &self.servers {
             let what = format!("full ISRs on {server}");
@@ -147,7 +147,7 @@ impl Stage {
         Ok(())
     }
 
-    /// What is missing until all are in sync, as a broker sees it.
+    /// Checks that all replicas are in sync in one broker's metadata. The error says what is not.
     async fn in_sync(&self, server: &ServerAddress) -> Result<(), String> {
         let metadata = metadata(server).await.map_err(|error| error.to_string())?;
         let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
@@ -166,7 +166,7 @@ impl Stage {
         }
     }
 
-    /// Waits until the replicas of every partition have the same bytes.
+    /// Waits until the replicas of every partition are byte-identical.
     pub(crate) async fn until_alike(&self) -> Vec<Fault> {
         let mut pending: Vec<usize> = (0..self.partitions).collect();
         let mut faults = Vec::new();
@@ -182,7 +182,7 @@ impl Stage {
         faults
     }
 
-    /// Where the logs of all partitions end, as they lie on the disk of a broker.
+    /// Returns each partition's log end offset, read from a broker's disk.
     pub(crate) fn log_ends(&self) -> Vec<i64> {
         let end = |partition| {
             let bytes = self.nodes.log_bytes(BROKERS[0], TOPIC, partition);

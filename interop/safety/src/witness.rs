@@ -1,4 +1,4 @@
-//! Asks each broker again and again what it says of leaders and offsets.
+//! Polls each broker for partition leaders and offsets.
 
 use std::fmt;
 use std::time::Duration;
@@ -16,16 +16,16 @@ use tokio::time::{Instant, sleep};
 use crate::load::TOPIC;
 
 const PAUSE: Duration = Duration::from_millis(30);
-/// A broker that is paused does not answer.
+/// A paused broker does not respond.
 const TIMEOUT: Duration = Duration::from_millis(500);
-/// The versions that check the leader epoch and know OFFSET_NOT_AVAILABLE.
+/// The versions that check the leader epoch and support OFFSET_NOT_AVAILABLE.
 const LIST_OFFSETS: VersionRange = VersionRange::new(5, i16::MAX);
-/// The versions that tell the leader epoch.
+/// The versions that return the leader epoch.
 const METADATA: VersionRange = VersionRange::new(7, i16::MAX);
 const LATEST: i64 = -1;
 const CONSUMER: i32 = -1;
 
-/// What a broker's metadata says of a partition.
+/// A partition's leader and epoch in a broker's Metadata response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Told {
     pub(crate) broker: u32,
@@ -34,16 +34,16 @@ pub(crate) struct Told {
     pub(crate) leader: i32,
 }
 
-/// Which end of a log.
+/// The kind of offset that is requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum End {
-    /// The high watermark, as a consumer is told.
+    /// The high watermark, as returned to a consumer.
     HighWatermark,
-    /// The end of the log, as a follower is told.
+    /// The log end offset, as returned to a follower.
     Log,
 }
 
-/// An offset that a leader tells. Times are from the beginning of the run.
+/// An offset that a leader returned. Times are relative to the start of the run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Seen {
     pub(crate) broker: u32,
@@ -60,32 +60,32 @@ impl fmt::Display for Seen {
         let (asked, answered) = (self.asked.as_secs_f64(), self.answered.as_secs_f64());
         write!(
             f,
-            "broker {} told {} for partition {} in epoch {}, from {asked:.3} s to {answered:.3} s",
+            "broker {} returned {} for partition {} in epoch {} ({asked:.3} s to {answered:.3} s)",
             self.broker, self.offset, self.partition, self.epoch
         )
     }
 }
 
-/// All that one broker says.
+/// All observations of one broker.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Testimony {
-    /// What differs from what was told before.
+    /// Only the entries that differ from the partition's previous one.
     pub(crate) told: Vec<Told>,
     pub(crate) seen: Vec<Seen>,
 }
 
-/// A broker that is asked.
+/// The poller of one broker.
 pub(crate) struct Witness {
     broker: u32,
     server: ServerAddress,
     began: Instant,
     testimony: Testimony,
-    /// What was told last, by partition.
+    /// The latest leader and epoch, by partition.
     last: Vec<Option<Told>>,
 }
 
 impl Witness {
-    /// `began` is from when on times are told.
+    /// Times are measured from `began`.
     pub(crate) fn new(
         broker: u32,
         server: ServerAddress,
@@ -101,10 +101,10 @@ impl Witness {
         }
     }
 
-    /// Asks until it is told to stop.
+    /// Polls until `stopped` is set.
     pub(crate) async fn run(mut self, stopped: watch::Receiver<bool>) -> Testimony {
         while !*stopped.borrow() {
-            // Whoever is dead or paused is asked again.
+            // Retry if the broker is killed or paused.
             let _ = self.ask_while_it_answers(&stopped).await;
             sleep(PAUSE).await;
         }
@@ -132,7 +132,7 @@ impl Witness {
         if led.is_empty() {
             return Ok(());
         }
-        // A follower's question is that of any other broker.
+        // Any other broker's id makes it a follower's request.
         let follower = self.broker as i32 % 3 + 1;
         for (end, asks) in [(End::HighWatermark, CONSUMER), (End::Log, follower)] {
             self.offsets(connection, versions, end, asks, &led).await?;
@@ -140,7 +140,8 @@ impl Witness {
         Ok(())
     }
 
-    /// Who leads: gives the partitions that the broker says to lead, with their epochs.
+    /// Records the leaders. Returns the partitions that the broker claims to lead, and their
+    /// epochs.
     async fn metadata(
         &mut self,
         connection: &Connection,
@@ -213,7 +214,7 @@ impl Witness {
     }
 }
 
-/// What a broker says of the cluster and the topic.
+/// Fetches a broker's metadata for the cluster and the topic.
 pub(crate) async fn metadata(server: &ServerAddress) -> Result<MetadataResponse, VersionsError> {
     let (connection, versions) = connect(server).await?;
     ask_metadata(&connection, &versions).await
@@ -249,7 +250,7 @@ pub(crate) async fn call<R: Request>(
     request: &R,
 ) -> Result<R::Response, VersionsError> {
     let version = versions.latest::<R>(needed);
-    let version = version.expect("klamm's brokers offer the latest");
+    let version = version.expect("klamm's brokers support the required version");
     let deadline = Instant::now() + TIMEOUT;
     let answer = connection.call(version, request, deadline, |_| Duration::ZERO);
     Ok(answer.await?)

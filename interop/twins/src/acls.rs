@@ -1,4 +1,4 @@
-//! When ACLs count.
+//! Waits for ACL changes to take effect.
 
 use klamm_harness::poll;
 use klamm_metadata::Record;
@@ -9,12 +9,12 @@ use crate::log::Entry;
 use crate::operations::How;
 use crate::side::Side;
 
-/// Of kinds, patterns, operations and permissions: all.
+/// The filter value for any resource type, pattern type, operation or permission type.
 pub(crate) const ANY: i8 = 1;
 
 impl Side {
-    /// Waits until ACLs that have changed count: the authorizer of Apache Kafka's controller takes them
-    /// over some time after it has answered, and decides by the old ones until then.
+    /// Waits until changed ACLs take effect. The authorizer of Apache Kafka's controller applies
+    /// them some time after the response, and uses the old ACLs until then.
     pub(crate) fn wait_for_acls(&mut self, changes: &[Entry]) {
         let is_of_acls = |entry: &Entry| {
             matches!(

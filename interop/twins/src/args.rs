@@ -9,7 +9,7 @@ pub(crate) struct Args {
 }
 
 impl Args {
-    /// Reads `--histories N`, `--operations M` and `--seed N`.
+    /// Parses `--histories N`, `--operations M` and `--seed N`.
     pub(crate) fn parse(mut args: impl Iterator<Item = String>) -> Result<Self, String> {
         let mut parsed = Self {
             histories: 5,

@@ -136,6 +136,6 @@ fn body(tree: &klamm_explain::Tree) -> Value {
 /// Returns one member of a tree's JSON form.
 pub(crate) fn fields(tree: &klamm_explain::Tree, name: &str) -> Value {
     let text = json::decoded(tree, None).to_string();
-    let mut all: Value = serde_json::from_str(&text).expect("JSON is read back");
+    let mut all: Value = serde_json::from_str(&text).expect("a tree serializes to valid JSON");
     all[name].take()
 }

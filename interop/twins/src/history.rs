@@ -1,4 +1,4 @@
-//! A history: operations one after the other, each compared.
+//! Runs a history, which is a sequence of operations, and compares the outcome of each.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -17,17 +17,17 @@ use crate::operations::{PLACED, Step};
 use crate::pair::Pair;
 use crate::side::Side;
 
-/// Where an answer may be from before the last change, it is asked for again, so long and so far apart.
+/// How long to retry a request whose response may be stale.
 pub(crate) const BEHIND: Duration = Duration::from_secs(60);
 
-/// What was not the same.
+/// A difference between the two controllers.
 pub(crate) struct Difference {
     pub(crate) at: usize,
     pub(crate) kind: Kind,
     pub(crate) text: String,
 }
 
-/// What one side did.
+/// One controller's response to an operation, and the records that it wrote.
 pub(crate) struct Outcome {
     pub(crate) said: Exchange,
     pub(crate) response: Value,
@@ -40,14 +40,14 @@ pub(crate) struct Tally {
     pub(crate) operations: usize,
     pub(crate) records: usize,
     pub(crate) known: BTreeMap<&'static str, usize>,
-    /// How often each API was asked, and how often something changed.
+    /// By API: the number of requests, and the number of those that wrote records.
     pub(crate) apis: BTreeMap<&'static str, (usize, usize)>,
-    /// How often each error was answered.
+    /// The number of occurrences of each error code.
     pub(crate) errors: BTreeMap<i64, usize>,
 }
 
 impl Tally {
-    /// Adds what others have counted.
+    /// Adds the counts of `other`.
     pub(crate) fn add(&mut self, other: &Self) {
         self.operations += other.operations;
         self.records += other.records;
@@ -64,7 +64,7 @@ impl Tally {
     }
 }
 
-/// Runs operations drawn by a seed until there is a difference, and keeps them.
+/// Runs operations generated from a seed until the first difference, and appends them to `steps`.
 pub(crate) fn random(
     pair: &mut Pair,
     seed: u64,
@@ -83,7 +83,7 @@ pub(crate) fn random(
     images(pair, count)
 }
 
-/// Runs these operations until there is a difference.
+/// Runs the given operations until the first difference.
 pub(crate) fn replay(pair: &mut Pair, steps: &[&Step]) -> Option<Difference> {
     let mut tally = Tally::default();
     let mut each = steps.iter().enumerate();
@@ -155,7 +155,7 @@ fn outcome(side: &mut Side, step: &Step) -> Outcome {
     }
 }
 
-/// Counts the errors in an answer.
+/// Counts the error codes in a response.
 fn errors(answer: &Value, counts: &mut BTreeMap<i64, usize>) {
     match answer {
         Value::Object(fields) => {
@@ -171,7 +171,7 @@ fn errors(answer: &Value, counts: &mut BTreeMap<i64, usize>) {
     }
 }
 
-/// The metadata as a whole.
+/// Compares the complete metadata images.
 fn images(pair: &Pair, at: usize) -> Option<Difference> {
     let (apache, klamm) = (pair.apache.snapshot(), pair.klamm.snapshot());
     let only = |these: &[Value], those: &[Value]| {
@@ -192,7 +192,7 @@ fn told(step: &Step, before: &Image, apache: &Outcome, klamm: &Outcome) -> Strin
     let principal = said.principal.unwrap_or("ANONYMOUS");
     let mut text = format!("{} v{} of {principal}\n", said.api, said.version);
     let mut line = |what: &str, value: &dyn std::fmt::Display| {
-        writeln!(text, "  {what}: {value}").expect("a String takes everything");
+        writeln!(text, "  {what}: {value}").expect("writing to a String cannot fail");
     };
     line("means", &format_args!("{:?}", step.operation));
     line("before", &state(before));
@@ -207,11 +207,11 @@ fn told(step: &Step, before: &Image, apache: &Outcome, klamm: &Outcome) -> Strin
     text
 }
 
-/// Brokers and partitions in short.
+/// Summarizes the brokers, partitions and configurations.
 fn state(image: &Image) -> String {
     let mut text = String::new();
     let mut line = |what: std::fmt::Arguments<'_>| {
-        write!(text, "\n    {what}").expect("a String takes everything");
+        write!(text, "\n    {what}").expect("writing to a String cannot fail");
     };
     for broker in image.cluster().brokers() {
         let is = match (broker.fenced, broker.in_controlled_shutdown) {

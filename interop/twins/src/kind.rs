@@ -1,4 +1,4 @@
-//! What is different, without what it happened to: differences of one kind have one cause, mostly.
+//! Classifies differences, ignoring the affected entity. One kind usually has one cause.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::history::Outcome;
 
-/// The fields that are not the same, with the error codes of both sides where those are not.
+/// The fields that differ, with both sides' error codes if those differ.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Kind {
     api: &'static str,
@@ -23,7 +23,7 @@ impl Kind {
         Self { api, parts }
     }
 
-    /// Of two images, as records.
+    /// Classifies the difference between two images, given as records.
     pub(crate) fn of_images(apache: &[Value], klamm: &[Value]) -> Self {
         let mut parts = BTreeSet::new();
         records(apache, klamm, &mut parts);
@@ -41,8 +41,8 @@ impl fmt::Display for Kind {
     }
 }
 
-/// The names of fields that only one side has, or that have other values. Items of lists are told
-/// apart by their values alone.
+/// Collects the names of fields that differ or exist on only one side. List items are distinguished
+/// only by their values.
 fn fields(path: &str, apache: &Value, klamm: &Value, parts: &mut BTreeSet<String>) {
     match (apache, klamm) {
         (Value::Object(these), Value::Object(those)) => {

@@ -12,14 +12,15 @@ use serde_json::{Map, Value, json};
 use crate::history::Outcome;
 use crate::names::order_again;
 
-/// A row of the table that was met.
+/// An occurrence of a known difference.
 pub(crate) struct Excuse {
     pub(crate) what: &'static str,
-    /// A topic that is not the same on both sides from here on.
+    /// A topic that has diverged as a result.
     pub(crate) topic: Option<String>,
 }
 
-/// The rows that histories meet; docs/development/differential-tests.md has the reason of each.
+/// The known differences that histories reach. docs/development/differential-tests.md explains
+/// each.
 pub(crate) const ROWS: [&str; 9] = [
     FENCED_STOPS,
     LAST_DIR,
@@ -32,14 +33,14 @@ pub(crate) const ROWS: [&str; 9] = [
     moves::FIRST_COUNTS,
 ];
 
-/// Those of them that not every run of 200 histories meets.
+/// The known differences that a run of 200 histories may miss.
 pub(crate) const RARE: [&str; 2] = [partitions::REMOVED_ELIGIBLE, moves::FIRST_COUNTS];
 
 const FENCED_STOPS: &str = "a fenced broker requests shutdown: it is fenced again";
 const LAST_DIR: &str = "a broker's last directory fails: a no-op record is written";
 
-/// Takes the differences that are wanted out of both outcomes, and says which there were. The images
-/// are Apache Kafka's before and klamm's after.
+/// Removes the intentional differences from both outcomes, and returns them. `before` is Apache
+/// Kafka's image before the operation, and `after` is klamm's image after it.
 pub(crate) fn excuse(
     before: &Image,
     after: &Image,
@@ -83,7 +84,7 @@ fn heartbeat(before: &Image, apache: &mut Outcome, klamm: &Outcome) -> Vec<Excus
     met
 }
 
-/// What a record changes of a broker's registration.
+/// Returns the fields of a broker's registration that a record changes.
 fn registration_change(record: &Value) -> Option<Value> {
     let (name, fields) = record.as_object()?.iter().next()?;
     let mut fields = fields.as_object().cloned()?;
@@ -92,7 +93,7 @@ fn registration_change(record: &Value) -> Option<Value> {
         .then_some(fields.into())
 }
 
-/// A partition by the name of its topic and its number.
+/// A topic name and partition index.
 #[derive(Clone, PartialEq)]
 struct Place {
     topic: String,
@@ -126,7 +127,7 @@ impl Place {
         Excuse { what, topic }
     }
 
-    /// The change of this partition, where there is one and no other.
+    /// Returns this partition's change, if there is exactly one.
     fn change<'a>(&self, records: &'a [Value]) -> Option<&'a Map<String, Value>> {
         let mut changes = records.iter().filter_map(partition_change);
         let change = changes.find(|change| Self::of(change) == *self);
@@ -166,7 +167,7 @@ mod tests {
     use super::ROWS;
 
     #[test]
-    fn the_documentation_has_the_rows() {
+    fn documentation_lists_the_known_differences() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR"))
             .join("../../docs/development/differential-tests.md");
         let text = std::fs::read_to_string(path).expect("docs/development/differential-tests.md");

@@ -1,4 +1,4 @@
-//! The metadata log of a controller, followed by Fetch.
+//! Follows a controller's metadata log with Fetch requests.
 
 use std::collections::BTreeSet;
 
@@ -13,18 +13,18 @@ use serde_json::{Value, json};
 
 use crate::connection::{Connection, fields};
 
-/// Enough for any one answer; the log is asked for until nothing comes.
+/// Enough for any single response. Fetching repeats until a response is empty.
 const MAX_BYTES: i32 = 8 << 20;
 
-/// How far a log is known, and what it adds up to.
+/// The fetch position in a metadata log, and the image at that position.
 #[derive(Default)]
 pub(crate) struct Log {
     leader_epoch: i32,
     last_epoch: i32,
     /// The offset after the last record.
     pub(crate) end: i64,
-    /// The directories that replicas of deleted topics were in while nobody was in sync: Apache Kafka's
-    /// controller keeps those in its index.
+    /// The directories that held replicas of deleted topics whose ISR was empty. Apache Kafka's
+    /// controller keeps those replicas in its index.
     pub(crate) left_dirs: BTreeSet<Uuid>,
     loader: Loader,
 }
@@ -34,14 +34,15 @@ impl Log {
         self.loader.image()
     }
 
-    /// The records since the last time. What was answered is committed, and so is here.
+    /// Returns the records since the last call. They include those of every completed request,
+    /// because a controller responds only after the commit.
     pub(crate) fn news(&mut self, connection: &mut Connection) -> Result<Vec<Entry>, ErrorCode> {
         let mut news = Vec::new();
         while self.fetch(connection, &mut news)? {}
         Ok(news)
     }
 
-    /// Asks for what comes next, and says whether there is more.
+    /// Fetches the next records, and returns whether there may be more.
     fn fetch(
         &mut self,
         connection: &mut Connection,
@@ -68,9 +69,12 @@ impl Log {
             ..Default::default()
         };
         let answer = connection.request(FetchRequest::STABLE.max, &request);
-        let mut answer = answer.ok().flatten().expect("a Fetch is answered");
-        let mut topic = answer.responses.pop().expect("the metadata log");
-        let partition = topic.partitions.pop().expect("its only partition");
+        let mut answer = answer.ok().flatten().expect("no response to Fetch");
+        let mut topic = answer
+            .responses
+            .pop()
+            .expect("the response has the metadata topic");
+        let partition = topic.partitions.pop().expect("the topic has one partition");
         let leader = partition.current_leader.leader_epoch;
         if leader > self.leader_epoch {
             self.leader_epoch = leader;
@@ -85,8 +89,8 @@ impl Log {
             "no snapshot is needed"
         );
         for batch in Batches::new(partition.records.unwrap_or_default()) {
-            let Batch::V2(batch) = batch.expect("a whole batch") else {
-                panic!("a batch of an old format");
+            let Batch::V2(batch) = batch.expect("invalid batch") else {
+                panic!("batch has a legacy message format");
             };
             self.end = batch.header().last_offset().0 + 1;
             self.last_epoch = batch.header().partition_leader_epoch.0;
@@ -96,8 +100,8 @@ impl Log {
             let records = batch.records(DecompressLimit::DEFAULT).expect("records");
             for record in &records {
                 let value = record.ok().and_then(|record| record.value_bytes());
-                let value = value.expect("a record with a value");
-                let record = Record::decode(&value).expect("a metadata record");
+                let value = value.expect("record has no value");
+                let record = Record::decode(&value).expect("invalid metadata record");
                 let entry = Entry { record, value };
                 self.left_dirs.extend(self.dirs_left_by(&entry.record));
                 let fits = self.loader.apply(entry.record.clone());
@@ -121,21 +125,21 @@ impl Log {
     }
 }
 
-/// A record as it is in the log.
+/// A metadata record as stored in the log.
 pub(crate) struct Entry {
     pub(crate) record: Record,
     pub(crate) value: Bytes,
 }
 
 impl Entry {
-    /// As JSON: its fields under its name and version.
+    /// Returns the record's fields as JSON, keyed by its name and version.
     pub(crate) fn shown(&self) -> Value {
         // Frame version, type and version are one byte each.
         const FRAME: usize = 3;
         let (key, name) = self.record.kind();
         let kind = Contents::Metadata
             .record_type(key.into())
-            .expect("a known type");
+            .expect("unknown record type");
         let version = self.value[FRAME - 1];
         let options = Options {
             show_secrets: true,

@@ -1,9 +1,10 @@
-//! The same random histories of requests for Apache Kafka's controller and klamm's.
+//! Differential test: sends the same random requests to Apache Kafka's controller and klamm's.
 //!
-//! Brokers are scripted: they exist in requests only. Every answer is compared, and every record of
-//! the metadata log, with names put in for what each side numbers in its own way.
+//! Brokers are scripted and exist only in requests. Every response and every metadata record is
+//! compared, after replacing the ids and epochs that each side assigns with symbolic names.
 //!
-//! `--histories N --operations M` says how much; `--seed N` runs one history again, and shrinks it.
+//! `--histories N --operations M` sets the size of a run. `--seed N` reruns one history and shrinks
+//! it.
 
 #![allow(clippy::print_stdout, reason = "it reports what it compared")]
 
@@ -28,9 +29,10 @@ use std::time::Instant;
 use args::Args;
 use run::Report;
 
-/// The levels that clusters are formatted with, in turn; the rest is as in a new cluster.
+/// The feature levels that clusters are formatted with, in turn. Other features have their
+/// defaults.
 const LEVELS: [&[&str]; 2] = [&[], &["eligible.leader.replicas.version=0"]];
-/// In so many operations every row of the table of differences is met that is not rare.
+/// A run of this many operations reaches every known difference except the rare ones.
 const ALL_ROWS: usize = 40_000;
 
 fn main() -> ExitCode {
@@ -76,7 +78,7 @@ fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Runs the histories, those of each of the levels on a thread of its own.
+/// Runs the histories, with one thread for each entry of `LEVELS`.
 fn all(args: &Args) -> Report {
     let mut all = Report::default();
     thread::scope(|scope| {

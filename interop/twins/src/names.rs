@@ -1,4 +1,4 @@
-//! Names for what each side numbers in its own way, so that both sides say the same.
+//! Replaces the ids and epochs that each side assigns with symbolic names, for comparison.
 
 use std::collections::BTreeMap;
 
@@ -8,18 +8,18 @@ use serde_json::Value;
 
 use crate::log::Entry;
 
-/// Ids that a controller gave, by their text, and epochs, with what they stand for.
+/// The symbolic names of the ids, keyed by their text, and epochs that a controller assigned.
 #[derive(Default)]
 pub(crate) struct Names {
     ids: BTreeMap<String, String>,
     epochs: BTreeMap<i64, String>,
     runs: BTreeMap<i32, u32>,
     ports: Vec<u16>,
-    /// Texts that configs have somewhere, with what they stand for.
+    /// Substrings of configuration values, with their symbolic names.
     texts: Vec<(String, &'static str)>,
 }
 
-/// Lists whose order means something, beside those of numbers.
+/// Lists whose order is significant, in addition to lists of numbers.
 const ORDERED: [&str; 3] = ["directories", "assignments", "synonyms"];
 /// Sets that Apache Kafka writes in the order of its hash sets.
 const SETS: [&str; 3] = [
@@ -29,7 +29,7 @@ const SETS: [&str; 3] = [
 ];
 
 impl Names {
-    /// Forgets the registrations of the last history, so that they are counted from one again.
+    /// Clears the previous history's registrations, so that their numbering restarts at one.
     pub(crate) fn start_over(&mut self) {
         self.runs.clear();
     }
@@ -42,7 +42,7 @@ impl Names {
         self.texts.push((text, name));
     }
 
-    /// Learns what a record names.
+    /// Assigns names to the ids and epochs in a record.
     pub(crate) fn learn(&mut self, entry: &Entry) {
         match &entry.record {
             Record::Topic(topic) => {
@@ -68,7 +68,7 @@ impl Names {
         }
     }
 
-    /// Puts names into what was said, and what has no order into one.
+    /// Substitutes the symbolic names, and sorts unordered lists.
     pub(crate) fn put_into(&self, said: &mut Value) {
         self.walk("", said);
     }
@@ -76,15 +76,15 @@ impl Names {
     fn walk(&self, key: &str, said: &mut Value) {
         match said {
             Value::Object(fields) => {
-                // What is said of an error is each side's own; that all is well is said alike.
+                // Error messages are implementation-specific, but must match on success.
                 let code = fields.get("errorCode").and_then(Value::as_i64);
                 if code.is_some_and(|code| code != 0) {
                     fields.remove("errorMessage");
                 }
-                // Quotas throttle by time, which plays no part.
+                // Throttling depends on timing, which is not compared.
                 fields.remove("throttleTimeMs");
                 for (name, value) in fields.iter_mut() {
-                    // The epoch of these records is their broker's; others have epochs of leaders.
+                    // In these records `epoch` is a broker epoch; in others it is a leader epoch.
                     let is_fence =
                         key.starts_with("FenceBroker") || key.starts_with("UnfenceBroker");
                     let name = if is_fence && name == "epoch" {
@@ -131,7 +131,7 @@ impl Names {
     }
 }
 
-/// Puts what has no order into one again, after something of it has changed.
+/// Sorts unordered lists again after a modification.
 pub(crate) fn order_again(key: &str, said: &mut Value) {
     match said {
         Value::Object(fields) => {

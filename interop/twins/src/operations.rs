@@ -1,4 +1,4 @@
-//! What is asked of the controllers.
+//! The operations that are sent to the controllers.
 
 mod brokers;
 mod configs;
@@ -21,17 +21,17 @@ use crate::side::Side;
 pub(crate) use brokers::{BROKERS, Register};
 pub(crate) use spread::{Spread, TOPIC as PLACED};
 
-/// A request that means the same on both sides, in the names that both sides know.
+/// A request that has the same meaning on both sides, because it uses symbolic names.
 pub(crate) trait Operation: Debug {
-    /// Sends it, with the ids and epochs of this side.
+    /// Sends the request with this side's ids and epochs.
     fn ask(&self, side: &mut Side, how: How) -> Exchange;
 
-    /// Whether Apache Kafka's controller may answer from before the last change.
+    /// Whether the response of Apache Kafka's controller may be stale.
     fn may_be_behind(&self) -> bool {
         false
     }
 
-    /// Where the answer of a controller is a random one: what has to be as on the other side.
+    /// For an operation with a randomized result: the properties that must match on both sides.
     fn spread(&self) -> Option<&Spread> {
         None
     }
@@ -40,9 +40,9 @@ pub(crate) trait Operation: Debug {
 /// How a request is sent.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct How {
-    /// How many versions below the latest, in turn with the latest.
+    /// The number of versions below the latest, wrapping around to the latest.
     pub(crate) version: u8,
-    /// The client for whom a broker forwards it, if one does.
+    /// The client's principal, if a broker forwards the request.
     pub(crate) principal: Option<&'static str>,
 }
 
@@ -57,7 +57,7 @@ const TOPICS: [&str; 5] = ["a", "b", "c", "d.e", "f"];
 const PRINCIPALS: [&str; 2] = ["alice", "bob"];
 
 impl Step {
-    /// Any operation, of which most are about what is there.
+    /// Generates a random operation. Most refer to existing entities.
     pub(crate) fn random(rng: &mut Rng, image: &Image) -> Self {
         let is_young = image.cluster().brokers().count() < 3;
         let (principal, operation): (bool, Box<dyn Operation>) = match rng.u8(..100) {
@@ -94,12 +94,12 @@ fn pick<T: Copy>(rng: &mut Rng, of: &[T]) -> T {
     of[rng.usize(..of.len())]
 }
 
-/// True once in so many times.
+/// Returns true with a probability of one in the given number.
 fn once_in(rng: &mut Rng, times: u8) -> bool {
     rng.u8(..times) == 0
 }
 
-/// A value that is wrong now and then: how far it is from the right one.
+/// Returns a deviation from the correct value: usually 0, occasionally 1 or -1.
 fn off(rng: &mut Rng) -> i32 {
     match rng.u8(..20) {
         0 => -1,
@@ -108,7 +108,7 @@ fn off(rng: &mut Rng) -> i32 {
     }
 }
 
-/// A topic that is there, or any once in a while.
+/// Picks an existing topic, or occasionally an arbitrary name.
 fn topic(rng: &mut Rng, image: &Image) -> &'static str {
     let there: Vec<&str> = TOPICS
         .into_iter()
@@ -120,7 +120,7 @@ fn topic(rng: &mut Rng, image: &Image) -> &'static str {
     }
 }
 
-/// A partition that is there, mostly.
+/// Picks a partition, usually an existing one.
 fn place(rng: &mut Rng, image: &Image) -> (&'static str, i32) {
     let topic = topic(rng, image);
     let count = image
@@ -136,7 +136,7 @@ fn partition<'a>(image: &'a Image, (topic, index): (&str, i32)) -> Option<&'a Pa
     image.topics().by_name(topic)?.partition(index.into())
 }
 
-/// Some of the brokers in any order, each once; ids that are none's now and then.
+/// Picks distinct brokers in random order, occasionally with an unregistered id.
 fn replicas(rng: &mut Rng, image: &Image) -> Vec<i32> {
     let mut all: Vec<i32> = image
         .cluster()

@@ -23,16 +23,16 @@ use crate::acls::ANY;
 use crate::operations::{BROKERS, How, Operation, Register};
 use crate::side::Side;
 
-/// Apache Kafka's controller and klamm's, with the same cluster.
+/// Apache Kafka's controller and klamm's, with the same cluster state.
 pub(crate) struct Pair {
     pub(crate) apache: Side,
     pub(crate) klamm: Side,
 }
 
 impl Pair {
-    /// Starts both.
+    /// Starts both controllers.
     pub(crate) fn start(features: &'static [&'static str]) -> Self {
-        // klamm's process ends with the thread that starts it, Apache Kafka's with this process.
+        // klamm exits with the thread that starts it, and Apache Kafka with this process.
         let apache = thread::spawn(|| Side::start("apache", Program::Apache, features));
         let binary = klamm_harness::binary().to_owned();
         let klamm = Side::start("klamm", Program::Klamm(binary), features);
@@ -44,21 +44,21 @@ impl Pair {
         [&mut self.apache, &mut self.klamm]
     }
 
-    /// Deletes topics that are not the same on both sides.
+    /// Deletes topics that have diverged.
     pub(crate) fn forget(&mut self, topics: &[String]) {
         for side in self.each() {
             delete_topics(side, |name| topics.iter().any(|topic| topic == name));
         }
     }
 
-    /// Tells each side what the other one has seen.
+    /// Shares each side's directories of deleted topics with the other side.
     pub(crate) fn share(&mut self) {
         let (apache, klamm) = (&mut self.apache, &mut self.klamm);
         apache.learn_left_dirs(klamm.left_dirs());
         klamm.learn_left_dirs(apache.left_dirs());
     }
 
-    /// Takes away all that a history has left. Producer ids stay used.
+    /// Removes all state that a history created. Producer ids remain allocated.
     pub(crate) fn clean(&mut self) {
         for side in self.each() {
             clean(side);
@@ -87,7 +87,7 @@ fn delete_topics(side: &mut Side, is_meant: impl Fn(&str) -> bool) {
 
 fn clean(side: &mut Side) {
     delete_topics(side, |_| true);
-    // Configs of a broker can be taken away while it is registered.
+    // A broker's configuration can be deleted while the broker is registered.
     let resources = side.image().configs().resources();
     let brokers = resources.filter(|resource| resource.kind == ConfigResourceKind::BROKER);
     let brokers: Vec<i32> = brokers
@@ -165,7 +165,7 @@ fn clean(side: &mut Side) {
         ..Default::default()
     };
     side.ask(How::default(), &quotas);
-    // A request may name a user once.
+    // A request may name each user only once.
     let mut credentials: BTreeMap<i8, Vec<SmallString>> = BTreeMap::new();
     for (mechanism, user, _) in side.image().scram_credentials().iter() {
         let users = credentials.entry(mechanism.to_wire()).or_default();
@@ -199,5 +199,5 @@ fn clean(side: &mut Side) {
         records.collect::<Vec<_>>()
     };
     let (now, first) = (records(side.image()), records(side.first()));
-    assert_eq!(now, first, "{} keeps something", side.name);
+    assert_eq!(now, first, "{} has state left after cleanup", side.name);
 }

@@ -1,4 +1,4 @@
-//! Many histories with one pair of controllers.
+//! Runs many histories against one pair of controllers.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Instant;
@@ -8,19 +8,19 @@ use crate::history::{self, Tally};
 use crate::pair::Pair;
 use crate::shrink;
 
-/// After so many differences there is enough to look at.
+/// The number of differences after which a run stops.
 const MAX_DIFFERENCES: usize = 12;
 
-/// What came of histories.
+/// The results of a set of histories.
 #[derive(Default)]
 pub(crate) struct Report {
     pub(crate) tally: Tally,
     pub(crate) passed: usize,
-    /// The seeds of those in which something was not the same.
+    /// The seeds of the histories that found a difference.
     pub(crate) different: Vec<u64>,
 }
 
-/// Runs histories, one after the other, on a cluster with these feature levels.
+/// Runs histories sequentially on a cluster with the given feature levels.
 pub(crate) fn run(levels: &'static [&'static str], seeds: &[u64], args: &Args) -> Report {
     let mut report = Report::default();
     let start = Instant::now();
@@ -36,7 +36,7 @@ pub(crate) fn run(levels: &'static [&'static str], seeds: &[u64], args: &Args) -
             let (count, tally) = (args.operations, &mut report.tally);
             history::random(&mut pair, *seed, count, &mut steps, tally)
         };
-        // A controller that gives up ends its history, not the others.
+        // A controller failure aborts only the current history.
         let ended = catch_unwind(AssertUnwindSafe(history));
         match ended {
             Ok(None) => {

@@ -1,10 +1,10 @@
-//! Fewer operations with a difference.
+//! Minimizes a history that found a difference.
 
 use crate::history::{self, Difference};
 use crate::operations::Step;
 use crate::pair::Pair;
 
-/// Leaves operations out as long as there is still a difference of this kind, and prints what is left.
+/// Removes operations while the same kind of difference remains, and prints the remaining ones.
 pub(crate) fn shrink(pair: &mut Pair, steps: &[Step], found: &Difference) {
     let mut kept: Vec<&Step> = steps.iter().collect();
     let mut text = found.text.clone();

@@ -20,32 +20,32 @@ use crate::operations::How;
 pub(crate) const NODE: i32 = 101;
 /// The id of both clusters.
 pub(crate) const CLUSTER_ID: &str = "kTwinsTwinsTwinsTwinsA";
-/// Where histories begin in the log: no broker's epoch is the number of something else.
+/// The log offset at which histories start, so that no broker epoch equals an unrelated number.
 const FIRST_OFFSETS: i64 = 1_000;
 
-/// A controller, its log as far as it was read, and the names of what it numbers.
+/// A controller, the fetched part of its log, and the symbolic names of its ids and epochs.
 pub(crate) struct Side {
     pub(crate) name: &'static str,
     pub(crate) cluster_id: String,
     address: String,
     connection: Connection,
-    /// The connections of the brokers.
+    /// Each broker's connection.
     brokers: BTreeMap<i32, Connection>,
     log: Log,
-    /// The metadata of the new cluster.
+    /// The initial metadata of the cluster.
     first: Image,
-    /// How many histories there were before this one.
+    /// The number of previous histories.
     histories: u32,
-    /// The offset of the log that each broker told last.
+    /// The metadata offset that each broker last reported.
     told: BTreeMap<i32, i64>,
-    /// Directories that replicas of deleted topics were in, out of sync, on the other side.
+    /// The other side's directories that held out-of-sync replicas of deleted topics.
     left_dirs: BTreeSet<Uuid>,
     pub(crate) names: Names,
-    // Dropped last: its processes end with it.
+    // Dropped last, because dropping it stops its processes.
     cluster: Cluster,
 }
 
-/// What both controllers are set up with.
+/// The configuration that both controllers share.
 pub(crate) fn spec(program: Program, features: &[&str]) -> Spec {
     let format: Vec<&str> = features
         .iter()
@@ -57,9 +57,9 @@ pub(crate) fn spec(program: Program, features: &[&str]) -> Spec {
         .format_args(&format)
         .property("authorizer.class.name", STANDARD_AUTHORIZER)
         .property("super.users", "User:ANONYMOUS")
-        // Apache Kafka's controller would wait for more to append, each time.
+        // Otherwise Apache Kafka's controller delays every append to batch it.
         .property("controller.quorum.append.linger.ms", "0")
-        // Time plays no part: nothing happens that was not asked for.
+        // Disable timers, so that only requests cause changes.
         .property("broker.session.timeout.ms", "86400000")
         .property("klamm.broker.connection.loss.grace.ms", "0")
         .property("unclean.leader.election.interval.ms", "86400000")
@@ -104,7 +104,7 @@ impl Side {
         side
     }
 
-    /// The metadata as it was when the controller had just started.
+    /// The metadata immediately after the controller's startup.
     pub(crate) fn first(&self) -> &Image {
         &self.first
     }
@@ -113,12 +113,12 @@ impl Side {
         self.log.image()
     }
 
-    /// The offset after the last record that is known here.
+    /// The offset after the last fetched record.
     pub(crate) fn end(&self) -> i64 {
         self.log.end
     }
 
-    /// The records since the last time.
+    /// Fetches the records since the last call.
     pub(crate) fn news(&mut self) -> Vec<Entry> {
         let news = self.log.news(&mut self.connection);
         let news = news.unwrap_or_else(|code| {
@@ -129,12 +129,12 @@ impl Side {
         news
     }
 
-    /// Asks for something, in a version that can say it.
+    /// Sends a request in a version that can encode it.
     pub(crate) fn ask<R: Request>(&mut self, how: How, request: &R) -> Exchange {
         ask(&mut self.connection, how, request)
     }
 
-    /// Asks by the connection of a broker.
+    /// Sends a request on a broker's connection.
     pub(crate) fn ask_as<R: Request>(&mut self, broker: i32, how: How, request: &R) -> Exchange {
         let address = &self.address;
         let connection = self.brokers.entry(broker);
@@ -145,8 +145,8 @@ impl Side {
         )
     }
 
-    /// Asks as a new run of a broker, whose connection takes the place of the earlier run's where the
-    /// answer is no error.
+    /// Sends a request as a new incarnation of a broker. On success, its connection replaces that
+    /// of the previous incarnation.
     pub(crate) fn ask_as_new<R: Request>(
         &mut self,
         broker: i32,
@@ -165,13 +165,13 @@ impl Side {
         self.image().cluster().broker(BrokerId(id))
     }
 
-    /// A history begins: what the last one had numbers for is counted anew.
+    /// Starts a new history, and resets the numbering of symbolic names.
     pub(crate) fn start_over(&mut self) {
         self.names.start_over();
         self.histories += 1;
     }
 
-    /// A broker's directory, which no history before this one has.
+    /// Returns a broker's directory id, which is unique to this history.
     pub(crate) fn dir(&self, broker: i32, number: u8) -> Uuid {
         let mut bytes = [0x70 + number; 16];
         bytes[0] = u8::try_from(broker).unwrap_or(0);
@@ -179,31 +179,31 @@ impl Side {
         Uuid::from_bytes(bytes)
     }
 
-    /// Directories that partitions of deleted topics have been in while nobody was in sync.
+    /// The directories that held replicas of deleted topics whose ISR was empty.
     pub(crate) fn left_dirs(&self) -> &BTreeSet<Uuid> {
         &self.log.left_dirs
     }
 
-    /// Those of the other side.
+    /// Adds the other side's `left_dirs`.
     pub(crate) fn learn_left_dirs(&mut self, others: &BTreeSet<Uuid>) {
         self.left_dirs.extend(others);
     }
 
-    /// Whether a directory may fail: where a deleted topic was in it, out of sync, Apache Kafka's
-    /// controller resigns.
+    /// Whether a directory may fail. Apache Kafka's controller resigns if the directory held an
+    /// out-of-sync replica of a deleted topic.
     pub(crate) fn may_fail(&self, dir: Uuid) -> bool {
         !self.left_dirs.contains(&dir) && !self.log.left_dirs.contains(&dir)
     }
 
-    /// Sends a broker's heartbeat by its own connection.
+    /// Sends a broker's heartbeat on its own connection.
     pub(crate) fn beat(&mut self, how: How, heartbeat: &BrokerHeartbeatRequest) -> Exchange {
         let id = heartbeat.broker_id;
         self.told.insert(id, heartbeat.current_metadata_offset);
         self.ask_as(id, how, heartbeat)
     }
 
-    /// Lets brokers tell again how far they know the log, whose registration has changed: Apache
-    /// Kafka's controller has forgotten it.
+    /// Resends the metadata offset of each broker whose registration changed, because Apache
+    /// Kafka's controller discards it on such a change.
     pub(crate) fn tell_again(&mut self, changes: &[Entry]) {
         let changed = changes.iter().filter_map(|entry| match &entry.record {
             Record::RegisterBroker(broker) => Some(broker.broker_id),
@@ -224,7 +224,7 @@ impl Side {
         }
     }
 
-    /// A broker's epoch, or one that is none where it is not registered.
+    /// Returns a broker's epoch, or -1 if the broker is not registered.
     pub(crate) fn epoch(&self, id: i32) -> i64 {
         self.broker(id).map_or(-1, |broker| broker.epoch.0)
     }
@@ -239,7 +239,7 @@ impl Side {
         partitions.any(|(_, partition)| !partition.elr().is_empty())
     }
 
-    /// A topic's id, or one that is none's.
+    /// Returns a topic's id, or an unused id if the topic does not exist.
     pub(crate) fn topic_id(&self, name: &str) -> Uuid {
         let topic = self.image().topics().by_name(name);
         let first = name.bytes().next().unwrap_or_default();
@@ -253,18 +253,20 @@ impl Side {
             .partition(PartitionIndex(index))
     }
 
-    /// What was said with names in it.
+    /// Returns the value with symbolic names substituted.
     pub(crate) fn named(&self, mut said: Value) -> Value {
         self.names.put_into(&mut said);
         said
     }
 
-    /// The image as records with names in them.
+    /// Returns the image as records, with symbolic names substituted.
     pub(crate) fn snapshot(&self) -> Vec<Value> {
         let records = self.image().snapshot().map(|record| {
             let version = self.image().features().metadata_version();
             let version = version.map_or(0, |version| record.version(version));
-            let value = record.encode(version).expect("a record of the image");
+            let value = record
+                .encode(version)
+                .expect("failed to encode an image record");
             self.named(Entry { record, value }.shown())
         });
         let mut records: Vec<Value> = records.collect();
@@ -272,7 +274,7 @@ impl Side {
         records
     }
 
-    /// Puts many records into the log that leave nothing behind.
+    /// Advances the log with many records that have no net effect.
     fn write_something(&mut self) {
         for remove in [false, true] {
             let entries = (0..200).map(|number| RequestEntryData {
@@ -294,7 +296,7 @@ impl Side {
                 ..Default::default()
             };
             let answer = self.connection.request(1, &request).ok().flatten();
-            let first = &answer.expect("quotas are changed").entries[0];
+            let first = &answer.expect("failed to alter quotas").entries[0];
             let code = ErrorCode(first.error_code);
             assert_eq!(code, ErrorCode::NONE, "{first:?}");
         }

@@ -1,4 +1,4 @@
-//! Of what brokers say of leaders: epochs go up, and have one leader each.
+//! Leader invariants: epochs never decrease, and each epoch has at most one leader.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ pub(super) fn check(history: &History, faults: &mut Vec<Fault>) {
         .told
         .iter()
         .map(|told| (told.partition, told.epoch, told.leader));
-    // A leader that gives an offset leads by its own account.
+    // A broker that returns an offset claims to be the leader.
     let seen = history
         .seen
         .iter()
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_epoch_that_goes_back_is_found() {
+    fn decreasing_epoch_is_reported() {
         let mut history = sound();
         let first = history.told[0];
         history.told.push(first);
@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn two_leaders_of_an_epoch_are_found() {
+    fn two_leaders_in_one_epoch_are_reported() {
         let expected = |other| Fault::TwoLeaders {
             partition: 0,
             epoch: 1,
@@ -76,7 +76,7 @@ mod tests {
         let mut history = sound();
         history.seen[5].broker = 1;
         assert_eq!(faults(&history), [expected(1)]);
-        // That a partition has no leader is said in any epoch.
+        // A partition may be reported as leaderless in any epoch.
         let mut history = sound();
         history.told.last_mut().unwrap().leader = -1;
         assert_eq!(faults(&history), []);

@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lost_reordered_and_diverged_changes_are_found() {
+    fn lost_reordered_and_diverged_changes_are_reported() {
         let entries = |text: &str| text.chars().map(String::from).collect::<Vec<_>>();
         for (lists, expected) in [
             (["axb", "axb"], None),

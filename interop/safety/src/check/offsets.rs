@@ -1,4 +1,4 @@
-//! Of what leaders say of the ends of logs: they do not go back.
+//! Offset invariants: high watermarks and log end offsets never decrease.
 
 use std::collections::BTreeMap;
 
@@ -16,15 +16,15 @@ pub(super) fn check(history: &History, faults: &mut Vec<Fault>) {
     for ((partition, end), seen) in &mut by_log {
         seen.sort_by_key(|seen| seen.answered);
         for (at, now) in seen.iter().enumerate() {
-            // An answer that came before the question was asked.
+            // Only responses that arrived before this request was sent are comparable.
             let earlier = seen[..at]
                 .iter()
                 .filter(|before| before.answered <= now.asked);
             let earlier = earlier.filter(|before| match end {
-                // What is committed stays so: whoever leads later knows it. A leader of an earlier
-                // epoch that is not aware of a later one knows less.
+                // Every later leader has all committed records. A stale leader of an earlier epoch
+                // may report a lower high watermark.
                 End::HighWatermark => before.epoch <= now.epoch,
-                // A leader never cuts its own log.
+                // A leader never truncates its own log.
                 End::Log => before.epoch == now.epoch,
             });
             let most = earlier.max_by_key(|before| before.offset);
@@ -65,12 +65,12 @@ mod tests {
     }
 
     #[test]
-    fn a_high_watermark_that_goes_back_is_found() {
+    fn decreasing_high_watermark_is_reported() {
         let seen = sound().seen;
         let mut now = seen[0];
         (now.offset, now.asked, now.answered) =
             (0, Duration::from_millis(50), Duration::from_millis(55));
-        // In its own epoch, and in a later one.
+        // In the same epoch, and in a later one.
         let in_epoch = found(|seen| seen.push(now));
         assert_eq!(in_epoch, [back(End::HighWatermark, seen[4], now)]);
         (now.broker, now.epoch, now.offset) = (2, 1, 3);
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_on_their_way_at_the_same_time_may_cross() {
+    fn concurrent_responses_may_be_reordered() {
         let crossed = found(|seen| {
             let mut now = seen[5];
             now.offset = 3;
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_is_cut_by_its_leader_is_found() {
+    fn truncation_by_the_leader_is_reported() {
         let seen = sound().seen;
         let mut now = seen[1];
         (now.offset, now.asked, now.answered) =
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_high_watermark_beyond_the_log_is_found() {
+    fn high_watermark_beyond_the_log_end_is_reported() {
         let mut beyond = sound().seen[5];
         beyond.offset = 5;
         let beyond_end = found(|seen| seen[5] = beyond);

@@ -1,4 +1,4 @@
-//! Of what was read: offsets go up one by one, and what was once read is there at the end.
+//! Consumer invariants: offsets are consecutive, and every consumed record is in the final log.
 
 use super::{Fault, History};
 use crate::reader::Read;
@@ -24,7 +24,7 @@ pub(super) fn check(history: &History, faults: &mut Vec<Fault>) {
     }
 }
 
-/// Nothing is compacted away, and nobody has transactions: offsets have no gaps.
+/// Offsets have no gaps, because the topic has neither compaction nor transactions.
 fn steady(reader: &'static str, read: &Read, faults: &mut Vec<Fault>) {
     let complaints = read.complaints.iter();
     faults.extend(complaints.map(|text| Fault::Complaint(reader, text.clone())));
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn offsets_that_jump_are_found() {
+    fn offset_jumps_are_reported() {
         let skipped = found(|history| {
             history.along.records[0].remove(1);
         });
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_read_and_is_another_is_found() {
+    fn consumed_record_that_changed_is_reported() {
         let changed = found(|history| history.along.records[0][1].id = None);
         let expected = |offset, there| Fault::Changed {
             partition: 0,
@@ -87,7 +87,7 @@ mod tests {
             there,
         };
         assert_eq!(changed, [expected(1, sound().there.records[0][1].id)]);
-        // What was read is beyond the end of the log.
+        // The consumed record is beyond the end of the final log.
         let gone = found(|history| {
             let mut record = history.along.records[0][2];
             for offset in 3..=4 {
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn complaints_count() {
+    fn consumer_errors_are_reported() {
         let said = found(|history| history.there.complaints.push("truncated".to_owned()));
         assert_eq!(
             said,

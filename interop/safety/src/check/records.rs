@@ -1,4 +1,4 @@
-//! Of every record that was sent: it is there once where it was acknowledged, and in order.
+//! Producer invariants: each acknowledged record is stored once, at its offset and in order.
 
 use std::collections::BTreeMap;
 
@@ -40,7 +40,7 @@ fn is_sent(history: &History, partition: usize, id: Id) -> bool {
     id.partition == partition && sent.is_some_and(|sent| id.number < sent.len())
 }
 
-/// What producers said of the records of a partition is so.
+/// Checks the outcomes that producers reported against a partition's records.
 fn acknowledged(
     history: &History,
     partition: usize,
@@ -80,7 +80,7 @@ mod tests {
         }
     }
 
-    /// The faults when something is done to what is there, also to what was read all along.
+    /// Returns the violations after a change to both the final log and the consumed records.
     fn found(doctor: impl FnOnce(&mut History)) -> Vec<Fault> {
         let mut history = sound();
         doctor(&mut history);
@@ -89,14 +89,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_lost_is_found() {
+    fn lost_record_is_reported() {
         let lost = found(|history| {
             history.there.records[0].remove(2);
             history.there.records[0][2].offset = 2;
             history.seen.pop();
         });
         assert_eq!(lost, [Fault::Lost(id(0, 2))]);
-        // One that nobody promised may be missing.
+        // An unacknowledged record may be missing.
         let unknown = found(|history| {
             history.there.records[0].pop();
             history.seen.pop();
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_there_twice_is_found() {
+    fn duplicate_record_is_reported() {
         let doubled = found(|history| {
             let mut again = history.there.records[0][2];
             again.offset = 4;
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_out_of_order_is_found() {
+    fn reordered_record_is_reported() {
         let swapped = found(|history| {
             let records = &mut history.there.records[0];
             (records[0].id, records[2].id) = (records[2].id, records[0].id);
@@ -128,11 +128,11 @@ mod tests {
     }
 
     #[test]
-    fn what_was_denied_is_found() {
+    fn stored_record_of_a_failed_send_is_reported() {
         let denied = found(|history| {
             let mut record = history.there.records[0][0];
             record.id.as_mut().unwrap().number = 1;
-            // It is before number 2, so that its order is right.
+            // Insert it before number 2 to keep the order valid.
             let records = &mut history.there.records[0];
             records.insert(1, record);
             for (offset, record) in records.iter_mut().enumerate() {
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_sent_is_found() {
+    fn record_that_was_never_sent_is_reported() {
         let damaged = found(|history| history.there.records[0][3].id = None);
         assert_eq!(damaged, [Fault::Alien(0, 3)]);
         let of_another = found(|history| {

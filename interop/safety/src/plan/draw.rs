@@ -1,4 +1,4 @@
-//! Plans from seeds.
+//! Generates a plan from a seed.
 
 use std::time::Duration;
 
@@ -7,11 +7,10 @@ use klamm_client::Compression;
 
 use super::{Action, BROKERS, CONTROLLERS, Load, Plan, Sender, Step, Ways, all_links};
 
-/// How long things break.
+/// The duration of the fault injection phase.
 const FAULTY_MS: std::ops::Range<u64> = 3_500..5_500;
 
 impl Plan {
-    /// The plan of a seed.
     pub(crate) fn new(seed: u64) -> Self {
         let rng = &mut Rng::with_seed(seed);
         let forgetful = (rng.u8(..4) == 0).then(|| BROKERS[rng.usize(..BROKERS.len())]);
@@ -53,7 +52,7 @@ fn properties(rng: &mut Rng) -> Vec<(&'static str, u64)> {
             "log.flush.offset.checkpoint.interval.ms",
             rng.u64(50..5_000),
         ),
-        // Few records make a snapshot of the metadata.
+        // Take a metadata snapshot after only a few records.
         (
             "metadata.log.max.record.bytes.between.snapshots",
             rng.u64(1_000..50_000),
@@ -82,7 +81,7 @@ fn sender(rng: &mut Rng) -> Sender {
         batch_size: [200, 2_000, 16_384][rng.usize(..3)],
         max_in_flight: rng.usize(1..=5),
         request_timeout: millis(rng.u64(400..3_000)),
-        // Some give up records while things are broken.
+        // Some producers time out records during faults.
         delivery_timeout: match rng.u8(..3) {
             0 => millis(rng.u64(1_500..4_000)),
             _ => Duration::from_secs(600),
@@ -93,7 +92,7 @@ fn sender(rng: &mut Rng) -> Sender {
 
 fn steps(rng: &mut Rng, forgetful: Option<u32>) -> Vec<Step> {
     let end = rng.u64(FAULTY_MS);
-    // How much is broken at a time at most, and how often something happens.
+    // The maximum number of concurrent faults, and the frequency of steps.
     let most = rng.usize(1..=4);
     let pause = rng.u64(60..500);
     let mut steps = Vec::new();
@@ -129,10 +128,10 @@ fn mend(rng: &mut Rng, broken: &[Action]) -> Action {
     let action = broken[rng.usize(..broken.len())];
     action
         .undone_by()
-        .expect("it is in the list of what is broken")
+        .expect("an active fault has an action that heals it")
 }
 
-/// Something that is not broken yet.
+/// Picks a fault that is not already active.
 fn break_something(rng: &mut Rng, broken: &[Action], forgetful: Option<u32>) -> Action {
     loop {
         let node = node(rng);
@@ -149,7 +148,7 @@ fn break_something(rng: &mut Rng, broken: &[Action], forgetful: Option<u32>) -> 
                 let down = [Action::Kill(node), Action::Pause(node)];
                 !down.iter().any(|action| broken.contains(action))
             }
-            // Healing ways heals all that is wrong with the same.
+            // Healing a set of links heals every fault on that set.
             action => !broken
                 .iter()
                 .any(|other| other.undone_by() == action.undone_by()),

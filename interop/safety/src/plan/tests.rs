@@ -6,7 +6,7 @@ use super::*;
 
 const SEEDS: u64 = 3_000;
 
-/// What a cluster is like while a plan is carried out.
+/// The simulated cluster state during a plan.
 #[derive(Default)]
 struct Model {
     killed: BTreeSet<u32>,
@@ -19,16 +19,18 @@ impl Model {
         match action {
             Action::Kill(node) => {
                 self.paused.remove(&node);
-                assert!(self.killed.insert(node), "{action}: it is dead");
+                assert!(self.killed.insert(node), "{action}: node is already killed");
             }
-            Action::Start(node) => assert!(self.killed.remove(&node), "{action}: it runs"),
+            Action::Start(node) => assert!(self.killed.remove(&node), "{action}: node is running"),
             Action::Pause(node) => {
-                assert!(!self.killed.contains(&node), "{action}: it is dead");
-                assert!(self.paused.insert(node), "{action}: it is paused");
+                assert!(!self.killed.contains(&node), "{action}: node is killed");
+                assert!(self.paused.insert(node), "{action}: node is already paused");
             }
-            Action::Resume(node) => assert!(self.paused.remove(&node), "{action}: it runs"),
+            Action::Resume(node) => {
+                assert!(self.paused.remove(&node), "{action}: not paused")
+            }
             Action::Cut(ways) | Action::Stall(ways) => {
-                assert!(!self.broken.contains(&ways), "{action}: they are broken");
+                assert!(!self.broken.contains(&ways), "{action}: already broken");
                 self.broken.push(ways);
             }
             Action::Heal(ways) => {
@@ -41,7 +43,7 @@ impl Model {
 }
 
 #[test]
-fn a_seed_is_one_plan() {
+fn seed_determines_the_plan() {
     for seed in 0..SEEDS {
         assert_eq!(Plan::new(seed), Plan::new(seed));
     }
@@ -49,7 +51,7 @@ fn a_seed_is_one_plan() {
 }
 
 #[test]
-fn plans_can_be_carried_out_and_leave_nothing_broken() {
+fn plans_are_valid_and_heal_all_faults() {
     for seed in 0..SEEDS {
         let plan = Plan::new(seed);
         let mut model = Model::default();
@@ -74,7 +76,7 @@ fn plans_can_be_carried_out_and_leave_nothing_broken() {
 }
 
 #[test]
-fn where_a_disk_forgets_no_other_broker_dies() {
+fn power_loss_plan_kills_no_other_broker() {
     let forgetful = (0..SEEDS)
         .map(Plan::new)
         .filter(|plan| plan.forgetful.is_some());
@@ -93,7 +95,7 @@ fn where_a_disk_forgets_no_other_broker_dies() {
 }
 
 #[test]
-fn everything_happens_in_some_plan() {
+fn every_action_occurs_in_some_plan() {
     let plans = (0..SEEDS).map(Plan::new);
     let actions: Vec<Action> = plans
         .flat_map(|plan| plan.steps)
@@ -121,7 +123,7 @@ fn everything_happens_in_some_plan() {
 }
 
 #[test]
-fn links_are_as_the_worst_of_what_is_broken() {
+fn most_severe_fault_determines_link_state() {
     let cut = Action::Cut(Ways::One { from: 1, to: 2 });
     let stall = Action::Stall(Ways::Around(1));
     assert_eq!(link_state(&[stall, cut], (1, 2)), LinkState::Cut);

@@ -1,4 +1,4 @@
-//! Partitions that are added to a topic whose partitions have more and fewer replicas.
+//! Differences in adding partitions to a topic with mixed replication factors.
 
 use klamm_metadata::{Image, Topic};
 use klamm_protocol::ErrorCode;
@@ -10,7 +10,8 @@ use crate::history::Outcome;
 pub(super) const FACTOR: &str =
     "partitions are added to a topic with mixed replication factors: arbitrary factor";
 
-/// Leaves out what one side refused and the other did, where each took its own partition for the model.
+/// Removes the results that only one side rejected because each side took the replication factor
+/// from a different partition.
 pub(super) fn factor(before: &Image, apache: &mut Outcome, klamm: &mut Outcome) -> Vec<Excuse> {
     let mut met = Vec::new();
     let request = apache.said.request.clone();
@@ -46,14 +47,14 @@ pub(super) fn factor(before: &Image, apache: &mut Outcome, klamm: &mut Outcome) 
     met
 }
 
-/// How many replicas the new partitions have.
+/// Returns the replica count of each new partition.
 fn counts(asked: &Value) -> Vec<usize> {
     let assignments = asked["assignments"].as_array().into_iter().flatten();
     let ids = assignments.filter_map(|assignment| assignment["brokerIds"].as_array());
     ids.map(Vec::len).collect()
 }
 
-/// How many replicas each partition has.
+/// Returns the replica count of each existing partition.
 fn counts_of(topic: &Topic) -> impl Iterator<Item = usize> {
     topic
         .partitions()
@@ -66,7 +67,7 @@ fn code(outcome: &Outcome, topic: &str) -> Option<Value> {
     Some(result["errorCode"].clone())
 }
 
-/// Takes what an outcome has of new partitions of a topic out of it.
+/// Removes a topic's result and new partition records from an outcome.
 fn leave_out(topic: &str, outcome: &mut Outcome) {
     let id = format!("<id of {topic}>");
     outcome.records.retain(|record| {

@@ -1,4 +1,4 @@
-//! Differences where partitions move.
+//! Differences in partition reassignments.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ pub(super) const CANCELLED: &str = "a reassignment is cancelled with an empty IS
 pub(super) const FIRST_COUNTS: &str =
     "a reassignment is cancelled uncleanly with an empty ISR: the first replica joins it";
 
-/// Looks at each partition that was asked to move, or to stay.
+/// Checks each partition whose reassignment was requested or cancelled.
 pub(super) fn moves(
     before: &Image,
     after: &Image,
@@ -61,9 +61,10 @@ fn set(ids: &[BrokerId]) -> BTreeSet<BrokerId> {
     ids.iter().copied().collect()
 }
 
-/// Whether each side did its own: klamm goes to the target, and counts what the first reassignment
-/// added as added as long as the second wants it too; Apache Kafka's controller adds and removes what
-/// the target has more and less than all replicas, those that are being added among them.
+/// Whether each side replaced the reassignment in its expected way. klamm moves to the target, and
+/// keeps a replica that the first reassignment added as an adding replica if the second also
+/// includes it. Apache Kafka's controller computes the adding and removing replicas by comparing
+/// the target with all current replicas, including those that are still being added.
 fn is_replaced(
     place: &Place,
     was: &Partition,
@@ -82,7 +83,7 @@ fn is_replaced(
         let list = change.and_then(|change| change.get(field));
         list.map(|list| set(&ids(list)))
     };
-    // A reassignment that ends at once leaves nothing to add or to remove.
+    // A reassignment that completes immediately has no adding or removing replicas.
     let is_apaches =
         |field, wanted: BTreeSet<BrokerId>, was: &[BrokerId]| match names(apache, field) {
             Some(named) => named.is_empty() || named == wanted,
@@ -93,8 +94,8 @@ fn is_replaced(
         && is_apaches("removingReplicas", &all - &wanted, was.removing())
 }
 
-/// Whether Apache Kafka's controller refused what klamm did, whose answer it then counts as having
-/// given.
+/// Whether Apache Kafka's controller rejected a cancellation that klamm accepted. If so, replaces
+/// its result with klamm's.
 fn is_refused(
     place: &Place,
     was: &Partition,
@@ -119,8 +120,8 @@ fn is_refused(
     is_refused
 }
 
-/// Whether Apache Kafka's controller took the first replica for one in sync, and klamm nobody, or a
-/// leader that has lost nothing, or that knows that it may have.
+/// Whether Apache Kafka's controller put the first replica in the ISR, while klamm left the ISR
+/// empty, or elected a leader that is from the ELR or is marked as recovering.
 fn is_first_counted(place: &Place, was: &Partition, is: &Partition, apache: &Outcome) -> bool {
     let change = place.change(&apache.records);
     let isr = change.and_then(|change| change.get("isr")).map(ids);
@@ -133,7 +134,7 @@ fn is_first_counted(place: &Place, was: &Partition, is: &Partition, apache: &Out
     is_cancelled && is_sound && isr.as_deref() == is.replicas().get(..1)
 }
 
-/// What an outcome answers for a partition.
+/// Returns a partition's result in an outcome's response.
 fn answer<'a>(place: &Place, outcome: &'a mut Outcome) -> Option<&'a mut Value> {
     let topics = outcome.response["responses"].as_array_mut()?.iter_mut();
     let topics = topics.filter(|topic| topic["name"] == *place.topic);

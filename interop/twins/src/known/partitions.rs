@@ -1,4 +1,4 @@
-//! Differences in changes of partitions.
+//! Differences in partition change records.
 
 use klamm_metadata::{Image, Partition};
 use klamm_protocol::BrokerId;
@@ -16,7 +16,7 @@ pub(super) const REMOVED_ELIGIBLE: &str =
 
 const ELR: &str = "eligibleLeaderReplicas";
 
-/// What a broker tells of an offline directory is one change, and two of Apache Kafka.
+/// An assignment to an offline directory is one change record in klamm, and two in Apache Kafka.
 pub(super) fn names_offline(apache: &mut Outcome, klamm: &Outcome) -> Vec<Excuse> {
     let mut met = Vec::new();
     for record in &klamm.records {
@@ -49,9 +49,9 @@ pub(super) fn names_offline(apache: &mut Outcome, klamm: &Outcome) -> Vec<Excuse
     met
 }
 
-/// A replica that is told to be in an offline directory leads, is in sync, or makes a reassignment
-/// complete: with Apache Kafka's controller, which looks at that only afterwards. With klamm's it does
-/// not lead, and is in sync only where nobody else is.
+/// In Apache Kafka, a replica that is assigned to an offline directory can be the leader, be in the
+/// ISR or complete a reassignment, because the controller checks the directory only afterwards. In
+/// klamm it is never the leader, and is in the ISR only as its sole member.
 pub(super) fn counts_offline(
     before: &Image,
     after: &Image,
@@ -64,7 +64,7 @@ pub(super) fn counts_offline(
         let directory = is.and_then(|is| is.directory(teller));
         let told = before.cluster().broker(teller).zip(directory);
         let is_offline = told.is_some_and(|(broker, id)| !broker.has_online_dir(id));
-        // The last one in sync stays in the ISR, without being leader.
+        // The last in-sync replica stays in the ISR, but is not the leader.
         let is_out = is.is_some_and(|is| {
             is.leader() != teller && (!is.isr().contains(&teller) || is.isr().len() == 1)
         });
@@ -93,7 +93,7 @@ pub(super) fn counts_offline(
         .collect()
 }
 
-/// Takes out of Apache Kafka's changes who is no replica any more and is in the ELR still.
+/// Removes brokers that are no longer replicas from the ELR in Apache Kafka's change records.
 pub(super) fn eligible(
     before: &Image,
     after: &Image,

@@ -1,4 +1,4 @@
-//! Brokers begin, tell of themselves, and go.
+//! Broker registration, heartbeats, unregistration and producer id allocation.
 
 use fastrand::Rng;
 use klamm_metadata::{Feature, Image, MetadataVersion};
@@ -16,7 +16,7 @@ use crate::side::Side;
 
 /// The brokers of a history.
 pub(crate) const BROKERS: std::ops::RangeInclusive<i32> = 1..=6;
-/// A broker has at most so many directories.
+/// The maximum number of log directories per broker.
 const DIRS: u8 = 3;
 
 fn broker(rng: &mut Rng, image: &Image) -> i32 {
@@ -31,15 +31,15 @@ fn broker(rng: &mut Rng, image: &Image) -> i32 {
     }
 }
 
-/// A broker begins.
+/// Registers a broker.
 #[derive(Debug)]
 pub(crate) struct Register {
     broker: i32,
-    /// Which run of it.
+    /// The broker's incarnation.
     run: u8,
     rack: Option<&'static str>,
     dirs: Vec<u8>,
-    /// Whether it stopped cleanly: it then knows its last epoch.
+    /// Whether the broker shut down cleanly, and therefore knows its previous epoch.
     knows_epoch: bool,
     epoch_off: i32,
     other_cluster: bool,
@@ -65,8 +65,8 @@ pub(super) fn registration(rng: &mut Rng, image: &Image) -> Box<dyn Operation> {
     Box::new(Register {
         broker,
         run: match known {
-            // The earlier run is connected; where it is not is in the table of differences. So is one
-            // that registers again while it hands over its partitions.
+            // The previous incarnation is still connected. A disconnected one is a known
+            // difference, as is re-registering during a controlled shutdown.
             Some(known) => {
                 let is_new = known.in_controlled_shutdown || once_in(rng, 4);
                 last.wrapping_add(u8::from(is_new))
@@ -84,7 +84,7 @@ pub(super) fn registration(rng: &mut Rng, image: &Image) -> Box<dyn Operation> {
 }
 
 impl Register {
-    /// A broker with one directory, as any.
+    /// A default registration with one log directory.
     pub(crate) fn of(broker: i32) -> Self {
         Self {
             broker,
@@ -159,7 +159,8 @@ impl Operation for Register {
             true => side.ask_as_new(self.broker, how, &request),
             false => side.ask_as(self.broker, how, &request),
         };
-        // The first heartbeat follows, so that the controller knows whose connection it is.
+        // Send the first heartbeat, so that the controller associates the connection with the
+        // broker.
         if let (Some(0), Some(broker_epoch)) = (
             said.response["errorCode"].as_i64(),
             said.response["brokerEpoch"].as_i64(),
@@ -176,7 +177,7 @@ impl Operation for Register {
     }
 }
 
-/// A broker tells how it is and what it wants.
+/// A heartbeat with a broker's current and requested state.
 #[derive(Debug)]
 struct Heartbeat {
     broker: i32,
@@ -192,12 +193,12 @@ pub(super) fn heartbeat(rng: &mut Rng, image: &Image) -> Box<dyn Operation> {
     let broker = broker(rng, image);
     let known = image.cluster().broker(BrokerId(broker));
     let is_active = known.is_some_and(|broker| broker.is_active());
-    // A failed directory and something else at once is in the table of differences.
+    // A directory failure combined with another change is a known difference.
     let offline = match is_active && once_in(rng, 10) {
         true => vec![rng.u8(..DIRS)],
         false => Vec::new(),
     };
-    // A broker that takes its stop back is in the table, too.
+    // So is withdrawing a shutdown request.
     let stops = known.is_some_and(|broker| broker.in_controlled_shutdown);
     let want_fence = offline.is_empty() && !stops && once_in(rng, 6);
     let want_shut_down = stops || offline.is_empty() && once_in(rng, 8);
@@ -243,7 +244,7 @@ impl Operation for Heartbeat {
     }
 }
 
-/// A broker is gone for good.
+/// Unregisters a broker.
 #[derive(Debug)]
 pub(crate) struct Unregister(pub(crate) i32);
 
@@ -261,7 +262,7 @@ impl Operation for Unregister {
     }
 }
 
-/// A broker wants ids for its producers.
+/// Allocates a block of producer ids to a broker.
 #[derive(Debug)]
 struct ProducerIds {
     broker: i32,

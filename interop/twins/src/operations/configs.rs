@@ -36,7 +36,7 @@ pub(super) fn config(rng: &mut Rng) -> &'static str {
     pick(rng, &KEYS)
 }
 
-/// A value of a config, which may be a wrong one.
+/// Picks a configuration value, which may be invalid.
 pub(super) fn value(rng: &mut Rng, key: &str) -> &'static str {
     let values: &[&str] = match key {
         LEAST_ISR => &["1", "2", "2", "3", "0", "x"],
@@ -81,11 +81,11 @@ pub(super) fn alteration(rng: &mut Rng) -> Box<dyn Operation> {
         let (kind, name) = resource(rng);
         let configs = (0..rng.u8(1..=2)).map(|_| {
             let key = config(rng);
-            // An operation that is none is in the table of differences.
+            // An invalid operation is a known difference.
             let operation = pick(rng, &[0, 0, 0, 1, 1, 2, 3]);
             let value = Some(value(rng, key)).filter(|_| operation < 2 && !once_in(rng, 30));
             let value = value.or(Some("compact").filter(|_| operation >= 2));
-            // What nodes do with wrong values is in the table, too.
+            // So is the handling of invalid values by nodes.
             let value = value.map(|value| match key {
                 _ if kind != BROKER || validate_only => value,
                 LEAST_ISR if ["x", "0", "compact"].contains(&value) => "2",
@@ -111,8 +111,8 @@ pub(super) fn alteration(rng: &mut Rng) -> Box<dyn Operation> {
 
 impl Operation for AlterConfigs {
     fn ask(&self, side: &mut Side, how: How) -> Exchange {
-        // Where the least ISR is written, Apache Kafka's controller clears the ELR of partitions, but
-        // not its index of them, and resigns when it comes to one whose topic is gone.
+        // When min ISR is written, Apache Kafka's controller clears the partitions' ELRs but not
+        // its ELR index, and resigns when it later finds an entry of a deleted topic.
         let may_clear = || {
             self.resources
                 .iter()
@@ -174,7 +174,7 @@ impl AlterConfigs {
 }
 
 impl Resource {
-    /// Whether the least ISR is one of its configs, or of those that it gets.
+    /// Whether min ISR is among the resource's current or requested configurations.
     fn has_least_isr(&self, side: &Side) -> bool {
         let known = ConfigResource::new(ConfigResourceKind(self.kind), self.name);
         let is_known = side.image().configs().value(&known, LEAST_ISR).is_some();
@@ -217,7 +217,7 @@ impl Operation for DescribeConfigs {
         side.ask(how, &request)
     }
 
-    // It tells of the configs that its node has taken over.
+    // The response has only the configurations that the node has already applied.
     fn may_be_behind(&self) -> bool {
         true
     }
@@ -250,7 +250,7 @@ pub(super) fn features(rng: &mut Rng) -> Box<dyn Operation> {
         feature,
         level,
         kind: rng.i8(1..=4),
-        // Levels stay as they are: the next history begins with them.
+        // Feature levels must not change, because the next history starts with them.
         validate_only: true,
     })
 }
@@ -268,7 +268,7 @@ impl Operation for UpdateFeatures {
             validate_only: self.validate_only,
             ..Default::default()
         };
-        // Version 0 cannot say that nothing should change.
+        // Always use the latest version, because version 0 does not support `validate_only`.
         side.ask(How { version: 0, ..how }, &request)
     }
 }

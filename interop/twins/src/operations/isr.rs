@@ -1,4 +1,4 @@
-//! What leaders and replicas tell: who is in sync, and in which directories they are.
+//! ISR changes and assignments of replicas to log directories.
 
 use fastrand::Rng;
 use klamm_metadata::Image;
@@ -15,7 +15,7 @@ use super::{How, Operation, off, once_in, partition, pick, place};
 use crate::connection::Exchange;
 use crate::side::Side;
 
-/// The leader of a partition tells who is in sync.
+/// A partition leader's request to change the ISR.
 #[derive(Debug)]
 struct AlterPartition {
     broker: i32,
@@ -24,7 +24,7 @@ struct AlterPartition {
     index: i32,
     leader_epoch_off: i32,
     partition_epoch_off: i32,
-    /// Each with what is added to its epoch; `None` is the epoch that stands for any.
+    /// Each member, with a delta for its broker epoch. `None` is the wildcard epoch.
     isr: Vec<(i32, Option<i32>)>,
     recovery: i8,
 }
@@ -41,14 +41,14 @@ pub(super) fn alteration(rng: &mut Rng, image: &Image) -> Box<dyn Operation> {
         false => leader,
     };
     let mut new: Vec<i32> = match rng.u8(..4) {
-        // Everyone catches up.
+        // All replicas catch up.
         0 => replicas,
-        // Somebody falls behind.
+        // A replica falls behind.
         1 => isr
             .into_iter()
             .filter(|id| *id == broker || rng.bool())
             .collect(),
-        // Somebody catches up, or falls behind.
+        // A replica catches up or falls behind.
         _ => replicas
             .into_iter()
             .filter(|id| *id == broker || rng.bool())
@@ -57,7 +57,7 @@ pub(super) fn alteration(rng: &mut Rng, image: &Image) -> Box<dyn Operation> {
     if once_in(rng, 30) {
         new.push(rng.i32(1..=6));
     }
-    // A replica in a directory that has failed is in the table of differences.
+    // A replica in a failed directory is a known difference.
     let is_online = |id: i32| {
         let broker = image.cluster().broker(BrokerId(id));
         let dir = known.and_then(|partition| partition.directory(BrokerId(id)));
@@ -71,7 +71,7 @@ pub(super) fn alteration(rng: &mut Rng, image: &Image) -> Box<dyn Operation> {
     }
     let is_recovering = known.is_some_and(|p| p.recovery().to_wire() == 1);
     let recovery = match rng.u8(..12) {
-        // A state that is none is in the table of differences.
+        // An invalid leader recovery state is a known difference.
         0 => rng.i8(0..=1),
         _ => i8::from(is_recovering && rng.bool()),
     };
@@ -119,12 +119,12 @@ impl Operation for AlterPartition {
             }],
             ..Default::default()
         };
-        // Version 2 has no epochs of replicas.
+        // Version 2 has no broker epochs for replicas.
         side.ask(How { version: 0, ..how }, &request)
     }
 }
 
-/// A broker tells in which of its directories replicas are.
+/// A broker's assignment of replicas to its log directories.
 #[derive(Debug)]
 struct AssignDirs {
     broker: i32,

@@ -1,4 +1,4 @@
-//! Elections that clients ask for.
+//! Leader elections that clients request.
 
 use fastrand::Rng;
 use klamm_metadata::Image;
@@ -20,8 +20,7 @@ pub(super) fn election(rng: &mut Rng, image: &Image) -> Box<dyn Operation> {
         false => rng.i8(0..=1),
     };
     let places = (!once_in(rng, 6)).then(|| {
-        // Each topic and each partition once: what klamm does otherwise is in the table of
-        // differences.
+        // Name each topic and partition once: duplicates are a known difference.
         let mut places: Vec<(&'static str, Vec<i32>)> = Vec::new();
         for _ in 0..rng.u8(1..=3) {
             let (topic, index) = place(rng, image);

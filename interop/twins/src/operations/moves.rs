@@ -1,4 +1,4 @@
-//! Partitions move to other replicas.
+//! Partition reassignments.
 
 use fastrand::Rng;
 use klamm_metadata::Image;
@@ -15,7 +15,7 @@ use crate::side::Side;
 
 #[derive(Debug)]
 struct Reassign {
-    /// Where to, or `None` to stay.
+    /// The target replicas, or `None` to cancel the reassignment.
     moves: Vec<(&'static str, i32, Option<Vec<i32>>)>,
     may_change_factor: bool,
 }
@@ -24,7 +24,7 @@ pub(super) fn reassignment(rng: &mut Rng, image: &Image) -> Box<dyn Operation> {
     let mut moves: Vec<(&'static str, i32, Option<Vec<i32>>)> = Vec::new();
     for _ in 0..rng.u8(1..=2) {
         let (topic, index) = place(rng, image);
-        // A partition once: what klamm does otherwise is in the table of differences.
+        // Name each partition once: duplicates are a known difference.
         if moves
             .iter()
             .any(|(name, at, _)| (*name, *at) == (topic, index))

@@ -1,4 +1,4 @@
-//! What the cluster is.
+//! Read-only requests that describe the cluster.
 
 use fastrand::Rng;
 use klamm_protocol::messages::describe_cluster::DescribeClusterRequest;

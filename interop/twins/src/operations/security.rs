@@ -1,4 +1,4 @@
-//! Who may do what, and how much.
+//! ACLs, client quotas and credentials.
 
 use bytes::Bytes;
 use fastrand::Rng;
@@ -53,7 +53,7 @@ fn acl(rng: &mut Rng) -> Acl {
         pattern: if once_in(rng, 6) { 4 } else { 3 },
         principal: pick(rng, &["User:alice", "User:bob", "User:*", "User:carol"]),
         host: pick(rng, &["*", "*", "127.0.0.1", "10.0.0.1"]),
-        // From ALL to DESCRIBE_TOKENS; wrong ones are in the table of differences.
+        // From ALL to DESCRIBE_TOKENS; invalid operations are a known difference.
         operation: rng.i8(2..=14),
         permission: if once_in(rng, 4) { 2 } else { 3 },
     }
@@ -106,7 +106,7 @@ impl Operation for CreateAcls {
     }
 }
 
-/// A filter means any with a text that is empty.
+/// Maps an empty string to null, which matches anything in a filter.
 fn or_any(text: &'static str) -> Option<klamm_protocol::SmallString> {
     Some(text).filter(|text| !text.is_empty()).map(Into::into)
 }

@@ -1,5 +1,5 @@
-//! Replicas that a controller places by itself, beginning anywhere: both sides have to place them
-//! as well, not alike.
+//! Automatic replica placement. It starts at a random broker, so the placements must be equally
+//! good but need not be identical.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use crate::connection::Exchange;
 use crate::log::Entry;
 use crate::side::Side;
 
-/// The topic that is placed; it is deleted before the next operation.
+/// The topic's name. The topic is deleted before the next operation.
 pub(crate) const TOPIC: &str = "placed";
 
 /// A topic whose replicas the controller places.
@@ -51,7 +51,7 @@ impl Operation for Spread {
             validate_only: self.validate_only,
             ..Default::default()
         };
-        // Before version 4 there are no defaults.
+        // Versions before 4 do not support defaults.
         let is_old = CreateTopicsRequest::STABLE.max - i16::from(how.version % 6) < 4;
         let version = if is_old { 0 } else { how.version };
         create(side, How { version, ..how }, &request)
@@ -63,7 +63,7 @@ impl Operation for Spread {
 }
 
 impl Spread {
-    /// What is the same of each partition, wherever the controller began.
+    /// Returns the properties of a partition that do not depend on the starting broker.
     pub(crate) fn shown(&self, entry: &Entry, cluster: &Cluster) -> Value {
         let Record::Partition(partition) = &entry.record else {
             return entry.shown();

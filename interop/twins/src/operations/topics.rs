@@ -1,4 +1,4 @@
-//! Topics come, grow and go.
+//! Topic creation, partition creation and topic deletion.
 
 use fastrand::Rng;
 use klamm_metadata::Image;
@@ -22,7 +22,7 @@ const BAD_NAMES: [&str; 4] = ["", ".", "with space", "d_e"];
 #[derive(Debug)]
 struct NewTopic {
     name: &'static str,
-    /// The number and the replicas of each partition.
+    /// The index and replicas of each partition.
     assignment: Vec<(i32, Vec<i32>)>,
     partitions: i32,
     factor: i16,
@@ -40,7 +40,7 @@ pub(super) fn creation(rng: &mut Rng, image: &Image) -> Box<dyn Operation> {
     let mut topics: Vec<NewTopic> = (0..count).map(|_| new_topic(rng, image)).collect();
     let has = |name| topics.iter().any(|topic| topic.name == name);
     if has("d.e") && has("d_e") {
-        // Two names for one metric at once are in the table of differences.
+        // Two names that collide in metric names in one request are a known difference.
         topics.pop();
     }
     Box::new(CreateTopics {
@@ -126,7 +126,7 @@ impl Operation for CreateTopics {
     }
 }
 
-/// Asks for topics. Those that are not made after all get ids that stand for nothing.
+/// Sends CreateTopics. Masks the topic ids of a validate-only request, which identify no topic.
 pub(super) fn create(side: &mut Side, how: How, request: &CreateTopicsRequest) -> Exchange {
     let mut said = side.ask(how, request);
     let topics = said.response["topics"].as_array_mut();
