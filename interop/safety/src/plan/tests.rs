@@ -26,9 +26,7 @@ impl Model {
                 assert!(!self.killed.contains(&node), "{action}: node is killed");
                 assert!(self.paused.insert(node), "{action}: node is already paused");
             }
-            Action::Resume(node) => {
-                assert!(self.paused.remove(&node), "{action}: not paused")
-            }
+            Action::Resume(node) => assert!(self.paused.remove(&node), "{action}: not paused"),
             Action::Cut(ways) | Action::Stall(ways) => {
                 assert!(!self.broken.contains(&ways), "{action}: already broken");
                 self.broken.push(ways);
