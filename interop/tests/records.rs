@@ -1,5 +1,5 @@
-//! What klamm's producer sends to a real Apache Kafka cluster, and what klamm's consumer and Apache
-//! Kafka's own read of it.
+//! Produces to a real Apache Kafka cluster with klamm's producer, and reads the records with
+//! klamm's consumer and Apache Kafka's.
 
 #![allow(clippy::unwrap_used, reason = "it is a test")]
 
@@ -74,7 +74,7 @@ async fn produce(
     producer.close().await;
 }
 
-/// Reads as many records as were sent, by partition, and then looks for more.
+/// Reads as many records as were sent, by partition, and then polls for surplus ones.
 async fn consume(config: ClientConfig, topic: &str) -> BTreeMap<i32, Vec<String>> {
     let options = ConsumerOptions {
         offset_reset: OffsetReset::Earliest,
@@ -101,7 +101,7 @@ async fn consume(config: ClientConfig, topic: &str) -> BTreeMap<i32, Vec<String>
     }
 }
 
-/// What each partition is to have, in order.
+/// The expected records of each partition, in order.
 fn expected() -> BTreeMap<i32, Vec<String>> {
     let partition = |index: i32| {
         let first = usize::try_from(index).unwrap();

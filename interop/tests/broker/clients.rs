@@ -1,4 +1,4 @@
-//! The clients, and what each can do.
+//! The tested clients and their capabilities.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -8,32 +8,32 @@ use klamm_harness::prepared;
 
 use crate::{Context, java};
 
-/// What a client may be able to do.
+/// An operation that a client may support.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Can {
-    /// Make a topic, and delete it.
+    /// Create and delete a topic.
     Topics,
-    /// Read partitions that it is told of, without a group.
+    /// Read manually assigned partitions, without a group.
     Assign,
-    /// Ask where partitions begin and end.
+    /// List the start and end offsets of partitions.
     Offsets,
     /// Elect preferred leaders.
     Elect,
 }
 
-/// A client: a program of `interop/clients` for one of them, with the arguments that all have:
-/// an operation, the bootstrap list, a topic, and what the operation takes.
+/// A client and its driver program in `interop/clients`. All drivers take the same arguments: an
+/// operation, the bootstrap servers, a topic, and the operation's own arguments.
 pub(crate) struct Client {
     pub(crate) name: &'static str,
-    /// As it is pinned, in the file that it is installed from.
+    /// The version pinned in the file that the client is installed from.
     pub(crate) version: fn() -> String,
     run: Run,
-    /// All that it has by itself.
+    /// The codecs that it supports without additional packages.
     pub(crate) codecs: &'static [&'static str],
     pub(crate) can: &'static [Can],
 }
 
-/// How its program runs.
+/// How to launch its driver.
 enum Run {
     Python(&'static str),
     Go(&'static str),
@@ -123,7 +123,7 @@ impl Client {
         self.can.contains(&what)
     }
 
-    /// Runs an operation, which has to succeed, and gives what it printed.
+    /// Runs an operation that must succeed, and returns its output.
     pub(crate) fn run(&self, context: &mut Context, operation: &str, args: &[&str]) -> String {
         let bootstrap = &context.up.bootstrap;
         let Some(mut command) = self.command() else {
@@ -152,7 +152,7 @@ impl Client {
         command
     }
 
-    /// Its program, but for Java, where programs share a JVM.
+    /// The driver's command. Not used for Java, whose programs share a JVM.
     fn command(&self) -> Option<Command> {
         let own = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/clients"));
         Some(match self.run {
@@ -174,7 +174,7 @@ impl Client {
     }
 }
 
-/// Where those are that are neither Java's nor Python's.
+/// The location of the clients other than the Java and Python ones.
 fn installed() -> &'static Path {
     static INSTALLED: OnceLock<PathBuf> = OnceLock::new();
     INSTALLED.get_or_init(|| prepared(concat!(env!("CARGO_MANIFEST_DIR"), "/clients/prepare")))

@@ -1,4 +1,4 @@
-//! What each client does that it can do.
+//! Runs every operation that each client supports.
 
 #![allow(clippy::print_stdout, reason = "it says how long each client took")]
 
@@ -15,7 +15,7 @@ use crate::records::{PARTITIONS, Seen, read_by_klamm};
 
 const DEADLINE: Duration = Duration::from_secs(120);
 
-/// Each client alone, on a topic of its own.
+/// Tests each client separately, on its own topic.
 pub(crate) fn client(context: &mut Context) {
     for client in CLIENTS {
         let began = Instant::now();
@@ -33,7 +33,7 @@ fn one(context: &mut Context, client: &Client) {
     create(context, client, &[&topic, &partitions, "3"]);
     let count = if is_full() { 20_000 } else { 1_500 };
     let mut sent = 0;
-    // Every codec, and once without the numbers that make a producer idempotent.
+    // Every codec, and once without idempotence.
     let ways = client.codecs.iter().map(|codec| (codec, "idempotent"));
     for (codec, idempotence) in ways.chain([(&client.codecs[0], "plain")]) {
         let (first, number) = (sent.to_string(), count.to_string());
@@ -67,7 +67,7 @@ fn one(context: &mut Context, client: &Client) {
     if client.can(Can::Topics) {
         client.run(context, "delete", &[&topic]);
         let gone = |rows: &[Value]| rows.iter().all(|row| row["topic"] != *topic);
-        wait_for(context, &json!({}), "to be gone", gone);
+        wait_for(context, &json!({}), "to be deleted", gone);
     }
 }
 
@@ -90,7 +90,7 @@ fn stored_codecs(context: &Context, topic: &str, first: usize) -> BTreeSet<&'sta
     codecs
 }
 
-/// By the client, or by Apache Kafka's tool where the client makes no topics.
+/// Creates the topic with the client, or with Apache Kafka's tool if the client cannot.
 fn create(context: &mut Context, client: &Client, args: &[&str]) {
     let by = if client.can(Can::Topics) {
         client
@@ -99,12 +99,12 @@ fn create(context: &mut Context, client: &Client, args: &[&str]) {
     };
     by.run(context, "create", args);
     let wanted = json!({ "topics": [args[0]] });
-    wait_for(context, &wanted, "to be led", |rows| {
+    wait_for(context, &wanted, "to have leaders", |rows| {
         rows.len() == PARTITIONS && rows.iter().all(|row| row["leader"].as_i64() > Some(0))
     });
 }
 
-/// Another replica becomes the preferred one, and the client has it elected.
+/// Changes the preferred replica, and elects it with the client.
 fn elect(context: &mut Context, client: &Client, topic: &str) {
     let wanted = json!({ "topics": [topic] });
     let before = topics(context, &wanted).unwrap();
@@ -122,7 +122,8 @@ fn elect(context: &mut Context, client: &Client, topic: &str) {
     assert_eq!(after[1..], before[1..], "{}", client.name);
 }
 
-/// Waits until partitions are so on whichever broker is asked: brokers learn one after the other.
+/// Waits until every broker reports the expected partitions: metadata reaches brokers at different
+/// times.
 fn wait_for(
     context: &mut Context,
     wanted: &Value,

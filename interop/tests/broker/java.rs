@@ -1,4 +1,4 @@
-//! Apache Kafka's own command line tools, as one of the clients.
+//! Apache Kafka's command line tools, treated as one of the clients.
 
 use std::fmt::Write as _;
 use std::io::Write as _;
@@ -11,10 +11,10 @@ use crate::records::{self, PARTITIONS};
 pub(crate) const CONSOLE_CONSUMER: &str = "org.apache.kafka.tools.consumer.ConsoleConsumer";
 const CONSOLE_PRODUCER: &str = "org.apache.kafka.tools.ConsoleProducer";
 const HEAP_MIB: u32 = 256;
-/// How long a consumer waits for a record that does not come.
+/// How long a consumer waits for the next record before it times out.
 const PATIENCE_MS: &str = "120000";
 
-/// Runs a tool that takes the bootstrap list by its usual name; it has to succeed.
+/// Runs a tool that takes the bootstrap servers by the usual flag. It must succeed.
 pub(crate) fn tool(peer: &mut Peer, bootstrap: &str, name: &str, args: &[&str]) -> String {
     bare_tool(
         peer,
@@ -23,14 +23,14 @@ pub(crate) fn tool(peer: &mut Peer, bootstrap: &str, name: &str, args: &[&str]) 
     )
 }
 
-/// Runs a tool with these arguments alone; it has to succeed.
+/// Runs a tool with only these arguments. It must succeed.
 pub(crate) fn bare_tool(peer: &mut Peer, name: &str, args: &[&str]) -> String {
     let (status, said) = peer.tool(name, args).unwrap();
     assert_eq!(status, 0, "{name} {args:?}: {said}");
     said
 }
 
-/// An operation as the programs of other clients have it.
+/// Runs an operation with the same interface as the other clients' drivers.
 pub(crate) fn run(peer: &mut Peer, operation: &str, bootstrap: &str, args: &[&str]) -> String {
     let mut run = |name: &str, args: &[&str]| tool(peer, bootstrap, name, args);
     match (operation, args) {
@@ -100,7 +100,7 @@ pub(crate) fn subscriber(bootstrap: &str, topic: &str, group: &str) -> Command {
     command
 }
 
-/// What lines of `TOPIC:PARTITION:OFFSET` say, in the order of the partitions.
+/// Parses `TOPIC:PARTITION:OFFSET` lines, in partition order.
 fn offsets(said: &str) -> Vec<u64> {
     let mut rows: Vec<(u64, u64)> = said
         .lines()
@@ -116,7 +116,7 @@ fn offsets(said: &str) -> Vec<u64> {
     rows.into_iter().map(|(_, offset)| offset).collect()
 }
 
-/// Lines of `Offset:N KEY VALUE`, with tabs, as other clients show records.
+/// Converts tab-separated `Offset:N KEY VALUE` lines to the other clients' record format.
 fn shown(partition: &str, said: &str) -> String {
     let mut shown = String::new();
     for line in said.lines() {
@@ -124,13 +124,13 @@ fn shown(partition: &str, said: &str) -> String {
             continue;
         };
         let row = line.replace('\t', " ");
-        writeln!(shown, "{partition} {row}").expect("a String takes everything");
+        writeln!(shown, "{partition} {row}").expect("writing to a String cannot fail");
     }
     shown
 }
 
-/// The console producer sends what it reads, and ends with its input; in a JVM of its own, since it
-/// sends the last of it when the JVM ends.
+/// Runs the console producer, which sends its input and exits at EOF. It needs its own JVM, because
+/// it flushes the last records at JVM shutdown.
 pub(crate) fn produce(
     bootstrap: &str,
     topic: &str,
@@ -159,7 +159,7 @@ pub(crate) fn produce(
     let input: String = numbers
         .map(|number| format!("{}\t{}\n", records::key(number), records::value(number)))
         .collect();
-    // Dropped at the end of the statement, which is the end of its input.
+    // Dropped at the end of the statement, which closes the producer's input.
     child
         .stdin
         .take()
@@ -170,6 +170,6 @@ pub(crate) fn produce(
     let said = [output.stdout, output.stderr].concat();
     let said = String::from_utf8_lossy(&said);
     assert!(output.status.success(), "{}: {said}", output.status);
-    // It ends well even where records were refused.
+    // It exits with status 0 even if records were rejected.
     assert!(!said.contains("ERROR"), "{said}");
 }

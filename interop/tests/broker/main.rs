@@ -1,4 +1,4 @@
-//! A cluster of klamm's brokers, and the Kafka clients that people have.
+//! Tests a cluster of klamm brokers with widely used Kafka clients.
 
 #![allow(clippy::unwrap_used, reason = "a test panics where it fails")]
 
@@ -18,7 +18,6 @@ use klamm_harness::java::Peer;
 use klamm_harness::{Test, Up, binary};
 use tokio::runtime::Runtime;
 
-/// What the tests share.
 struct Context {
     up: Up,
     peer: Peer,
@@ -38,7 +37,7 @@ impl Context {
 fn main() -> ExitCode {
     let tests = [
         Test("clients::each", each::client as fn(&mut Context)),
-        Test("clients::page", page::tells_what_is_tested),
+        Test("clients::page", page::lists_the_tested_clients),
         Test("groups::quickstart", groups::quickstart),
         Test("groups::tool", groups::consumer_groups_tool),
         Test("groups::failover", failover::every_client_survives),

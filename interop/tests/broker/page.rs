@@ -1,4 +1,4 @@
-//! The page that says which clients are tested.
+//! The documentation page that lists the tested clients.
 
 use std::fmt::Write as _;
 
@@ -7,8 +7,8 @@ use crate::clients::{CLIENTS, Can};
 
 const PAGE: &str = include_str!("../../../docs/reference/tested-clients.md");
 
-/// Its table is what the suite does, no more and no less.
-pub(crate) fn tells_what_is_tested(_: &mut Context) {
+/// The page's table matches exactly what the suite tests.
+pub(crate) fn lists_the_tested_clients(_: &mut Context) {
     let table = table();
     assert!(
         PAGE.contains(&table),
@@ -38,7 +38,7 @@ fn table() -> String {
             yes(Can::Offsets),
             yes(Can::Elect),
         )
-        .expect("a String takes everything");
+        .expect("writing to a String cannot fail");
     }
     table
 }

@@ -1,4 +1,5 @@
-//! What every client sends, and how what is read is held to it; the clients have the same.
+//! The records that every client sends, and the checks on consumed records. The clients' drivers
+//! generate the same records.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,9 +11,9 @@ use klamm_client::{
 
 pub(crate) const PARTITIONS: usize = 3;
 
-/// Far beyond what a busy machine needs to read what is there.
+/// Far longer than a busy machine needs to read the existing records.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// Whether there is more than there should be is known after one answer.
+/// One response is enough to detect surplus records.
 const MOMENT: Duration = Duration::from_secs(2);
 
 pub(crate) fn key(number: usize) -> String {
@@ -28,7 +29,7 @@ pub(crate) fn value(number: usize) -> String {
 pub(crate) struct Seen(BTreeMap<usize, Vec<(u64, String, String)>>);
 
 impl Seen {
-    /// From lines of partition, offset, key and value.
+    /// Parses lines of partition, offset, key and value.
     pub(crate) fn shown(lines: &str) -> Self {
         let mut seen = Self::default();
         for line in lines.lines() {
@@ -49,13 +50,14 @@ impl Seen {
         self.0.values().map(Vec::len).sum()
     }
 
-    /// How many each partition has.
+    /// The number of records in each partition.
     pub(crate) fn counts(&self) -> Vec<usize> {
         let count = |partition| self.0.get(&partition).map_or(0, Vec::len);
         (0..PARTITIONS).map(count).collect()
     }
 
-    /// All numbers below `count` are there once, each partition in order, without a gap in offsets.
+    /// Checks that each number below `count` occurs once, and that each partition is in order and
+    /// has no offset gaps.
     pub(crate) fn assert_whole(&self, count: usize, whose: &str) {
         let mut found = vec![false; count];
         for (partition, rows) in &self.0 {
@@ -68,7 +70,7 @@ impl Seen {
                 last = Some(number);
                 let found = found.get_mut(number);
                 let found = found.unwrap_or_else(|| panic!("{whose}: {number} was not sent"));
-                assert!(!*found, "{whose}: {number} twice");
+                assert!(!*found, "{whose}: {number} is duplicated");
                 *found = true;
             }
         }
@@ -77,7 +79,7 @@ impl Seen {
     }
 }
 
-/// Reads a topic with klamm's consumer: as many records as there should be, and a look for more.
+/// Reads the expected number of records with klamm's consumer, then polls for surplus ones.
 pub(crate) async fn read_by_klamm(bootstrap: &str, topic: &str, count: usize) -> Seen {
     let servers = ServerAddress::parse_list(bootstrap).unwrap();
     let options = ConsumerOptions {

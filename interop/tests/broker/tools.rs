@@ -1,4 +1,4 @@
-//! Apache Kafka's command line tools, beyond what other clients have.
+//! Features of Apache Kafka's command line tools that the other clients lack.
 
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
@@ -11,9 +11,9 @@ use crate::Context;
 use crate::java::{self, bare_tool};
 
 const DEADLINE: Duration = Duration::from_secs(120);
-/// Rounds of half a second until the replica verifier has everything.
+/// The number of half-second rounds allowed for the replica verifier to catch up.
 const ROUNDS: usize = 240;
-/// What it says in each.
+/// What the verifier prints in each round.
 const COMPARED: &str = "max lag is ";
 
 impl Context {
@@ -21,7 +21,7 @@ impl Context {
         java::tool(&mut self.peer, &self.up.bootstrap, name, args)
     }
 
-    /// Runs a tool until it says what is wanted: brokers learn one after the other.
+    /// Runs a tool until its output is as expected: metadata reaches brokers at different times.
     pub(crate) fn tool_until(
         &mut self,
         name: &str,
@@ -35,7 +35,7 @@ impl Context {
             said = output;
             status == 0 && done(&said)
         });
-        assert!(held.is_ok(), "{name} {args:?} said at last: {said}");
+        assert!(held.is_ok(), "last output of {name} {args:?}: {said}");
         said
     }
 
@@ -47,7 +47,7 @@ impl Context {
         self.described(topic, "Leader: none", 0);
     }
 
-    /// Waits until the description of a topic has a text so many times.
+    /// Waits until a topic's description contains a text the given number of times.
     fn described(&mut self, topic: &str, text: &str, times: usize) {
         let args = ["--describe", "--topic", topic];
         self.tool_until("TopicCommand", &args, |said| {
@@ -55,7 +55,7 @@ impl Context {
         });
     }
 
-    /// Where each of a topic's partitions ends, or begins.
+    /// The end or start offset of each of a topic's partitions.
     fn offsets(&mut self, topic: &str, time: &str) -> Vec<u64> {
         let said = self.tool("GetOffsetShell", &["--topic", topic, "--time", time]);
         let offset = |line: &str| line.rsplit(':').next()?.parse().ok();
@@ -63,7 +63,7 @@ impl Context {
     }
 }
 
-/// Topics are made, grow and go.
+/// Creates topics, adds partitions, and deletes topics.
 pub(crate) fn topics(context: &mut Context) {
     context.create("made", &["--replica-assignment", "1:2:3,2:3:1"]);
     context.described("made", "Isr: ", 2);
@@ -86,7 +86,7 @@ pub(crate) fn topics(context: &mut Context) {
     });
 }
 
-/// Configs of topics and brokers, set and told.
+/// Alters and describes topic and broker configs.
 pub(crate) fn configs(context: &mut Context) {
     context.create(
         "configured",
@@ -110,7 +110,7 @@ pub(crate) fn configs(context: &mut Context) {
     assert!(all.contains("min.insync.replicas=2"), "{all}");
 }
 
-/// What is set for clients, and told by whichever broker is asked.
+/// Alters settings for clients, and describes them through any broker.
 pub(crate) fn clients(context: &mut Context) {
     let of_alice = ["--entity-type", "users", "--entity-name", "alice"];
     for config in ["producer_byte_rate=1024", "SCRAM-SHA-256=[password=secret]"] {
@@ -129,14 +129,14 @@ pub(crate) fn clients(context: &mut Context) {
     context.tool_until("ConfigCommand", &describe, |said| {
         said.contains("client-metric some are:\n  interval.ms=50000")
     });
-    // As from Apache Kafka's brokers that have no authorizer.
+    // Same error as from Apache Kafka brokers without an authorizer.
     let list = ["--bootstrap-server", &context.up.bootstrap, "--list"];
     let (status, said) = context.peer.tool("AclCommand", &list).unwrap();
     assert_eq!(status, 1, "{said}");
     assert!(said.contains("No Authorizer is configured"), "{said}");
 }
 
-/// A partition moves to another broker, with its records.
+/// Reassigns a partition to another broker, with its records.
 pub(crate) fn moves(context: &mut Context) {
     context.create("moved", &["--replica-assignment", "1:2"]);
     perform(context, "moved", "2000", &[]);
@@ -169,7 +169,7 @@ pub(crate) fn moves(context: &mut Context) {
     assert_eq!(context.offsets("moved", "-1"), [2_000]);
 }
 
-/// Records are deleted up to an offset, and directories say how large partitions are.
+/// Deletes records up to an offset, and reads partition sizes from the log directories.
 pub(crate) fn records(context: &mut Context) {
     context.create(
         "shortened",
@@ -197,7 +197,7 @@ pub(crate) fn records(context: &mut Context) {
     assert!(!said.contains("\"size\":0,"), "{said}");
 }
 
-/// Sends records as the producer does that nobody configured: idempotent, with acks of all.
+/// Sends records with the producer's defaults: idempotence and `acks=all`.
 fn perform(context: &mut Context, topic: &str, records: &str, properties: &[&str]) {
     let mut args = vec![
         "--topic",
@@ -216,7 +216,7 @@ fn perform(context: &mut Context, topic: &str, records: &str, properties: &[&str
     assert!(!said.contains("Exception"), "{said}");
 }
 
-/// The performance tool with every acks and large batches.
+/// Runs the performance tool with every `acks` setting and large batches.
 pub(crate) fn performance(context: &mut Context) {
     context.create(
         "performed",
@@ -239,7 +239,7 @@ pub(crate) fn performance(context: &mut Context) {
     assert_eq!(sum, 45_000);
 }
 
-/// What tools tell of the cluster.
+/// Describes the cluster with the tools.
 pub(crate) fn cluster(context: &mut Context) {
     let status = context.tool("MetadataQuorumCommand", &["describe", "--status"]);
     assert!(status.contains("LeaderId:               100"), "{status}");
@@ -276,7 +276,8 @@ pub(crate) fn cluster(context: &mut Context) {
     }
 }
 
-/// Apache Kafka reads the files, and replicas are equal: in the brokers' answers and byte for byte.
+/// Apache Kafka can read the files, and replicas are identical, both in fetch responses and byte
+/// for byte on disk.
 pub(crate) fn files(context: &mut Context) {
     let configs = [
         "--config",
@@ -315,15 +316,18 @@ pub(crate) fn files(context: &mut Context) {
             }
         }
         segments.sort();
-        assert!(segments.len() > 1, "one segment is not enough: {dir:?}");
+        assert!(
+            segments.len() > 1,
+            "expected more than one segment: {dir:?}"
+        );
         match &first {
             None => first = Some(segments),
-            Some(first) => assert!(*first == segments, "broker {broker} has other records"),
+            Some(first) => assert!(*first == segments, "broker {broker} has different records"),
         }
     }
 }
 
-/// Apache Kafka's verifier fetches from all replicas, and compares until it is told to stop.
+/// Apache Kafka's verifier fetches from all replicas, and compares them until it is stopped.
 fn verify_replicas(bootstrap: &str) {
     let mut command =
         Java::prepared().command("org.apache.kafka.tools.ReplicaVerificationTool", 256, &[]);
@@ -341,6 +345,6 @@ fn verify_replicas(bootstrap: &str) {
     });
     child.kill().unwrap();
     child.wait().unwrap();
-    let line = verified.expect("it comes to the end of the records");
+    let line = verified.expect("the verifier reaches the log end");
     assert!(line.contains(end), "{line}");
 }

@@ -12,7 +12,7 @@ fn rounds() -> u64 {
     if is_full() { 50 } else { 3 }
 }
 
-/// Writes a changed capture beside the one it was made of.
+/// Writes a modified capture next to the original.
 fn changed(file: &Path, change: impl FnOnce(&mut Vec<Packet>)) -> PathBuf {
     let mut capture = Pcap::parse(&std::fs::read(file).unwrap());
     change(&mut capture.packets);
@@ -21,8 +21,8 @@ fn changed(file: &Path, change: impl FnOnce(&mut Vec<Packet>)) -> PathBuf {
     path
 }
 
-/// How much of a packet that was taken out the others show to have been there: what came after it, or
-/// what the other side acknowledges. Nobody can tell that the last bytes of a connection are missing.
+/// The number of bytes of a dropped packet that can be inferred from later packets or from the
+/// peer's acknowledgements. Missing bytes at the end of a connection cannot be detected.
 fn is_known(gone: &Packet, there: &[Packet]) -> usize {
     let (from, to, start) = gone.key();
     let reaches = there.iter().filter_map(|other| {
@@ -39,14 +39,14 @@ fn is_known(gone: &Packet, there: &[Packet]) -> usize {
     reaches.max().unwrap_or(0).min(gone.payload().len())
 }
 
-/// Packets are taken out; so many bytes are said to be missing.
+/// Drops packets, and checks the number of bytes reported as missing.
 pub(crate) fn packets_missing(context: &mut Context) {
     for (name, file) in context.captures() {
         for seed in 0..rounds() {
             let mut rng = Rng::with_seed(seed);
             let mut gone = Vec::new();
             let path = changed(&file, |packets| {
-                // What is before the first packet of a connection under way is not missing.
+                // Bytes before the first captured packet of an established connection do not count.
                 let opened: HashSet<_> = packets
                     .iter()
                     .filter(|packet| packet.is_first())
@@ -68,7 +68,7 @@ pub(crate) fn packets_missing(context: &mut Context) {
                 .iter()
                 .flat_map(|packet| packet.numbers().take(is_known(packet, &there)));
             let mut missing: HashSet<_> = known.collect();
-            // What was sent again is not missing, if one of them is there.
+            // Retransmitted bytes are not missing if one copy remains.
             for number in there.iter().flat_map(Packet::numbers) {
                 missing.remove(&number);
             }
@@ -95,14 +95,14 @@ pub(crate) fn packets_missing(context: &mut Context) {
     }
 }
 
-/// The same messages are read, whatever the order of packets that are near each other.
+/// Reordering nearby packets does not change the decoded messages.
 pub(crate) fn out_of_order(context: &mut Context) {
     for (name, file) in context.captures() {
         let original = explain(&file);
         for seed in 0..rounds() {
             let mut rng = Rng::with_seed(seed);
             let path = changed(&file, |packets| {
-                // Connections begin in order, so that they keep their numbers.
+                // Connections still open in the same order, so that they keep their numbers.
                 let mut openings = BTreeMap::new();
                 for (index, packet) in packets.iter().enumerate() {
                     let (from, to, _) = packet.key();
@@ -121,7 +121,7 @@ pub(crate) fn out_of_order(context: &mut Context) {
     }
 }
 
-/// As captures of all interfaces have it.
+/// Duplicate packets, as in a capture on all interfaces.
 pub(crate) fn twice(context: &mut Context) {
     for (name, file) in context.captures() {
         let path = changed(&file, |packets| {
@@ -141,11 +141,14 @@ fn same(original: &Explained, changed: &Explained, what: &str) {
         "{what}: {:?}",
         changed.findings
     );
-    assert!(original.said() == changed.said(), "{what}: other messages");
+    assert!(
+        original.said() == changed.said(),
+        "{what}: the messages differ"
+    );
     assert_eq!(changed.status, 0, "{what}");
 }
 
-/// With the headers and the first bytes alone, every message is still told.
+/// With only the headers and first bytes of each packet, every message is still reported.
 pub(crate) fn snap_length(context: &mut Context) {
     for (name, file) in context.captures() {
         let original = explain(&file);

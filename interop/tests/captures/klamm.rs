@@ -13,7 +13,7 @@ pub(crate) struct Explained {
     pub(crate) capture: Value,
 }
 
-/// What `--output json` says about a capture.
+/// The `--output json` report for a capture.
 pub(crate) fn explain(file: &Path) -> Explained {
     let (status, text) = run(file, &["--output", "json"]);
     let mut explained = Explained {
@@ -45,12 +45,15 @@ pub(crate) fn run(file: &Path, args: &[&str]) -> (i32, String) {
         .stderr(Stdio::inherit())
         .output()
         .unwrap();
-    let status = output.status.code().expect("klamm ends by itself");
+    let status = output
+        .status
+        .code()
+        .expect("klamm is not killed by a signal");
     (status, String::from_utf8(output.stdout).unwrap())
 }
 
 impl Explained {
-    /// What is said, without when: it does not depend on the order of the packets.
+    /// The messages without timing, so that the result does not depend on packet order.
     pub(crate) fn said(&self) -> Vec<String> {
         let mut said: Vec<String> = self
             .messages

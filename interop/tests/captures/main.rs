@@ -1,4 +1,4 @@
-//! `klamm explain` on captures that tcpdump makes of real clients and a real broker.
+//! `klamm explain` on tcpdump captures of real clients and a real broker.
 
 #![allow(clippy::print_stdout, clippy::unwrap_used, reason = "it is a test")]
 
@@ -17,12 +17,12 @@ use tempfile::TempDir;
 
 use tcpdump::Tcpdump;
 
-/// What the tests share: a capture of each client.
+/// One capture per client, shared by all tests.
 struct Context {
     java: PathBuf,
     librdkafka: PathBuf,
     port: u16,
-    /// Where they are.
+    /// The directory of the captures.
     _dir: TempDir,
 }
 
@@ -35,7 +35,7 @@ impl Context {
     }
 }
 
-/// Starts a broker, and has each client talk to it while tcpdump listens.
+/// Starts a broker, and runs each client against it while tcpdump captures.
 fn prepare() -> Context {
     let python = klamm_harness::python();
     let cluster = Spec::combined(1).start();
@@ -99,8 +99,8 @@ fn main() -> ExitCode {
             Test("sessions::a_line_for_each_message", sessions::lines),
             Test("broken::packets_are_missing", broken::packets_missing),
             Test("broken::packets_are_out_of_order", broken::out_of_order),
-            Test("broken::packets_come_twice", broken::twice),
-            Test("broken::packets_are_cut", broken::snap_length),
+            Test("broken::packets_are_duplicated", broken::twice),
+            Test("broken::packets_are_truncated", broken::snap_length),
         ],
         prepare,
     )

@@ -1,15 +1,15 @@
-//! Just enough of the format to take captures of a loopback interface apart.
+//! A minimal pcap parser for captures of a loopback interface.
 
 use std::collections::BTreeSet;
 
-/// A file: its header, and its packets.
+/// A capture file: its header and its packets.
 #[derive(Clone)]
 pub(crate) struct Pcap {
     header: Vec<u8>,
     pub(crate) packets: Vec<Packet>,
 }
 
-/// A packet with what stands in front of it.
+/// A packet with its pcap record header.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Packet(Vec<u8>);
 
@@ -28,7 +28,7 @@ impl Pcap {
         while let Some(captured) = rest.get(8..12) {
             let captured = u32::from_le_bytes(captured.try_into().unwrap()) as usize;
             let Some((packet, after)) = rest.split_at_checked(RECORD + captured) else {
-                // tcpdump was stopped while it wrote.
+                // tcpdump was stopped in the middle of a write.
                 break;
             };
             packets.push(Packet(packet.to_vec()));
@@ -40,8 +40,8 @@ impl Pcap {
         }
     }
 
-    /// Without connections that are older than the capture, such as one that has just been used: what
-    /// is said of them depends on where the capture begins.
+    /// Removes connections opened before the capture began, such as one that was just used: their
+    /// report depends on where the capture starts.
     pub(crate) fn without_older_connections(mut self) -> Self {
         let mut begun = BTreeSet::new();
         self.packets.retain(|packet| {
@@ -62,20 +62,20 @@ impl Pcap {
 }
 
 impl Packet {
-    /// The TCP segment of IPv4: its header and what it carries.
+    /// The TCP segment of an IPv4 packet: header and payload.
     fn tcp(&self) -> &[u8] {
         let ip = &self.0[RECORD + ETHERNET..];
         let total = usize::from(u16::from_be_bytes([ip[2], ip[3]]));
         &ip[usize::from(ip[0] & 15) * 4..total]
     }
 
-    /// What TCP carries.
+    /// The TCP payload.
     pub(crate) fn payload(&self) -> &[u8] {
         let tcp = self.tcp();
         &tcp[usize::from(tcp[12] >> 4) * 4..]
     }
 
-    /// The ports that it comes from and goes to, and its sequence number.
+    /// The source port, destination port and sequence number.
     pub(crate) fn key(&self) -> (u16, u16, u32) {
         let tcp = self.tcp();
         (
@@ -85,25 +85,25 @@ impl Packet {
         )
     }
 
-    /// The ports that it comes from and goes to.
+    /// The source and destination ports.
     pub(crate) fn ports(&self) -> (u16, u16) {
         let (from, to, _) = self.key();
         (from, to)
     }
 
-    /// Each byte that it carries: the ports and the sequence number.
+    /// The ports and sequence number of each payload byte.
     pub(crate) fn numbers(&self) -> impl Iterator<Item = (u16, u16, u32)> {
         let (from, to, first) = self.key();
         let len = self.payload().len() as u32;
         (0..len).map(move |at| (from, to, first.wrapping_add(at)))
     }
 
-    /// Whether it begins what its side sends.
+    /// Whether the SYN flag is set.
     pub(crate) fn is_first(&self) -> bool {
         self.flags() & 0x02 != 0
     }
 
-    /// Whether it ends what its side sends, which takes a number as a byte does.
+    /// Whether the FIN flag is set. A FIN consumes one sequence number.
     pub(crate) fn is_last(&self) -> bool {
         self.flags() & 0x01 != 0
     }
@@ -112,14 +112,14 @@ impl Packet {
         self.tcp()[13]
     }
 
-    /// The sequence number that it acknowledges everything before; the first packet does not.
+    /// The acknowledgement number. The first packet of a connection has none.
     pub(crate) fn acknowledges(&self) -> Option<u32> {
         let tcp = self.tcp();
         let number = u32::from_be_bytes([tcp[8], tcp[9], tcp[10], tcp[11]]);
         (self.flags() & 0x10 != 0).then_some(number)
     }
 
-    /// The packet as a capture with this snap length has it.
+    /// The packet truncated to this snap length.
     pub(crate) fn cut(&self, snap_length: usize) -> Self {
         let captured = (self.0.len() - RECORD).min(snap_length);
         let mut cut = self.0[..RECORD + captured].to_vec();

@@ -54,7 +54,7 @@ pub(crate) fn librdkafka(context: &mut Context) {
     has_software(&explained, "rdkafka-consumer", "confluent-kafka-python");
 }
 
-/// Every byte of every message is known, and every response has its request.
+/// Every byte of every message is decoded, and every response is matched to its request.
 fn all_is_read(file: &Path) -> Explained {
     let explained = explain(file);
     for message in &explained.messages {
@@ -70,7 +70,7 @@ fn all_is_read(file: &Path) -> Explained {
     assert_eq!(explained.sum("malformed"), 0);
     assert_eq!(explained.sum("unmatched"), 0);
     for finding in &explained.findings {
-        // A client that ends does not wait for what it asked for last.
+        // An exiting client does not wait for the responses to its last requests.
         assert_eq!(finding["finding"], "unanswered", "{finding}");
         let connection = &finding["connection"];
         let last =
@@ -128,7 +128,7 @@ fn has_software(explained: &Explained, client_id: &str, software: &str) {
     assert!(is_there, "{:?}", explained.connections);
 }
 
-/// The election of what needs none is an error, as the summary says.
+/// An election that is not needed is an error, and the summary reports it.
 fn has_errors(explained: &Explained) {
     const ELECTION_NOT_NEEDED: i64 = 84;
     let response = explained

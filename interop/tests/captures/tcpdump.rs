@@ -8,9 +8,9 @@ use klamm_harness::poll;
 
 use crate::pcap::Pcap;
 
-/// Longer than it takes on any machine.
+/// Long enough for any machine.
 const DEADLINE: Duration = Duration::from_secs(60);
-/// The client id of the last request, after which everything before it is in the file.
+/// The client id of a final marker request. Once it is in the file, so is all earlier traffic.
 const LAST: &str = "end-of-the-session";
 
 /// A running tcpdump. It is killed when this is dropped.
@@ -21,17 +21,17 @@ pub(crate) struct Tcpdump {
 }
 
 impl Tcpdump {
-    /// Captures what goes to and from a port of this machine.
+    /// Captures the traffic to and from a local port.
     pub(crate) fn start(file: &Path, port: u16) -> Self {
         let mut child = Command::new("tcpdump")
-            // Each packet is written as it comes.
+            // Write each packet immediately.
             .args(["-i", "lo", "-U", "--immediate-mode", "-Z", "root", "-w"])
             .arg(file)
             .args(["tcp", "port", &port.to_string()])
             .stderr(Stdio::piped())
             .spawn()
             .unwrap_or_else(|error| {
-                panic!("tcpdump cannot be started ({error}): install Debian's package tcpdump")
+                panic!("failed to start tcpdump ({error}): install Debian's package tcpdump")
             });
         let mut lines = BufReader::new(child.stderr.take().unwrap());
         let mut said = String::new();
@@ -43,7 +43,7 @@ impl Tcpdump {
                  capabilities CAP_NET_RAW and CAP_NET_ADMIN. It says: {said}"
             );
         }
-        // What it says later must have somewhere to go.
+        // Keep draining its later output.
         std::thread::spawn(move || std::io::copy(&mut lines, &mut std::io::sink()));
         Self {
             child,
@@ -52,9 +52,9 @@ impl Tcpdump {
         }
     }
 
-    /// Ends the capture once all that was sent so far is in the file.
+    /// Stops the capture once all traffic so far is in the file.
     pub(crate) fn stop(self) {
-        // ApiVersions v0, whose response is read so that the connection ends in peace.
+        // ApiVersions v0. The response is read so that the connection closes gracefully.
         let mut request = vec![0, 18, 0, 0, 0, 0, 0, 1];
         request.extend((LAST.len() as u16).to_be_bytes());
         request.extend(LAST.as_bytes());

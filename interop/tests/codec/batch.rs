@@ -8,7 +8,7 @@ use klamm_protocol::records::{
 };
 use klamm_protocol::{LeaderEpoch, Offset};
 
-/// What is to be built.
+/// The description of a batch to build.
 #[derive(Clone, Debug)]
 pub(crate) struct Description {
     pub(crate) magic: i8,
@@ -17,7 +17,6 @@ pub(crate) struct Description {
     pub(crate) records: Vec<Content>,
 }
 
-/// A record.
 #[derive(Clone, Debug)]
 pub(crate) struct Content {
     offset: i64,
@@ -28,7 +27,7 @@ pub(crate) struct Content {
 }
 
 impl Description {
-    /// A random batch; message sets (magic 0 and 1) have no headers and know no producer.
+    /// A random batch. Message sets (magic 0 and 1) have no headers and no producer id.
     pub(crate) fn random(magic: i8, compression: Compression, rng: &mut fastrand::Rng) -> Self {
         let base_offset = if rng.bool() { 0 } else { rng.i64(0..1 << 40) };
         let mut next = base_offset + if rng.u8(..4) == 0 { rng.i64(0..50) } else { 0 };
@@ -99,7 +98,7 @@ impl Description {
         unhex(answer.as_str().unwrap()).into()
     }
 
-    /// The bytes as klamm writes them, at a level of the compression.
+    /// The bytes as klamm writes them, at the given compression level.
     pub(crate) fn by_klamm(&self, level: Option<i32>) -> Bytes {
         let codec = Codec {
             compression: self.compression,
@@ -122,7 +121,7 @@ impl Description {
         builder.finish().unwrap().into_bytes()
     }
 
-    /// The records as they are to be read.
+    /// The records that a reader must decode.
     pub(crate) fn expected_records(&self) -> Vec<Value> {
         let time = |record: &Content| match (self.magic, self.options.append_time) {
             (0, _) => -1,
@@ -184,7 +183,7 @@ fn random_bytes(rng: &mut fastrand::Rng) -> Option<Vec<u8>> {
     match rng.u8(..8) {
         0 => None,
         1 => Some(Vec::new()),
-        // Some blocks of lz4 and snappy are 64 and 32 KiB long: more than one, and compressible.
+        // lz4 and snappy blocks are 64 and 32 KiB: span several blocks, with compressible data.
         2 if rng.u8(..10) == 0 => {
             let word = [rng.u8(..), rng.u8(..), rng.u8(..)];
             let repeated = word.repeat(rng.usize(20_000..60_000));
@@ -199,7 +198,7 @@ fn random_bytes(rng: &mut fastrand::Rng) -> Option<Vec<u8>> {
     }
 }
 
-/// Every batch in some bytes, as klamm reads them, in the form in which Java is asked for them.
+/// Every batch in some bytes, as klamm reads them, in the format of the Java side's results.
 pub(crate) fn read_by_klamm(bytes: &Bytes) -> Value {
     let mut batches = Batches::new(bytes.clone());
     let read: Vec<Value> = batches

@@ -42,8 +42,8 @@ fn smallest_header(context: &mut Context, api: ApiVersion, direction: Direction)
     header
 }
 
-/// Java's smallest body. Where it would have empty records, klamm has an empty batch, so there Java
-/// reads klamm's body and writes it again.
+/// Java's smallest body. Where Java has empty records, klamm has an empty batch, so in that case
+/// Java decodes and re-encodes klamm's body.
 fn smallest_body(context: &mut Context, schema: &Schema, version: i16, ours: &[u8]) -> Vec<u8> {
     let structs = [&schema.root].into_iter().chain(&schema.structs);
     let mut fields = structs.flat_map(|owner| &owner.fields);

@@ -1,5 +1,5 @@
-//! klamm's codec against Apache Kafka's own, both ways: everything is written by one and read by the
-//! other. `KLAMM_FULL=1` tries more random instances, `KLAMM_SEED=n` selects other ones.
+//! Tests klamm's codec against Apache Kafka's in both directions: each decodes what the other
+//! encodes. `KLAMM_FULL=1` tries more random instances, `KLAMM_SEED=n` selects different ones.
 
 #![allow(clippy::print_stdout, clippy::unwrap_used, reason = "it is a test")]
 
@@ -18,7 +18,6 @@ use klamm_harness::Test;
 use klamm_harness::java::Peer;
 use subjects::Subject;
 
-/// What the tests share.
 struct Context {
     java: Peer,
     subjects: Vec<Subject>,
@@ -30,16 +29,13 @@ fn main() -> ExitCode {
         "codec",
         &[
             Test(
-                "tables::api_keys_versions_and_headers_are_java_s",
+                "tables::api_keys_versions_and_headers_match_java",
                 tables::apis,
             ),
-            Test("tables::error_codes_are_java_s", tables::errors),
+            Test("tables::error_codes_match_java", tables::errors),
+            Test("tables::every_java_message_has_a_codec", tables::messages),
             Test(
-                "tables::klamm_codes_every_message_that_java_has",
-                tables::messages,
-            ),
-            Test(
-                "schemas::those_in_the_jars_say_what_klamm_s_copies_say",
+                "schemas::copies_match_the_schemas_in_the_jars",
                 schemas::equal,
             ),
             Test(
@@ -83,10 +79,13 @@ fn main() -> ExitCode {
                 records::message_sets,
             ),
             Test(
-                "records::control_batches_go_both_ways",
+                "records::control_batches_round_trip",
                 records::control_batches,
             ),
-            Test("records::many_batches_and_a_cut_one", records::many_batches),
+            Test(
+                "records::many_batches_and_a_truncated_one",
+                records::many_batches,
+            ),
         ],
         || {
             let seed = std::env::var("KLAMM_SEED").map_or(1, |seed| seed.parse().unwrap());

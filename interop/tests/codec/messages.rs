@@ -36,7 +36,7 @@ pub(crate) fn from_java(context: &mut Context) {
                 };
                 let ours = subject.codec.transcode(&java, version);
                 let ours = ours.unwrap_or_else(|e| panic!("{}: {e}", at()));
-                assert_eq!(ours.left, 0, "bytes are left of {}", at());
+                assert_eq!(ours.left, 0, "klamm left unread bytes in {}", at());
                 assert_eq!(hex(&ours.bytes), hex(&java), "{}", at());
                 tally.count(subject, version);
             }
@@ -67,7 +67,7 @@ pub(crate) fn to_java(context: &mut Context) {
             let read = read.unwrap_or_else(|e| panic!("{} {version}: {e}", codec.name));
             for ((java, value), bytes) in read.as_array().unwrap().iter().zip(values).zip(written) {
                 let at = || format!("{} version {version}, written as {bytes}", codec.name);
-                assert_eq!(java["left"], 0, "Java leaves bytes of {}", at());
+                assert_eq!(java["left"], 0, "Java left unread bytes in {}", at());
                 assert_eq!(java["json"], value, "{}", at());
                 assert_eq!(java["bytes"], Value::from(bytes.as_str()), "{}", at());
                 tally.count(subject, version);
@@ -77,7 +77,7 @@ pub(crate) fn to_java(context: &mut Context) {
     tally.done();
 }
 
-/// A value read in one version and written in another: equal bytes, or refused by both.
+/// A value decoded in one version and encoded in another yields equal bytes, or both reject it.
 pub(crate) fn recoded(context: &mut Context) {
     let mut tally = Tally::default();
     let (mut written, mut refused) = (0, 0);
@@ -121,7 +121,7 @@ pub(crate) fn recoded(context: &mut Context) {
     println!("  {written} written in another version, {refused} refused by both");
 }
 
-/// What was tried, for the progress line and the totals.
+/// Counts of tested cases, for the progress line and the totals.
 #[derive(Default)]
 struct Tally {
     messages: usize,
@@ -155,7 +155,7 @@ impl Tally {
     }
 
     fn done(&self) {
-        assert!(self.instances > 0, "nothing was tried");
+        assert!(self.instances > 0, "no instance was tested");
         assert_eq!(
             self.of_apis, 618,
             "requests and responses of every API in every version"

@@ -49,7 +49,7 @@ pub(crate) fn equal_bytes(context: &mut Context) {
 }
 
 pub(crate) fn message_sets(context: &mut Context) {
-    // Zstandard came after these formats.
+    // These formats predate Zstandard.
     for magic in [0, 1] {
         let compressions = &Compression::ALL[..4];
         each(context, magic, compressions, |context, description, _| {
@@ -100,7 +100,7 @@ pub(crate) fn many_batches(context: &mut Context) {
     }
 }
 
-/// Both read the same from the bytes, and the records are those of the description.
+/// Both decode the bytes identically, and the records match the description.
 fn check(context: &mut Context, bytes: &Bytes, description: &Description) {
     let klamm = read_by_klamm(bytes);
     let java = read_by_java(&mut context.java, bytes);

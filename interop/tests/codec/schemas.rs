@@ -5,7 +5,8 @@ use klamm_schema::{Schema, load_dir};
 
 use crate::{Context, subjects};
 
-/// The jars carry Apache's own schema files, comments and all; the generator takes them as they are.
+/// The jars contain Apache's schema files, including comments. The generator accepts them
+/// unmodified.
 pub(crate) fn equal(context: &mut Context) {
     let dir = tempfile::tempdir().unwrap();
     context
@@ -28,7 +29,7 @@ pub(crate) fn equal(context: &mut Context) {
     println!("  {} schemas", java.len());
 }
 
-/// Everything a schema says but its explanations, which klamm's copies are without.
+/// A schema without its descriptions, which klamm's copies omit.
 fn meaning(schema: &Schema) -> String {
     let mut schema = schema.clone();
     for owner in std::iter::once(&mut schema.root).chain(&mut schema.structs) {

@@ -65,7 +65,7 @@ pub(crate) fn elect_leaders(context: &mut Context) {
     }
 }
 
-/// The size, the smallest header and the smallest body, each by Java.
+/// The size prefix, the smallest header and the smallest body, each encoded by Java.
 fn java_frame(context: &mut Context, kind: &str, header: i16, version: i16) -> Vec<u8> {
     let mut smallest = |message: String, version: i16| {
         let args = json!({ "message": message, "version": version });

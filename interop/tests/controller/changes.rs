@@ -1,5 +1,5 @@
-//! Changes of partitions: elections, eligible leader replicas, epochs, ends of reassignments. Random
-//! states, among them such as no cluster should ever be in.
+//! Partition changes: elections, eligible leader replicas, epochs and reassignment completion.
+//! States are random, and include some that no cluster should ever reach.
 
 use fastrand::Rng;
 use klamm_controller::{ChangeRules, ElectionKind, How, WantedChange};
@@ -14,7 +14,7 @@ const CASES: usize = 20_000;
 const FULL_CASES: usize = 400_000;
 const CASES_A_CALL: usize = 2_000;
 
-/// A partition, and what is wanted of it.
+/// A partition and the requested change.
 #[derive(Clone, Debug)]
 struct Case {
     replicas: Vec<i32>,
@@ -38,7 +38,7 @@ struct Case {
     target_adding: Vec<i32>,
 }
 
-/// What a record says; lists that mean sets are sorted.
+/// The contents of a change record. Lists that represent sets are sorted.
 #[derive(Debug, PartialEq)]
 struct Said {
     isr: Option<Vec<i32>>,
@@ -116,7 +116,7 @@ fn case(rng: &mut Rng) -> Case {
     } else {
         rng.i16(7..=33)
     };
-    // An empty ISR, and replicas that are eligible, are there with ELR only.
+    // An empty ISR and eligible leader replicas occur only with ELR enabled.
     let mut isr = subset(rng, &replicas, 2);
     if isr.is_empty() && !elr_enabled {
         isr.push(replicas[0]);
@@ -185,12 +185,12 @@ fn case(rng: &mut Rng) -> Case {
     if rng.u8(..4) == 0 {
         case.target_replicas = brokers[..rng.usize(1..=6)].to_vec();
         (case.target_removing, case.target_adding) = moves(rng, &case.target_replicas);
-        // Who leads is not taken away without a reassignment that ends.
+        // The leader is never removed unless a reassignment completes.
         if !case.target_replicas.contains(&leader) {
             case.live.retain(|broker| *broker != leader);
         }
     }
-    // Only a leader that stays one says that it has recovered.
+    // Only a leader that keeps its leadership reports that it has recovered.
     let leads_on = case.live.contains(&leader) && !case.target_removing.contains(&leader);
     if leads_on && rng.bool() {
         case.target_recovery = 0;
@@ -274,7 +274,7 @@ fn of_record(record: &PartitionChangeRecord) -> Said {
     }
 }
 
-/// What Apache Kafka's record says, without what means nothing.
+/// The contents of Apache Kafka's record, without fields that have no effect.
 fn of_apache(case: &Case, record: &Value) -> Option<Said> {
     if record.is_null() {
         return None;
@@ -294,7 +294,7 @@ fn of_apache(case: &Case, record: &Value) -> Option<Said> {
         list
     };
     Some(Said {
-        // An unclean election writes the ISR also where it is that already.
+        // An unclean election writes the ISR even if it is unchanged.
         isr: list("isr").filter(|isr| *isr != case.isr),
         leader: number("leader", -2) as i32,
         replicas: list("replicas"),
@@ -302,7 +302,7 @@ fn of_apache(case: &Case, record: &Value) -> Option<Said> {
         adding: list("addingReplicas"),
         recovery: number("leaderRecoveryState", -1) as i8,
         elr: list("eligibleLeaderReplicas").map(sorted),
-        // Nobody is known to have led last, which klamm does not write down.
+        // There is no last known leader, which klamm does not record.
         last_known_elr: list("lastKnownElr").filter(|last| last[..] != [-1]),
         directories: record
             .get("directories")

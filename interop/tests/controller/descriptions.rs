@@ -1,4 +1,4 @@
-//! What nodes say of configs, against Apache Kafka's own answers.
+//! Compares klamm's config descriptions with Apache Kafka's.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +44,7 @@ const STORED: &[(i8, &str, &str, &str)] = &[
     (32, "g", "streams.rack.aware.assignment.tags", "a, b"),
 ];
 
-/// What the node's file may say.
+/// Settings that the node's properties file may contain.
 const FILE: &[(&str, &str)] = &[
     ("log.retention.hours", "1"),
     ("log.retention.minutes", "5"),
@@ -58,7 +58,7 @@ const FILE: &[(&str, &str)] = &[
     ("log.cleanup.policy", "delete , compact"),
 ];
 
-pub(crate) fn told_alike(context: &mut Context) {
+pub(crate) fn match_apache_kafka(context: &mut Context) {
     let mut rng = Rng::with_seed(context.seed);
     let count = match klamm_harness::is_full() {
         true => FULL_CLUSTERS,
@@ -72,7 +72,7 @@ pub(crate) fn told_alike(context: &mut Context) {
     assert!(compared > count * 100);
 }
 
-/// Makes a cluster and compares everything that is told of it; says how many configs that is.
+/// Builds a cluster and compares all of its config descriptions. Returns the number of configs.
 fn compare(context: &mut Context, rng: &mut Rng) -> usize {
     let mut image = Image::new();
     let mut config = ControllerConfig::new(BrokerId(100));
@@ -224,7 +224,7 @@ fn config_of(image: &Image) -> Vec<Record> {
     image.snapshot().collect()
 }
 
-/// The configs of an answer as Apache Kafka's own JSON has them, by name.
+/// The configs of a response in Apache Kafka's JSON format, by name.
 fn told(result: &DescribeConfigsResult) -> BTreeMap<String, Value> {
     let text = |text: &Option<klamm_protocol::SmallString>| text.as_ref().map(ToString::to_string);
     let configs = result.configs.iter().map(|config| {

@@ -1,5 +1,5 @@
-//! Histories of requests to change configs and features, each on a cluster of its own, against the
-//! parts of Apache Kafka's controller that keep them: the same answers, and the same records.
+//! Runs sequences of config and feature requests, each on its own cluster, against the
+//! corresponding managers of Apache Kafka's controller. Responses and records must be equal.
 
 mod features;
 mod keys;
@@ -23,12 +23,12 @@ const HISTORIES: usize = 300;
 const FULL_HISTORIES: usize = 6_000;
 const STEPS: usize = 25;
 
-/// The controller itself; the others are brokers.
+/// The controller's id. The other nodes are brokers.
 const NODE: BrokerId = BrokerId(100);
 const BROKERS: [i32; 2] = [1, 2];
 const TOPICS: [&str; 2] = ["t", "u"];
 
-/// A cluster, and what was asked of it so far.
+/// A cluster and the requests sent to it so far.
 struct History {
     image: Image,
     config: ControllerConfig,
@@ -37,7 +37,7 @@ struct History {
     decided: Vec<Decided>,
 }
 
-/// What one step came to.
+/// The outcome of one step.
 #[derive(Debug, PartialEq)]
 struct Decided {
     /// Kind, name, error and message of each resource.
@@ -152,7 +152,7 @@ impl History {
         View::new(&self.image, &self.config).unwrap()
     }
 
-    /// Asks for a random change.
+    /// Requests a random change.
     fn step(&mut self, rng: &mut Rng) {
         match rng.u8(..4) {
             0 => self.change_features(rng),
@@ -176,7 +176,7 @@ impl History {
         let decision = asked.decide(&self.view());
         let response = &decision.response;
         let message = response.error_message.as_ref().map(ToString::to_string);
-        // Apache Kafka's controller says it before it says of which feature.
+        // Strip the prefix that Apache Kafka's controller adds before the per-feature error.
         let message = message.and_then(|text| Some(text.split_once("error: ")?.1.to_owned()));
         let results = vec![json!(["features", "", [response.error_code, message]]).to_string()];
         let decided = self.finish(decision, results);
@@ -255,7 +255,7 @@ impl History {
     }
 }
 
-/// A record as Apache Kafka's own JSON has it.
+/// A record in Apache Kafka's JSON format.
 fn said(record: &Record) -> String {
     let record = match record {
         Record::Config(r) => json!({
@@ -271,7 +271,7 @@ fn said(record: &Record) -> String {
     record.to_string()
 }
 
-/// What became of a resource, as the Java side writes it.
+/// The result for a resource, in the Java side's format.
 fn told(kind: i8, name: &str, result: (i16, Option<&str>)) -> String {
     json!([kind, name, result]).to_string()
 }
@@ -279,7 +279,8 @@ fn told(kind: i8, name: &str, result: (i16, Option<&str>)) -> String {
 fn of_apache(answer: &Value) -> Decided {
     let sorted = |name: &str| {
         let list = answer[name].as_array();
-        let list = list.unwrap_or_else(|| panic!("Apache Kafka says {answer}"));
+        let list =
+            list.unwrap_or_else(|| panic!("unexpected response from Apache Kafka: {answer}"));
         let mut list: Vec<String> = list.iter().map(Value::to_string).collect();
         list.sort_unstable();
         list

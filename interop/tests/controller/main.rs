@@ -1,5 +1,5 @@
-//! klamm's decisions against those of Apache Kafka's own controller classes. `KLAMM_FULL=1` tries more
-//! random cases, `KLAMM_SEED=n` selects other ones.
+//! Compares klamm's decisions with those of Apache Kafka's controller classes. `KLAMM_FULL=1` tries
+//! more random cases, `KLAMM_SEED=n` selects different ones.
 
 #![allow(clippy::print_stdout, clippy::unwrap_used, reason = "it is a test")]
 
@@ -13,7 +13,6 @@ use std::process::ExitCode;
 use klamm_harness::Test;
 use klamm_harness::java::Peer;
 
-/// What the tests share.
 struct Context {
     java: Peer,
     seed: u64,
@@ -36,8 +35,8 @@ fn main() -> ExitCode {
                 singles::decided_alike,
             ),
             Test(
-                "descriptions::configs_are_told_as_in_apache_kafka",
-                descriptions::told_alike,
+                "descriptions::configs_are_described_as_in_apache_kafka",
+                descriptions::match_apache_kafka,
             ),
         ],
         || {

@@ -1,5 +1,5 @@
-//! Single requests that change ACLs, quotas and SCRAM credentials, against the parts of Apache Kafka's
-//! controller that keep them.
+//! Runs single ACL, quota and SCRAM requests against the corresponding managers of Apache Kafka's
+//! controller.
 
 mod acls;
 mod quotas;
@@ -18,7 +18,7 @@ const CASES: usize = 1_000;
 const FULL_CASES: usize = 20_000;
 const CASES_A_CALL: usize = 500;
 
-/// What is asked of a cluster with some records, and what klamm decides.
+/// A request to a cluster with some initial records, and klamm's decision.
 struct Asked {
     what: &'static str,
     stored: Vec<Value>,
@@ -27,7 +27,7 @@ struct Asked {
     records: Value,
 }
 
-/// What is sent to Apache Kafka, and what is expected of it.
+/// The input for Apache Kafka, and its expected output.
 struct Case {
     asked: Value,
     results: Vec<String>,
@@ -62,7 +62,7 @@ pub(crate) fn decided_alike(context: &mut Context) {
 fn sorted(list: &Value) -> Vec<String> {
     let list = list.as_array().unwrap().iter().map(|item| {
         let mut item = item.clone();
-        // Each side gives a new ACL an id of its own, and says in its own order what it is about.
+        // Each side assigns its own id to a new ACL, and orders its output differently.
         if let Some(fields) = item.as_object_mut() {
             fields.remove("id");
             if let Some(entity) = fields.get_mut("entity").and_then(Value::as_array_mut) {

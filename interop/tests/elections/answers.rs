@@ -1,4 +1,4 @@
-//! Every answer of ElectLeaders, in every version, from Apache Kafka itself.
+//! Every ElectLeaders response, in every version, as Apache Kafka returns it.
 
 use expect_test::{Expect, expect};
 use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
@@ -7,8 +7,8 @@ use crate::Context;
 use crate::seen::{self, unbalance};
 use crate::wire::{PREFERRED, UNCLEAN, Wire, elect, same, show, show_sorted};
 
-/// Compares what broker 1 and the controller answer with version 0's answer and with the one that
-/// versions 1 and 2 share. `prepare` runs before each.
+/// Compares the responses of broker 1 and the controller with the expected response for version 0,
+/// and the one that versions 1 and 2 share. `prepare` runs before each request.
 fn check(
     context: &Context,
     request: &ElectLeadersRequest,
@@ -23,7 +23,7 @@ fn check(
     context.agree(&later, &same(answers));
 }
 
-/// What a broker and the controller both answer, each after `prepare`.
+/// The response that a broker and the controller both return, each after `prepare`.
 fn answer(
     context: &Context,
     version: i16,
@@ -71,7 +71,7 @@ pub(crate) fn already_preferred(context: &mut Context) {
     );
 }
 
-pub(crate) fn off_the_preferred_leader(context: &mut Context) {
+pub(crate) fn leader_is_not_preferred(context: &mut Context) {
     with_topics(context);
     check(
         context,
@@ -110,7 +110,7 @@ pub(crate) fn null_list(context: &mut Context) {
         "#]],
         || unbalance(context.cluster(), "moved"),
     );
-    // Version 0 has no election type, so only the others can ask for this.
+    // Version 0 has no election type, so only later versions can request this.
     check(
         context,
         &elect(UNCLEAN, None),
@@ -234,8 +234,8 @@ pub(crate) fn duplicates(context: &mut Context) {
     );
 }
 
-/// klamm keeps what KIP-183 says: what is named twice is invalid. Each mention of a topic is answered,
-/// a partition once in each.
+/// klamm follows KIP-183: a duplicate is invalid. Each topic entry gets a result, which lists each
+/// partition once.
 fn duplicates_at_klamm(context: &Context, twice: &[(&str, &[i32])]) {
     check(
         context,
@@ -350,7 +350,7 @@ pub(crate) fn unclean_with_leader(context: &mut Context) {
     );
 }
 
-/// Brokers pass the request on to the controller, which answers the same.
+/// Brokers forward the request to the controller, so the response is the same.
 pub(crate) fn every_node(context: &mut Context) {
     with_topics(context);
     let cluster = context.cluster();

@@ -1,4 +1,4 @@
-//! Who may not elect, and which node cannot.
+//! Elections by unauthorized principals, and on nodes that cannot elect.
 
 use expect_test::expect;
 use klamm_harness::Spec;
@@ -9,7 +9,7 @@ use crate::Context;
 use crate::klamm::klamm_on;
 use crate::wire::{PREFERRED, Wire, elect, same, show};
 
-/// A standby controller does not pass requests on, as brokers do.
+/// Unlike a broker, a standby controller does not forward requests.
 pub(crate) fn standby(_: &mut Context) {
     let cluster = Spec::separate(2, 0).start();
     let request = elect(PREFERRED, Some(&[("anything", &[0, 1])]));
@@ -39,19 +39,19 @@ pub(crate) fn standby(_: &mut Context) {
     .assert_eq(&answer(2, &elect(PREFERRED, None)));
 }
 
-/// One controller: with more, they need each other before they know any ACL.
+/// Uses one controller: several would have to reach each other before they have loaded any ACL.
 pub(crate) fn refused(context: &mut Context) {
     let spec = Spec::separate(1, 1).controllers(context.program.clone());
     let cluster = spec.authorizer().start();
     cluster.create_topic("settled", &[&[1]], &[]);
 
-    // Brokers are the same principal as everyone else here, and need the rest.
+    // Brokers use the same principal as clients here, and need the other operations.
     cluster.admin(
         "acls",
         json!({ "permissions": { "all": "allow", "alter": "deny" } }),
     );
     let listed: Option<&[(&str, &[i32])]> = Some(&[("settled", &[0, 5]), ("nowhere", &[1])]);
-    cluster.wait("the ACLs to hold", || {
+    cluster.wait("the ACLs to take effect", || {
         let answer = Wire::connect(&cluster.broker(1)).call(2, &elect(PREFERRED, None));
         ErrorCode(answer.error_code) == ErrorCode::CLUSTER_AUTHORIZATION_FAILED
     });
@@ -62,7 +62,7 @@ pub(crate) fn refused(context: &mut Context) {
             request.timeout_ms = timeout_ms;
             show(version, &wire.call(version, &request))
         };
-        // It is checked before type and timeout.
+        // Authorization is checked before the election type and the timeout.
         let unknown_type = 9;
         let version_0 = [30_000, 0].map(|timeout| answer(0, listed, PREFERRED, timeout));
         let later = [

@@ -1,4 +1,4 @@
-//! What a person sees when no cluster answers: no Apache Kafka is needed to find out.
+//! The errors that a user sees when no cluster responds. These tests do not need Apache Kafka.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -11,7 +11,7 @@ use crate::Context;
 use crate::klamm::klamm;
 use crate::wire::same;
 
-/// What both commands say, given a server at an address.
+/// The output of both commands against the server at an address.
 fn shown(address: SocketAddr, timeout: &str) -> String {
     let commands = [
         "elect --election-type preferred --all-topic-partitions",
@@ -25,7 +25,7 @@ fn shown(address: SocketAddr, timeout: &str) -> String {
     }))
 }
 
-/// The same with a server that treats every connection alike.
+/// The output of both commands against a server that handles every connection the same way.
 fn against(timeout: &str, serve: impl Fn(TcpStream) + Clone + Send + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
@@ -38,7 +38,7 @@ fn against(timeout: &str, serve: impl Fn(TcpStream) + Clone + Send + 'static) ->
     shown(address, timeout)
 }
 
-/// Reads what one write of the client sent, all of it: closing with bytes unread resets a connection.
+/// Reads all of one client write: closing with unread bytes resets a connection.
 fn read_request(stream: &mut TcpStream) {
     let _ = stream.read(&mut [0; 4096]);
 }
@@ -102,7 +102,7 @@ pub(crate) fn garbage(_: &mut Context) {
 pub(crate) fn deadline(_: &mut Context) {
     let start = Instant::now();
     let text = against("1s", |mut stream| {
-        // Everything is read, and nothing answered.
+        // The server reads everything and never responds.
         let _ = stream.read_to_end(&mut Vec::new());
     });
     expect![[r#"
@@ -112,7 +112,7 @@ pub(crate) fn deadline(_: &mut Context) {
         --- exit status 1
     "#]].assert_eq(&text);
     let took = start.elapsed();
-    // Two commands of a second each; a busy machine takes its time to start them.
+    // Two commands take a second each, and a busy machine is slow to start them.
     assert!(
         took >= Duration::from_secs(2) && took < Duration::from_secs(12),
         "{took:?}"

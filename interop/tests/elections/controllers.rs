@@ -5,7 +5,7 @@ use expect_test::expect;
 use crate::klamm::klamm;
 use crate::{Context, seen};
 
-/// Controllers elect, and serve no metadata.
+/// Controllers serve elections, but not Metadata.
 pub(crate) fn at_the_controller(context: &mut Context) {
     let cluster = context.with_down(&[]);
     context.topic("turned", &[&[1, 2]]);

@@ -1,5 +1,5 @@
-//! Elections that nobody asks for, where the replicas in sync are gone: what each step writes into the
-//! controller's log.
+//! Automatic elections after all in-sync replicas are lost, and the records that each step writes
+//! to the metadata log.
 
 use std::fmt::Write as _;
 
@@ -79,11 +79,11 @@ pub(crate) fn after_the_isr(context: &mut Context) {
     .assert_eq(&steps.take());
 }
 
-/// What happened to the only partition of a topic.
+/// The changes to a topic's only partition.
 #[derive(Default)]
 struct Steps {
     topic: Uuid,
-    /// Where the log is to be read from.
+    /// The next offset to read from the log.
     from: i64,
     said: String,
 }
@@ -94,7 +94,7 @@ impl Steps {
         self.from = phantoms.cluster.metadata_end();
     }
 
-    /// Takes down what has changed since the step before.
+    /// Records the changes since the previous step.
     fn note(&mut self, phantoms: &Phantoms, step: &str) {
         let topic = self.topic.to_string();
         writeln!(self.said, "{step}").unwrap();

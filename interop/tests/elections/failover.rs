@@ -1,4 +1,4 @@
-//! Brokers that fail and come back, and what `klamm` and Apache Kafka's own tool make of it.
+//! Broker failures and restarts, as `klamm` and Apache Kafka's tool handle them.
 
 use expect_test::expect;
 use klamm_harness::java::json;
@@ -9,11 +9,11 @@ use crate::{Context, seen};
 
 pub(crate) fn preferred_after_a_restart(context: &mut Context) {
     let cluster = context.with_down(&[]);
-    // The whole cluster is to be elected, so nothing else may be there.
+    // The election covers the whole cluster, so no other topic may exist.
     let all = cluster.all_partitions();
     let topics: std::collections::BTreeSet<&str> = all.iter().map(|p| p.topic.as_str()).collect();
     cluster.admin("delete_topics", json!({ "topics": topics }));
-    cluster.wait("all topics to be gone", || {
+    cluster.wait("all topics to be deleted", || {
         cluster.all_partitions().is_empty()
     });
     let replicas: [&[i32]; 6] = [
@@ -219,7 +219,7 @@ pub(crate) fn preferred_replica_down(context: &mut Context) {
             waiting-0: PREFERRED_LEADER_NOT_AVAILABLE (80) "The preferred leader was not available."
         "#]];
         context.agree(&expected, &same(later));
-        // A null list leaves out what needs no election, and only that.
+        // A null list omits exactly the partitions that need no election.
         let all = show(2, &wire.call(2, &elect(PREFERRED, None)));
         assert!(
             all.contains("waiting-0: PREFERRED_LEADER_NOT_AVAILABLE (80)"),
@@ -228,8 +228,8 @@ pub(crate) fn preferred_replica_down(context: &mut Context) {
     }
 }
 
-/// The same with the command, after that.
-pub(crate) fn preferred_replica_down_said(context: &mut Context) {
+/// Repeats the previous scenario with the command.
+pub(crate) fn preferred_replica_down_is_reported(context: &mut Context) {
     let cluster = context.with_down(&[3]);
 
     let ran = klamm_on(

@@ -1,17 +1,17 @@
-//! The `klamm` binary, run as a person runs it.
+//! Runs the `klamm` binary as a user would.
 
 use std::process::{Command, Stdio};
 
 use klamm_harness::Cluster;
 
-/// What a run of `klamm` ended with.
+/// The result of a `klamm` invocation.
 pub(crate) struct Ran {
     pub(crate) status: i32,
     pub(crate) stdout: String,
     pub(crate) stderr: String,
 }
 
-/// Runs `klamm` with arguments that are separated by spaces.
+/// Runs `klamm` with space-separated arguments.
 pub(crate) fn klamm(args: &str) -> Ran {
     let output = Command::new(klamm_harness::binary())
         .args(args.split_whitespace())
@@ -21,7 +21,10 @@ pub(crate) fn klamm(args: &str) -> Ran {
         .unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
     Ran {
-        status: output.status.code().expect("klamm ends by itself"),
+        status: output
+            .status
+            .code()
+            .expect("klamm is not killed by a signal"),
         stdout: text(output.stdout),
         stderr: text(output.stderr),
     }
@@ -36,7 +39,7 @@ pub(crate) fn klamm_on(cluster: &Cluster, args: &str) -> Ran {
 }
 
 impl Ran {
-    /// Everything a person sees, for a snapshot; ports and what is left of a deadline differ between runs.
+    /// All user-visible output, for a snapshot. Ports and remaining timeouts differ between runs.
     pub(crate) fn shown(&self) -> String {
         let mut text = String::new();
         for (name, stream) in [("output", &self.stdout), ("errors", &self.stderr)] {

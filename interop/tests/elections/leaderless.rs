@@ -32,8 +32,8 @@ pub(crate) fn no_live_replica(context: &mut Context) {
     }
 }
 
-/// The same with the command, after that.
-pub(crate) fn no_live_replica_said(context: &mut Context) {
+/// Repeats the previous scenario with the command.
+pub(crate) fn no_live_replica_is_reported(context: &mut Context) {
     let cluster = context.with_down(&[3]);
     let ran = klamm_on(
         cluster,
@@ -73,7 +73,7 @@ pub(crate) fn no_live_replica_said(context: &mut Context) {
     .assert_eq(&ran.shown());
 }
 
-/// The in-sync replica dies last and stays dead; the other one comes back without its records.
+/// The in-sync replica fails last and stays down. The other replica restarts without its records.
 pub(crate) fn unclean(context: &mut Context) {
     context.with_down(&[]);
     context.topic("daring", &[&[2, 3], &[2, 3]]);
@@ -96,7 +96,7 @@ pub(crate) fn unclean(context: &mut Context) {
         });
     }
 
-    // One partition is elected through a broker, the other by the controller itself.
+    // One partition is elected through a broker, the other directly on the controller.
     for (partition, address) in context.nodes().iter().enumerate() {
         let partitions = [partition as i32];
         let mut wire = Wire::connect(address);
@@ -121,7 +121,7 @@ pub(crate) fn unclean(context: &mut Context) {
     });
 }
 
-/// The same with the command, after that.
+/// Repeats the previous scenario with the command.
 pub(crate) fn unclean_by_klamm(context: &mut Context) {
     let cluster = context.with_down(&[2]);
     let ran = klamm_on(

@@ -1,5 +1,5 @@
-//! The most that Apache Kafka elects in one request. With brokers that are registrations
-//! only, 20,400 replicas cost no files.
+//! Apache Kafka's limit on elections per request. The brokers are only registrations, so 20,400
+//! replicas need no files.
 
 use expect_test::expect;
 use klamm_harness::java::{Value, json};
@@ -12,7 +12,7 @@ use crate::phantoms::Phantoms;
 use crate::wire::{PREFERRED, elect, same, show};
 
 const TOPICS: [&str; 3] = ["many-a", "many-b", "many-c"];
-/// Three topics: more than one request may change, though each alone is less.
+/// Three topics that together exceed the limit of one request, although each is below it.
 const PARTITIONS: i32 = 3_400;
 
 pub(crate) fn ten_thousand(context: &mut Context) {
@@ -47,8 +47,8 @@ pub(crate) fn ten_thousand(context: &mut Context) {
         }
     }
 
-    // 10,000 changes are not refused, and yet too many: they are made, then the controller fails over the
-    // rest, which is nothing, and steps down. klamm stays far below.
+    // Exactly 10,000 changes are accepted, but are still too many: the controller applies them,
+    // then fails on the empty remainder and resigns. klamm stays far below the limit.
     let mut lists = lists;
     lists[2].1 = &all[..3_200];
     let failed = phantoms.wire.call(2, &elect(PREFERRED, Some(&lists)));
@@ -58,7 +58,7 @@ pub(crate) fn ten_thousand(context: &mut Context) {
     "#]]
     .assert_eq(&summary(2, &failed));
     let mut rest = String::new();
-    phantoms.cluster.wait("the controller to be back", || {
+    phantoms.cluster.wait("an active controller", || {
         let answer = phantoms.wire.call(2, &elect(PREFERRED, None));
         if ErrorCode(answer.error_code) == ErrorCode::POLICY_VIOLATION {
             // Apache Kafka sometimes discards the 10,000 changes when it steps down. Repeat them.
@@ -102,7 +102,7 @@ pub(crate) fn ten_thousand(context: &mut Context) {
           cause: 127.0.0.1:PORT: too many partitions for one cluster-wide election; connect to a broker, or list the partitions
         --- exit status 1
     "#]].assert_eq(&null_list.shown());
-    // An explicit list goes in requests that are small enough.
+    // An explicit list is split into requests below the limit.
     let file = phantoms.cluster.dir().join("partitions.json");
     let partitions: Vec<Value> = TOPICS
         .iter()
@@ -125,7 +125,7 @@ pub(crate) fn ten_thousand(context: &mut Context) {
     assert_eq!(elected, 10_200);
 }
 
-/// klamm's controller elects whatever is asked for, by a list as by none.
+/// klamm's controller has no limit, for an explicit list or a null list.
 pub(crate) fn none(context: &mut Context) {
     let mut phantoms = Phantoms::start(&context.program, 2);
     for topic in TOPICS {

@@ -1,8 +1,8 @@
-//! Elections on real Apache Kafka clusters: what the ElectLeaders API answers on the wire, and what
-//! `klamm elect` makes of it.
+//! Elections on real Apache Kafka clusters: the ElectLeaders responses on the wire, and how `klamm
+//! elect` handles them.
 //!
-//! With `KLAMM_CONTROLLER` set to `klamm` the cluster's controller is klamm's, and the tests are those
-//! of what it answers: the same rows, which name where klamm differs on purpose.
+//! With `KLAMM_CONTROLLER=klamm` the cluster uses klamm's controller, and the tests of its
+//! responses run: the same cases, which state where klamm differs on purpose.
 
 #![allow(clippy::print_stdout, clippy::unwrap_used, reason = "it is a test")]
 
@@ -30,9 +30,9 @@ use std::process::ExitCode;
 use expect_test::Expect;
 use klamm_harness::{Cluster, Program, Spec, Test};
 
-/// What the tests share: three brokers and one controller, which is never stopped.
+/// The shared cluster: three brokers and one controller, which is never stopped.
 struct Context {
-    /// Whose code the controller runs.
+    /// The controller implementation.
     program: Program,
     cluster: OnceCell<Cluster>,
     down: RefCell<BTreeSet<u32>>,
@@ -51,13 +51,14 @@ impl Context {
         self.program != Program::Apache
     }
 
-    /// Who may be asked: a broker, which passes it on, and the controller itself.
+    /// The request targets: a broker, which forwards the request, and the controller.
     fn nodes(&self) -> [String; 2] {
         let cluster = self.cluster();
         [cluster.broker(1), cluster.controller(101)]
     }
 
-    /// Holds answers to those of Apache Kafka's controller. klamm's gives the same ones in other words.
+    /// Compares responses with those of Apache Kafka's controller. klamm's differ only in their
+    /// error messages.
     fn agree(&self, expected: &Expect, answers: &str) {
         if !self.is_klamms() {
             return expected.assert_eq(answers);
@@ -70,7 +71,7 @@ impl Context {
         assert_eq!(without_texts(answers), without_texts(expected.data()));
     }
 
-    /// The cluster, started when a test first asks for it.
+    /// The cluster, started on first use.
     fn cluster(&self) -> &Cluster {
         self.cluster.get_or_init(|| {
             Spec::separate(1, 3)
@@ -81,7 +82,8 @@ impl Context {
         })
     }
 
-    /// The cluster with exactly these brokers down: the others are in service and, if all are, in sync.
+    /// The cluster with exactly these brokers down. The others are unfenced and, if none is down,
+    /// in sync.
     fn with_down(&self, down: &[u32]) -> &Cluster {
         let cluster = self.cluster();
         let wanted: BTreeSet<u32> = down.iter().copied().collect();
@@ -106,7 +108,7 @@ impl Context {
         cluster
     }
 
-    /// Creates a topic, unless a test before this one did.
+    /// Creates a topic, unless an earlier test did.
     fn topic(&self, topic: &str, replicas: &[&[i32]]) {
         let cluster = self.cluster();
         if cluster
@@ -119,14 +121,14 @@ impl Context {
     }
 }
 
-/// Which clusters a test is for.
+/// The controller implementations that a test applies to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum For {
-    /// Every one: a row of what ElectLeaders answers.
+    /// Both: the test checks an ElectLeaders response.
     All,
-    /// Where the controller is Apache Kafka's.
+    /// Only Apache Kafka's controller.
     Apache,
-    /// Where it is klamm's, which differs.
+    /// Only klamm's controller, which behaves differently.
     Klamm,
 }
 
@@ -144,8 +146,8 @@ const TESTS: &[(For, Test<Context>)] = &[
     (
         All,
         Test(
-            "answers::off_the_preferred_leader",
-            answers::off_the_preferred_leader,
+            "answers::leader_is_not_preferred",
+            answers::leader_is_not_preferred,
         ),
     ),
     (
@@ -184,7 +186,7 @@ const TESTS: &[(For, Test<Context>)] = &[
         All,
         Test("answers::an_unknown_election_type", answers::unknown_type),
     ),
-    (All, Test("answers::a_timeout_of_nothing", answers::no_time)),
+    (All, Test("answers::zero_timeout", answers::no_time)),
     (
         All,
         Test(
@@ -195,18 +197,21 @@ const TESTS: &[(For, Test<Context>)] = &[
     (
         All,
         Test(
-            "answers::every_broker_and_the_controller_answer",
+            "answers::every_broker_and_the_controller_respond",
             answers::every_node,
         ),
     ),
     (
         All,
-        Test("refusals::frames_that_end_the_connection", refusals::closed),
+        Test(
+            "refusals::invalid_frames_close_the_connection",
+            refusals::closed,
+        ),
     ),
     (
         All,
         Test(
-            "refusals::api_versions_out_of_range_is_answered",
+            "refusals::api_versions_out_of_range_gets_a_response",
             refusals::api_versions,
         ),
     ),
@@ -238,8 +243,8 @@ const TESTS: &[(For, Test<Context>)] = &[
     (
         Apache,
         Test(
-            "failover::klamm_says_who_is_down",
-            failover::preferred_replica_down_said,
+            "failover::klamm_reports_the_offline_replica",
+            failover::preferred_replica_down_is_reported,
         ),
     ),
     (
@@ -252,8 +257,8 @@ const TESTS: &[(For, Test<Context>)] = &[
     (
         Apache,
         Test(
-            "leaderless::klamm_says_that_nobody_is_alive",
-            leaderless::no_live_replica_said,
+            "leaderless::klamm_reports_no_live_replica",
+            leaderless::no_live_replica_is_reported,
         ),
     ),
     (
@@ -277,14 +282,11 @@ const TESTS: &[(For, Test<Context>)] = &[
     ),
     (
         Apache,
-        Test(
-            "connections::a_server_that_answers_garbage",
-            connections::garbage,
-        ),
+        Test("connections::malformed_response", connections::garbage),
     ),
     (
         Apache,
-        Test("connections::a_deadline_that_passes", connections::deadline),
+        Test("connections::request_times_out", connections::deadline),
     ),
     (
         Apache,
@@ -293,7 +295,10 @@ const TESTS: &[(For, Test<Context>)] = &[
             limit::ten_thousand,
         ),
     ),
-    (Klamm, Test("limit::there_is_none", limit::none)),
+    (
+        Klamm,
+        Test("limit::klamm_has_no_election_limit", limit::none),
+    ),
     (
         All,
         Test("history::matches_the_script", history::matches_the_script),
@@ -308,13 +313,16 @@ const TESTS: &[(For, Test<Context>)] = &[
     (
         All,
         Test(
-            "reassigning::an_election_that_comes_too_late",
+            "reassigning::election_times_out_in_the_queue",
             reassigning::too_late,
         ),
     ),
     (
         All,
-        Test("eligible::after_the_isr", eligible::after_the_isr),
+        Test(
+            "eligible::elections_after_the_isr_is_lost",
+            eligible::after_the_isr,
+        ),
     ),
     (
         Apache,

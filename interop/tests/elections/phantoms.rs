@@ -1,5 +1,5 @@
-//! A controller whose brokers are registrations without anyone behind them: replicas cost no files, and
-//! nobody but the test changes an ISR.
+//! A controller whose brokers are registrations without processes: replicas need no files, and only
+//! the test changes an ISR.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ pub(crate) struct Phantoms {
 impl Phantoms {
     /// Brokers 1 to `count`, none of them fenced.
     pub(crate) fn start(program: &Program, count: i32) -> Self {
-        // Nobody sends heartbeats for the brokers after the first.
+        // The brokers send no heartbeats after the first.
         let cluster = Spec::separate(1, 0)
             .controllers(program.clone())
             .property("broker.session.timeout.ms", "600000")
@@ -46,19 +46,20 @@ impl Phantoms {
         Wire::connect(&self.cluster.controller(101))
     }
 
-    /// Has a broker ask to be fenced, or to be in service again.
+    /// Sends a heartbeat that requests fencing or unfencing of a broker.
     pub(crate) fn set_fenced(&mut self, id: i32, want_fence: bool) {
         self.brokers[&id].set_fenced(&mut self.wire, want_fence);
     }
 
-    /// Has a broker unregistered, and register as one that knows nothing of before.
+    /// Unregisters a broker, and registers it again without any previous state.
     pub(crate) fn replace(&mut self, id: i32) {
         self.brokers[&id].unregister(&mut self.wire);
         let next = Phantom::start(&mut self.wire, self.cluster.id(), id);
         self.brokers.insert(id, next);
     }
 
-    /// Creates a topic whose partitions all have these replicas. The first leads, all are in sync.
+    /// Creates a topic whose partitions all have these replicas. The first is the leader, and all
+    /// are in sync.
     pub(crate) fn create(&mut self, topic: &str, partitions: i32, replicas: &[i32]) -> Uuid {
         let assignments = (0..partitions).map(|partition| CreatableReplicaAssignment {
             partition_index: partition,
@@ -82,8 +83,9 @@ impl Phantoms {
         topic.topic_id
     }
 
-    /// Gives every partition of a topic these replicas. Where they are in sync already, that changes
-    /// the preferred leader, and not the leader; else the reassignment goes on until they are.
+    /// Reassigns every partition of a topic to these replicas. If they are already in sync, this
+    /// changes the preferred leader but not the leader. Otherwise the reassignment continues until
+    /// they are.
     pub(crate) fn reassign(&mut self, topic: &str, partitions: i32, replicas: &[i32]) {
         let request = reassignment(topic, partitions, replicas);
         let answer = self.wire.call(0, &request);
@@ -93,7 +95,7 @@ impl Phantoms {
         assert!(failed.is_none(), "{failed:?}");
     }
 
-    /// Sets the ISR of a partition for its leader, which has led in this epoch since it was created.
+    /// Sets a partition's ISR on behalf of its leader, whose epoch is unchanged since creation.
     pub(crate) fn set_isr(&mut self, leader: i32, topic_id: Uuid, partition: i32, isr: &[i32]) {
         let brokers = isr.iter().map(|&broker_id| BrokerState {
             broker_id,
@@ -114,7 +116,7 @@ impl Phantoms {
             }],
             ..Default::default()
         };
-        // Each change of a partition adds one to its epoch; here there are few.
+        // Each change increments the partition epoch, and there are only a few changes here.
         for epoch in 0..10 {
             request.topics[0].partitions[0].partition_epoch = epoch;
             let answer = self.wire.call(3, &request);
@@ -129,11 +131,11 @@ impl Phantoms {
                 }
             }
         }
-        panic!("no partition epoch below 10 is right");
+        panic!("no partition epoch below 10 was accepted");
     }
 }
 
-/// A request to give every partition of a topic these replicas.
+/// A request to reassign every partition of a topic to these replicas.
 pub(crate) fn reassignment(
     topic: &str,
     partitions: i32,

@@ -1,4 +1,4 @@
-//! Elections while a partition is being reassigned, and such that the controller gets too late.
+//! Elections during a reassignment, and elections that time out in the controller's queue.
 
 use expect_test::expect;
 use klamm_protocol::ErrorCode;
@@ -16,7 +16,7 @@ pub(crate) fn preferred_is_the_first_of_the_target(context: &mut Context) {
     let mut phantoms = Phantoms::start(&context.program, 4);
     let id = phantoms.create("growing", 3, &[1, 2]);
     phantoms.reassign("growing", 3, &[3, 4]);
-    // Broker 1 leads and was preferred; of the target none is in sync.
+    // Broker 1 is the leader and was preferred. No target replica is in sync.
     let expected = expect![[r#"
         growing-N: PREFERRED_LEADER_NOT_AVAILABLE (80) "The preferred leader was not available."
     "#]];
@@ -33,7 +33,7 @@ pub(crate) fn preferred_is_the_first_of_the_target(context: &mut Context) {
         growing-N: ELECTION_NOT_NEEDED (84) "Leader election not needed for topic partition."
     "#]];
     context.agree(&expected, &each_version(&mut phantoms.wire, "growing"));
-    // It was elected in the middle of it: 4 is not in sync yet.
+    // The election happened during the reassignment: 4 is not in sync yet.
     let expected = expect![[r#"
         growing-0: replicas [3, 4, 1, 2], adding [3, 4], removing [1, 2]
         growing-1: replicas [3, 4, 1, 2], adding [3, 4], removing [1, 2]
@@ -42,7 +42,7 @@ pub(crate) fn preferred_is_the_first_of_the_target(context: &mut Context) {
     context.agree(&expected, &ongoing(&mut phantoms.wire));
 }
 
-/// The answer about partition N to version N, where all say the same.
+/// The response for partition N in version N, which must be the same for all versions.
 fn each_version(wire: &mut Wire, topic: &str) -> String {
     same(VERSIONS.map(|version| {
         let partition = i32::from(version);
@@ -73,12 +73,12 @@ fn ongoing(wire: &mut Wire) -> String {
     lines.concat()
 }
 
-/// The partitions that keep the controller busy, and those to be elected late.
+/// The partitions that keep the controller busy, and those whose election must time out.
 const BUSY: i32 = 4_000;
 const LATE: i32 = 20;
 
-/// An election is one step of the controller: it is made in time, or not at all. A controller that is
-/// busy with another request takes it up too late.
+/// An election is one controller event: it runs before its timeout, or not at all. A controller
+/// that is busy with another request dequeues it too late.
 pub(crate) fn too_late(context: &mut Context) {
     let mut phantoms = Phantoms::start(&context.program, 2);
     phantoms.create("busy", BUSY, &[1, 2]);
@@ -97,20 +97,20 @@ pub(crate) fn too_late(context: &mut Context) {
             ..elect(PREFERRED, Some(&[("late", &all)]))
         };
         let answer = show(2, &phantoms.wire.call(2, &request));
-        other.read().expect("an answer");
+        other.read().expect("a response");
         let (whole, partitions) = answer.split_once('\n').unwrap();
         if whole == ErrorCode::REQUEST_TIMED_OUT.to_string() {
             break partitions.to_owned();
         }
-        // It was faster than the other request. The next one may not be.
+        // The election overtook the other request. The next one may not.
         assert_eq!((whole, partitions), ("NONE (0)", &*lines(&all, "NONE (0)")));
         in_time += 1;
-        assert!(in_time < 1_000, "the controller is never late");
+        assert!(in_time < 1_000, "the election never timed out");
         order.reverse();
         phantoms.reassign("late", LATE, &order);
     };
     assert_eq!(timed_out, lines(&all, "REQUEST_TIMED_OUT (7)"));
-    // Nothing was elected, and nothing is later.
+    // No leader was elected, and none is elected later.
     let request = elect(PREFERRED, Some(&[("late", &all)]));
     let answer = show(2, &phantoms.wire.call(2, &request));
     assert_eq!(answer, format!("NONE (0)\n{}", lines(&all, "NONE (0)")));

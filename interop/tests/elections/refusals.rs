@@ -1,4 +1,4 @@
-//! What Apache Kafka does not answer: it closes the connection.
+//! Requests on which Apache Kafka closes the connection without a response.
 
 use klamm_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 use klamm_protocol::messages::metadata::MetadataRequest;
@@ -7,7 +7,7 @@ use klamm_protocol::{Decoded, ErrorCode, decode};
 use crate::Context;
 use crate::wire::{PREFERRED, Wire, elect};
 
-/// Where a request's API key and version are in its frame.
+/// The positions of the API key and version in a request frame.
 const KEY: std::ops::Range<usize> = 4..6;
 const VERSION: std::ops::Range<usize> = 6..8;
 
@@ -49,7 +49,7 @@ pub(crate) fn closed(context: &mut Context) {
             wire.send(frame);
             assert_eq!(wire.read(), None, "{what} to the {node}");
         }
-        // The same connection survives what is in order.
+        // A valid request leaves the same connection open.
         let mut wire = Wire::connect(&address);
         wire.send(&good);
         assert!(wire.read().is_some(), "{node}");
@@ -69,7 +69,7 @@ pub(crate) fn api_versions(context: &mut Context) {
         let mut frame = Wire::frame(3, &ApiVersionsRequest::default());
         frame[VERSION].copy_from_slice(&99i16.to_be_bytes());
         wire.send(&frame);
-        let answer = wire.read().expect("it is answered in version 0");
+        let answer = wire.read().expect("a version 0 response");
         let Decoded { value, left } = decode::<ApiVersionsResponse>(&answer.slice(4..), 0).unwrap();
         assert_eq!(left, 0);
         assert_eq!(ErrorCode(value.error_code), ErrorCode::UNSUPPORTED_VERSION);

@@ -1,5 +1,5 @@
-//! What each broker says of partitions. Brokers learn of a change one after the other, so a test that
-//! depends on an order of changes waits until every one of them has seen each.
+//! Each broker's view of partitions. Metadata reaches brokers at different times, so a test that
+//! depends on the order of changes waits until every broker has applied each change.
 
 use klamm_harness::Cluster;
 use klamm_harness::java::json;
@@ -9,7 +9,7 @@ use crate::wire::Wire;
 
 const VERSION: i16 = 12;
 
-/// A partition as a broker's metadata has it.
+/// A partition in a broker's metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Partition {
     pub(crate) leader: i32,
@@ -17,8 +17,8 @@ pub(crate) struct Partition {
     pub(crate) isr: Vec<i32>,
 }
 
-/// The partitions of a topic in order; none if the broker does not know it, or does not listen yet: it
-/// is in service before that.
+/// A topic's partitions in order. Returns none if the broker does not know the topic, or is not
+/// listening yet: it is unfenced before it listens.
 fn partitions(address: &str, topic: &str) -> Vec<Partition> {
     let topic = MetadataRequestTopic {
         name: Some(topic.into()),
@@ -46,7 +46,7 @@ fn partitions(address: &str, topic: &str) -> Vec<Partition> {
     partitions.into_iter().map(partition).collect()
 }
 
-/// Waits until some brokers say the same of a topic, and it is what is waited for.
+/// Waits until the given brokers agree on a topic's state, and that state meets the condition.
 pub(crate) fn leaders(
     cluster: &Cluster,
     brokers: &[u32],
@@ -69,7 +69,7 @@ pub(crate) fn leaders(
     all.swap_remove(0)
 }
 
-/// Moves a topic's only partition off its preferred leader, by turning its two replicas around.
+/// Moves a topic's only partition off its preferred leader by swapping its two replicas.
 pub(crate) fn unbalance(cluster: &Cluster, topic: &str) {
     let all = cluster.broker_ids();
     let before = leaders(

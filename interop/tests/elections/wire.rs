@@ -1,4 +1,4 @@
-//! ElectLeaders on the wire: requests, and answers as text.
+//! ElectLeaders on the wire: requests, and responses rendered as text.
 
 use std::fmt::Write as _;
 
@@ -12,7 +12,7 @@ use klamm_protocol::messages::elect_leaders::{
 pub(crate) const PREFERRED: i8 = 0;
 pub(crate) const UNCLEAN: i8 = 1;
 
-/// An ElectLeaders request; `topics` none is the null list.
+/// An ElectLeaders request. `None` for `topics` is the null list.
 pub(crate) fn elect(election_type: i8, topics: Option<&[(&str, &[i32])]>) -> ElectLeadersRequest {
     let topics = topics.map(|topics| topics.iter().map(topic).collect());
     ElectLeadersRequest {
@@ -31,7 +31,7 @@ fn topic((name, partitions): &(&str, &[i32])) -> TopicPartitions {
     }
 }
 
-/// A response as text: the top-level error, which version 0 has not, then a line a partition.
+/// A response as text: the top-level error, which version 0 lacks, then one line per partition.
 pub(crate) fn show(version: i16, response: &ElectLeadersResponse) -> String {
     let mut text = match version {
         0 => "no top-level error\n".to_owned(),
@@ -45,7 +45,7 @@ pub(crate) fn show(version: i16, response: &ElectLeadersResponse) -> String {
             let code = ErrorCode(partition.error_code);
             write!(text, "{}-{}: {code}", topic.topic, partition.partition_id).unwrap();
             match partition.error_message.as_deref() {
-                // It prints objects of the server, with their addresses in memory.
+                // The message includes server objects with their memory addresses.
                 Some(message) if message.starts_with("Request Request(") => {
                     let (_, reason) = message.rsplit_once(") ").unwrap();
                     write!(text, " \"Request ... {reason}\"").unwrap();
@@ -59,7 +59,7 @@ pub(crate) fn show(version: i16, response: &ElectLeadersResponse) -> String {
     text
 }
 
-/// The same for a null list, where topics come in the order of their random ids.
+/// Renders the response to a null list, whose topics are ordered by their random ids.
 pub(crate) fn show_sorted(version: i16, response: &ElectLeadersResponse) -> String {
     let text = show(version, response);
     let mut lines: Vec<&str> = text.lines().collect();
@@ -67,7 +67,7 @@ pub(crate) fn show_sorted(version: i16, response: &ElectLeadersResponse) -> Stri
     lines.join("\n") + "\n"
 }
 
-/// What all of some answers say.
+/// The text that all of these responses share.
 pub(crate) fn same(answers: impl IntoIterator<Item = String>) -> String {
     let mut answers = answers.into_iter();
     let first = answers.next().unwrap();

@@ -1,4 +1,4 @@
-//! What brokers say of the same cluster.
+//! Compares the responses of brokers in the same cluster.
 
 use std::fmt::Debug;
 use std::time::Duration;
@@ -16,7 +16,7 @@ const DEADLINE: Duration = Duration::from_secs(120);
 /// An Apache Kafka broker.
 pub(crate) const APACHE: i32 = 1;
 
-/// Apache Kafka's broker and klamm's answer alike, in every version, while broker 2 is dead.
+/// Apache Kafka's broker and klamm's respond identically in every version while broker 2 is down.
 pub(crate) fn assert_equal(cluster: &Cluster) {
     for version in MetadataRequest::STABLE.min..=MetadataRequest::STABLE.max {
         for topics in [vec![TOPIC, "alone"], vec!["nowhere"], vec!["no name:"]] {
@@ -61,7 +61,7 @@ fn wanted(topic: &str) -> TopicRequest {
     }
 }
 
-/// Apache Kafka's brokers name any broker as the controller, and all of them in any order.
+/// Apache Kafka's brokers report any broker as the controller, and list brokers in any order.
 fn plain(mut answer: MetadataResponse) -> MetadataResponse {
     answer.controller_id = 0;
     answer.brokers.sort_by_key(|broker| broker.node_id);
@@ -76,7 +76,7 @@ fn plain(mut answer: MetadataResponse) -> MetadataResponse {
     answer
 }
 
-/// Asks both until they say the same: they learn one after the other.
+/// Queries both brokers until they agree: metadata reaches them at different times.
 pub(crate) fn alike<R: Request, T: PartialEq + Debug>(
     cluster: &Cluster,
     version: i16,
@@ -96,7 +96,7 @@ pub(crate) fn alike<R: Request, T: PartialEq + Debug>(
     );
 }
 
-/// Asks one broker.
+/// Sends the request to one broker.
 pub(crate) fn ask<R: Request>(
     cluster: &Cluster,
     broker: i32,

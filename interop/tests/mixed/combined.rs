@@ -1,14 +1,15 @@
-//! A node that is controller and broker in one process, with two brokers of Apache Kafka's. Apache
-//! Kafka's node and klamm's take its directory over from each other.
+//! A combined controller and broker node, with two Apache Kafka brokers. Apache Kafka and klamm
+//! take over the node's directory from each other.
 
 use klamm_harness::{Program, Spec};
 
 use crate::{begin, elections, finish, in_sync, lead_as_before, produce_more};
 
-/// The node that is both.
+/// The combined node.
 const NODE: u32 = 1;
 
-/// The first formats the directory and begins; the other goes on, and then the first again.
+/// The first implementation formats the directory and starts. The other takes over, and then the
+/// first again.
 pub(crate) fn takes_turns(first: Program, second: Program) {
     let cluster = begin(Spec::combined_with(2).broker(NODE, first.clone()));
     let back = || {
@@ -19,13 +20,13 @@ pub(crate) fn takes_turns(first: Program, second: Program) {
     };
     produce_more(&cluster);
     for program in [second, first] {
-        // Others lead what it led, and nobody decides anything until it is back.
+        // Leadership moves to other brokers, and there is no controller until the node restarts.
         cluster.stop(NODE);
         produce_more(&cluster);
         cluster.restart_as(NODE, program);
         back();
         elections(&cluster);
-        // Nobody can say that others are to lead.
+        // There is no controller to elect new leaders.
         cluster.kill(NODE);
         cluster.restart(NODE);
         back();

@@ -1,4 +1,4 @@
-//! `klamm drill` on a cluster that loses a broker meanwhile.
+//! `klamm drill` on a cluster that loses a broker during the drill.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 use klamm_harness::Cluster;
 use serde_json::Value;
 
-/// It says that the broker goes, that others lead and that it comes back, and loses nothing.
+/// The drill reports the broker's failure, the leader changes and its return, and loses no records.
 pub(crate) fn sees_a_failover(cluster: &Cluster, broker: i32) {
     let id = broker.unsigned_abs();
     let mut child = start(cluster);
@@ -50,7 +50,7 @@ pub(crate) fn sees_a_failover(cluster: &Cluster, broker: i32) {
         report["unavailability_ms"]["max"].as_u64() > Some(0),
         "{report:#}"
     );
-    // It deletes what it has made.
+    // The drill deletes what it created.
     assert!(
         !rest.iter().any(|line| line.contains("may still exist")),
         "{rest:#?}"
@@ -58,7 +58,7 @@ pub(crate) fn sees_a_failover(cluster: &Cluster, broker: i32) {
     cluster.wait_for_brokers(&[1, 2, 3]);
 }
 
-/// It ends by itself where what is waited for does not come, and when this process dies.
+/// The drill exits on its own if the awaited event does not occur, or if this process dies.
 fn start(cluster: &Cluster) -> Child {
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", "KILL", "--"]);

@@ -1,4 +1,4 @@
-//! The files of replicas.
+//! Compares the log files of replicas.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ const DEADLINE: Duration = Duration::from_secs(60);
 pub(crate) fn assert_equal(cluster: &Cluster, klamm: u32) {
     for partition in 0..REPLICAS.len() {
         let mut logs = Vec::new();
-        // Followers may be a moment behind where nobody waits for them.
+        // Followers may lag briefly when the producer does not wait for them.
         let equal = poll(DEADLINE).until_blocking("equal logs", || {
             let log = |id: &i32| cluster.log_bytes(id.unsigned_abs(), TOPIC, partition);
             logs = BROKERS.iter().map(|id| log(id).unwrap()).collect();
@@ -21,7 +21,7 @@ pub(crate) fn assert_equal(cluster: &Cluster, klamm: u32) {
         let lens: Vec<usize> = logs.iter().map(Vec::len).collect();
         assert!(
             equal.is_ok(),
-            "{TOPIC}-{partition} has logs of {lens:?} bytes, first unlike at {:?}",
+            "{TOPIC}-{partition} has logs of {lens:?} bytes, which first differ at {:?}",
             unlike(&logs)
         );
         assert!(lens[0] > 0, "{TOPIC}-{partition} is empty");

@@ -1,5 +1,5 @@
-//! Clusters of two Apache Kafka brokers and one of klamm's, with Apache Kafka's controller and with
-//! klamm's, in a process of its own or in that of a broker.
+//! Clusters of two Apache Kafka brokers and one klamm broker, with Apache Kafka's controller and
+//! with klamm's, either dedicated or combined with a broker.
 
 #![allow(clippy::unwrap_used, reason = "a test panics where it fails")]
 
@@ -23,10 +23,10 @@ use transactions::Transactions;
 const KLAMM: i32 = 3;
 const BROKERS: [i32; 3] = [1, 2, KLAMM];
 const TOPIC: &str = "mixed";
-/// As many lead as there are brokers, and one more of klamm's.
+/// One partition led by each broker, and a second one led by klamm's.
 const REPLICAS: [&[i32]; 4] = [&[1, 2, 3], &[2, 3, 1], &[3, 1, 2], &[3, 2, 1]];
 
-/// klamm's code.
+/// The klamm implementation.
 fn klamm() -> Program {
     Program::Klamm(klamm_harness::binary().to_owned())
 }
@@ -47,12 +47,12 @@ fn start(controllers: Program) -> Cluster {
     begin(spec.broker(KLAMM.unsigned_abs(), klamm()))
 }
 
-/// Starts a cluster, and a client that produces.
+/// Starts a cluster and a background producer.
 fn begin(spec: Spec) -> Cluster {
     let cluster = spec
         .dynamic_quorum()
         .format_args(KLAMM_LEVELS)
-        // A JVM may take its time until it leads.
+        // A JVM broker may be slow to become leader.
         .property("initial.broker.registration.timeout.ms", "300000")
         .property("min.insync.replicas", "2")
         .property("log.segment.bytes", "1048576")
@@ -63,7 +63,7 @@ fn begin(spec: Spec) -> Cluster {
     cluster
 }
 
-/// Waits until records were acknowledged that were sent after this began.
+/// Waits until records sent after this call are acknowledged.
 fn produce_more(cluster: &Cluster) {
     let count = || {
         let count = cluster.admin("produce_count", json!({ "topic": TOPIC }));
@@ -108,7 +108,7 @@ fn elect(cluster: &Cluster, topic: &str, partition: usize) {
     cluster.tool("LeaderElectionCommand", &args);
 }
 
-/// Waits until every partition has the leader that it began with.
+/// Waits for full ISRs, and restores every partition's original leader.
 fn lead_as_before(cluster: &Cluster) {
     in_sync(cluster);
     for (partition, replicas) in REPLICAS.iter().enumerate() {
@@ -116,7 +116,7 @@ fn lead_as_before(cluster: &Cluster) {
     }
 }
 
-/// Leaders go round all brokers while a client produces.
+/// Rotates leadership through all brokers while a client produces.
 fn elections(cluster: &Cluster) {
     let rounds = if is_full() { 10 } else { 2 };
     for round in 0..rounds {
@@ -132,12 +132,13 @@ fn elections(cluster: &Cluster) {
     lead_as_before(cluster);
 }
 
-/// A broker goes, others lead, and it comes back: in good order and by a crash.
+/// A broker stops, leadership moves, and the broker restarts: after a controlled shutdown and after
+/// a crash.
 fn leaves_and_returns(cluster: &Cluster, broker: i32) {
     let id = broker.unsigned_abs();
     for go in [Nodes::stop, Nodes::kill] {
         go(cluster, id);
-        cluster.wait_for_topic(TOPIC, "other leaders", |partitions| {
+        cluster.wait_for_topic(TOPIC, "new leaders", |partitions| {
             let led = |leader| leader >= 0 && leader != broker;
             partitions
                 .iter()
@@ -151,7 +152,7 @@ fn leaves_and_returns(cluster: &Cluster, broker: i32) {
     }
 }
 
-/// Without broker 2, whose partitions others lead, and but for one that it has alone.
+/// Runs with broker 2 down. Its partitions have new leaders, except one that has no other replica.
 fn with_one_dead(cluster: &Cluster) {
     cluster.create_topic("alone", &[&[2]], &[("min.insync.replicas", "1")]);
     settings::set(cluster);
@@ -186,8 +187,8 @@ fn mixed(controllers: Program) {
     }
 }
 
-/// Ends the client: nothing that it was promised is missing, and all replicas are equal. `klamm` is a
-/// broker of klamm's.
+/// Stops the producer, and checks that no acknowledged record is missing and that all replicas are
+/// identical. `klamm` is a klamm broker.
 fn finish(cluster: &Cluster, klamm: i32) {
     let outcome = cluster.admin("produce_stop", json!({ "topic": TOPIC }));
     for what in ["missing", "twice", "out_of_order"] {
@@ -208,10 +209,10 @@ fn main() -> ExitCode {
             mixed(klamm());
         }),
         Test("groups", |()| groups::match_apache_kafka()),
-        Test("a_combined_node_that_was_apaches", |()| {
+        Test("combined_node_formatted_by_apache", |()| {
             combined::takes_turns(Program::Apache, klamm());
         }),
-        Test("a_combined_node_that_was_klamms", |()| {
+        Test("combined_node_formatted_by_klamm", |()| {
             combined::takes_turns(klamm(), Program::Apache);
         }),
     ];

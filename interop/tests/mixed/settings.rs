@@ -1,5 +1,5 @@
-//! What is set, what is for the controller, and what nobody may who has not shown who it is: the
-//! answer is the same whichever broker is asked.
+//! Configuration, requests forwarded to the controller, and requests that require authentication:
+//! every broker returns the same response.
 
 use std::fmt::Debug;
 
@@ -26,7 +26,7 @@ use klamm_protocol::messages::unregister_controller::UnregisterControllerRequest
 use crate::KLAMM;
 use crate::answers::{APACHE, alike, ask};
 
-/// As Apache Kafka's tool takes it. Brokers that know the last of it know all.
+/// In the format of Apache Kafka's tool. A broker that has applied the last entry has applied all.
 const SET: [(&str, &str); 4] = [
     ("users/alice", "SCRAM-SHA-256=[password=secret]"),
     ("users/alice/clients/", "producer_byte_rate=1000"),
@@ -34,7 +34,7 @@ const SET: [(&str, &str); 4] = [
     ("client-metrics/some", "interval.ms=50000"),
 ];
 
-/// Sets it, through whichever broker the tool asks.
+/// Applies the configuration through whichever broker the tool picks.
 pub(crate) fn set(cluster: &Cluster) {
     for (entity, config) in SET {
         let mut args = vec!["--alter", "--add-config", config];
@@ -51,10 +51,10 @@ pub(crate) fn set(cluster: &Cluster) {
     }
 }
 
-/// Apache Kafka's broker and klamm's answer alike.
+/// Apache Kafka's broker and klamm's respond identically.
 pub(crate) fn assert_equal(cluster: &Cluster) {
     let metrics = ListConfigResourcesRequest::default();
-    cluster.wait("what is set to be known", || {
+    cluster.wait("the configuration to propagate", || {
         let listed = |broker| ask(cluster, broker, 0, &metrics).config_resources;
         let knows = |broker| !listed(broker).is_empty();
         knows(APACHE) && knows(KLAMM)
@@ -73,7 +73,7 @@ where
     alike(cluster, version, &request, |answer| answer);
 }
 
-/// Apache Kafka's brokers have hash tables.
+/// Apache Kafka's brokers return entries in hash order.
 fn sort<T: Debug>(list: &mut [T]) {
     list.sort_by_key(|item| format!("{item:?}"));
 }
@@ -145,7 +145,7 @@ fn resources(cluster: &Cluster) {
     }
 }
 
-/// Nothing of it is there, so that nothing changes.
+/// The requests name nonexistent resources, so that nothing changes.
 fn for_the_controller(cluster: &Cluster) {
     let add = AddRaftVoterRequest {
         cluster_id: Some("another".into()),

@@ -1,12 +1,12 @@
-//! Who may do what: the brokers ask the controller for their clients.
+//! Authorization of client requests that brokers forward to the controller.
 
 use klamm_harness::Cluster;
 
 use crate::Context;
 use crate::tools::tool;
 
-/// The SCRAM credential that Apache Kafka's tool sets lets a client in at a broker. What the client
-/// asks for is the controller's to allow or refuse, to which the broker forwards it in an Envelope.
+/// A client authenticates to a broker with a SCRAM credential set by Apache Kafka's tool. The
+/// broker forwards its requests in an Envelope, and the controller authorizes them.
 pub(crate) fn through_brokers(context: &mut Context) {
     let name = context.topic("acls");
     let cluster = context.whole();
@@ -16,9 +16,9 @@ pub(crate) fn through_brokers(context: &mut Context) {
     tool(cluster, "ConfigCommand", &[&add[..], &user[..]].concat());
     let create = ["--create", "--topic", &name, "--partitions", "1"];
     let alice = Alice::of(cluster);
-    // Until the broker knows of the credential, she is not let in.
+    // Authentication fails until the credential reaches the broker.
     alice.wait_for("TopicCommand", &create, is_refused);
-    cluster.wait("her credential to be described", || {
+    cluster.wait("alice's credential to be described", || {
         let described = tool(
             cluster,
             "ConfigCommand",
@@ -43,8 +43,8 @@ pub(crate) fn through_brokers(context: &mut Context) {
     });
     let elect = ["--election-type", "preferred", "--all-topic-partitions"];
     alice.wait_for("LeaderElectionCommand", &elect, is_refused);
-    // What is denied is denied although it is allowed. The broker shows her the topic when it knows that
-    // she may delete it.
+    // A deny ACL overrides an allow ACL. The broker shows alice the topic once it has applied the
+    // ACL that lets her delete it.
     let delete = ["--delete", "--topic", &name];
     alice.wait_for("TopicCommand", &delete, is_refused);
 
@@ -58,7 +58,7 @@ pub(crate) fn through_brokers(context: &mut Context) {
     );
     alice.wait_for("TopicCommand", &delete, |status, _| status == 0);
     acls(&[&["--remove", "--force"], &of_topic[..]].concat());
-    cluster.wait("the ACLs to be gone", || {
+    cluster.wait("the ACLs to be deleted", || {
         let listed = acls(&[&["--list"], &of_topic[..]].concat());
         !listed.contains("alice")
     });
@@ -66,7 +66,7 @@ pub(crate) fn through_brokers(context: &mut Context) {
     tool(cluster, "ConfigCommand", &[&remove[..], &user].concat());
 }
 
-/// Refused for who asks, in the words of Apache Kafka's controller or of klamm's.
+/// An authorization failure, as worded by Apache Kafka's controller or by klamm's.
 fn is_refused(status: i64, said: &str) -> bool {
     status == 1
         && ["uthoriz", "may not"]
@@ -74,7 +74,7 @@ fn is_refused(status: i64, said: &str) -> bool {
             .any(|words| said.contains(words))
 }
 
-/// A client that says who it is.
+/// A client that authenticates.
 struct Alice<'a> {
     cluster: &'a Cluster,
     config: String,
@@ -91,13 +91,13 @@ impl<'a> Alice<'a> {
         Self { cluster, config }
     }
 
-    /// Asks until a tool ends with a status and output as wanted.
+    /// Reruns a tool until it exits with the expected status and output.
     fn wait_for(&self, name: &str, args: &[&str], is_wanted: impl Fn(i64, &str) -> bool) {
         let mut last = (0, String::new());
-        self.cluster.wait("alice to be answered as she should", || {
+        self.cluster.wait("the expected response to alice", || {
             let answer = self.tool(name, args);
             if answer != last {
-                // Where she waits in vain, this is why.
+                // Shows the cause if the wait times out.
                 eprintln!("{name} {args:?}: {answer:?}");
                 last = answer;
             }

@@ -12,7 +12,7 @@ pub(crate) fn in_service(context: &mut Context) {
     }
 }
 
-/// Apache's tool sees one voter, which leads, and three observers without a lag.
+/// Apache's tool sees one voter, which is the leader, and three observers without lag.
 pub(crate) fn quorum(context: &mut Context) {
     let cluster = context.whole();
     let describe = |what: &str| {
@@ -40,7 +40,7 @@ pub(crate) fn quorum(context: &mut Context) {
     for id in [1, 2, 3] {
         assert!(observers.contains(&format!("\"id\": {id}")), "{status}");
     }
-    cluster.wait("observers without a lag", || {
+    cluster.wait("observers without lag", || {
         let rows = describe("--replication");
         let rows: Vec<Vec<&str>> = rows
             .lines()

@@ -5,7 +5,7 @@ use klamm_harness::Cluster;
 use crate::Context;
 use crate::tools::tool;
 
-/// Made, described, given more partitions, deleted with all files.
+/// Creates and describes a topic, adds partitions, and deletes it with all its files.
 pub(crate) fn topics(context: &mut Context) {
     let name = context.topic("changes");
     let cluster = context.whole();
@@ -20,7 +20,7 @@ pub(crate) fn topics(context: &mut Context) {
     let described = topics(&["--describe", "--topic", &name]);
     assert!(described.contains("PartitionCount: 3"), "{described}");
     assert!(described.contains("ReplicationFactor: 3"), "{described}");
-    // Who leads now may be another one already, where a broker is slow.
+    // If a broker is slow, leadership may already have moved.
     let partitions = cluster.partitions(&name);
     let mut preferred: Vec<i32> = partitions.iter().map(|p| p.replicas[0]).collect();
     preferred.sort_unstable();
@@ -37,13 +37,15 @@ pub(crate) fn topics(context: &mut Context) {
     assert!(said.contains("exist"), "{said}");
     assert!(has_files(cluster, &name));
     topics(&["--delete", "--topic", &name]);
-    cluster.wait("the topic to be gone", || {
+    cluster.wait("the topic to be deleted", || {
         !topics(&["--list"]).lines().any(|line| line == name)
     });
-    cluster.wait("its files to be gone", || !has_files(cluster, &name));
+    cluster.wait("the topic's files to be deleted", || {
+        !has_files(cluster, &name)
+    });
 }
 
-/// Set, shown and removed again.
+/// Sets, describes and deletes configs.
 pub(crate) fn configs(context: &mut Context) {
     let name = context.topic("configs");
     let cluster = context.whole();
@@ -54,16 +56,16 @@ pub(crate) fn configs(context: &mut Context) {
     };
     assert!(of(&["--describe"]).contains("retention.ms=1234567"));
     of(&["--alter", "--add-config", "retention.ms=7654321"]);
-    cluster.wait("the broker to know", || {
+    cluster.wait("the broker to apply the change", || {
         of(&["--describe"]).contains("retention.ms=7654321")
     });
     of(&["--alter", "--delete-config", "retention.ms"]);
-    cluster.wait("the broker to know", || {
+    cluster.wait("the broker to apply the change", || {
         !of(&["--describe"]).contains("retention.ms=")
     });
 }
 
-/// A feature is turned off and on again.
+/// Disables and re-enables a feature.
 pub(crate) fn features(context: &mut Context) {
     const FEATURE: &str = "share.version";
     let cluster = context.whole();
@@ -81,10 +83,10 @@ pub(crate) fn features(context: &mut Context) {
         "FeatureCommand",
         &["disable", "--feature", FEATURE],
     );
-    cluster.wait("the feature to be off", || level() == "0");
+    cluster.wait("the feature to be disabled", || level() == "0");
     let on = format!("{FEATURE}={before}");
     tool(cluster, "FeatureCommand", &["upgrade", "--feature", &on]);
-    cluster.wait("the feature to be on", || level() == before);
+    cluster.wait("the feature to be enabled", || level() == before);
 }
 
 /// Whether any broker still has files of a topic's partitions.

@@ -1,4 +1,4 @@
-//! Clients that go on whatever happens.
+//! Clients that keep running through failures.
 
 use klamm_harness::java::json;
 
@@ -6,8 +6,8 @@ use crate::Context;
 
 const PARTITIONS: usize = 3;
 
-/// Transactions, and a group that reads what they commit, while a broker is killed and comes back. The
-/// topics of their coordinators are placed by the controller, and move like any other.
+/// Runs transactions, and a group that reads the committed records, while a broker is killed and
+/// restarted. The controller places the coordinators' topics, which fail over like any other.
 pub(crate) fn transactions(context: &mut Context) {
     let name = context.topic("transactions");
     let cluster = context.whole();
@@ -40,7 +40,7 @@ pub(crate) fn transactions(context: &mut Context) {
         );
     }
     cluster.kill(2);
-    cluster.wait_for_topic(&name, "other leaders", |partitions| {
+    cluster.wait_for_topic(&name, "new leaders", |partitions| {
         partitions.iter().all(|p| p.leader >= 0 && p.leader != 2)
     });
     wait_for_more("while a broker is dead");
@@ -53,7 +53,7 @@ pub(crate) fn transactions(context: &mut Context) {
     }
 }
 
-/// The client that has produced since the suite began has lost nothing.
+/// The producer that has run since the suite began has lost no records.
 pub(crate) fn all_along(context: &mut Context) {
     context.whole();
     context.assert_nothing_lost(crate::ALL_ALONG);

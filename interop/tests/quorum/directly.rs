@@ -1,11 +1,11 @@
-//! Apache Kafka's tools that ask the controller itself (KIP-919).
+//! Apache Kafka's tools connected directly to the controller (KIP-919).
 
 use klamm_harness::Cluster;
 
 use crate::tools::tool;
 use crate::{CONTROLLER, Context};
 
-/// All of them that can.
+/// Runs every tool that supports this.
 pub(crate) fn by_tools(context: &mut Context) {
     let name = context.topic("directly");
     let cluster = context.whole();
@@ -30,7 +30,7 @@ pub(crate) fn by_tools(context: &mut Context) {
     let set = ["--alter", "--add-config", retention];
     let of_topic = ["--entity-type", "topics", "--entity-name", &name];
     ask("ConfigCommand", &[&set[..], &of_topic].concat());
-    cluster.wait("the brokers to know the config", || {
+    cluster.wait("the config to reach the brokers", || {
         let describe = [&["--describe"], &of_topic[..]].concat();
         tool(cluster, "ConfigCommand", &describe).contains(retention)
     });
@@ -50,7 +50,7 @@ pub(crate) fn by_tools(context: &mut Context) {
     ask("AclCommand", &[&allow[..], &of_topic].concat());
     let list = [&["--list"], &of_topic[..]].concat();
     assert!(ask("AclCommand", &list).contains("User:bob"));
-    cluster.wait("the brokers to know the ACL", || {
+    cluster.wait("the ACL to reach the brokers", || {
         tool(cluster, "AclCommand", &list).contains("User:bob")
     });
     ask(
@@ -72,11 +72,11 @@ pub(crate) fn by_tools(context: &mut Context) {
     );
 }
 
-/// Runs a tool, which has to succeed, with `--bootstrap-controller`.
+/// Runs a tool with `--bootstrap-controller`. It must succeed.
 fn directly(cluster: &Cluster, name: &str, args: &[&str]) -> String {
     let controllers = cluster.controllers();
     let at = ["--bootstrap-controller", &controllers];
-    // This one wants it after its command, others before.
+    // This tool takes the flag after its subcommand; the others take it before.
     let args = match name {
         "ClusterTool" => [args, &at].concat(),
         _ => [&at, args].concat(),

@@ -12,8 +12,8 @@ use crate::{CONTROLLER, Context, JBOD};
 /// The preferred leader is the broker with two directories.
 const REPLICAS: &[i32] = &[JBOD as i32, 1, 2];
 
-/// Nothing new comes to a directory that is cordoned; replicas move there when they are told to; and
-/// when it fails others lead what was in it, and only that.
+/// A cordoned directory gets no new replicas, and replicas move to it on request. When it fails,
+/// only the partitions in it get new leaders.
 pub(crate) fn one_fails(context: &mut Context) {
     const MOVED: usize = 0;
     const LEFT: usize = 1;
@@ -28,7 +28,7 @@ pub(crate) fn one_fails(context: &mut Context) {
         let args = [&["--alter", change, config], &of_broker[..]].concat();
         let from = cluster.metadata_end();
         tool(cluster, "ConfigCommand", &args);
-        cluster.wait("the broker to tell its cordoned directories", || {
+        cluster.wait("the broker to report its cordoned directories", || {
             let records = cluster.metadata_since(from);
             let mut of_broker = records.iter().filter(|r| r.changes_broker(JBOD as i32));
             of_broker.any(|record| record.data["cordonedLogDirs"].is_array())
@@ -53,13 +53,15 @@ pub(crate) fn one_fails(context: &mut Context) {
     tool_in_time(cluster, TOOL, &[&["--execute"], &of_plan[..]].concat());
     wait_for_directories(cluster, &name, [second, first]);
 
-    // The broker takes it for failed when it next writes down there what is replicated.
+    // The broker detects the failure at its next high watermark checkpoint.
     let kept = second.with_extension("kept");
     std::fs::rename(second, &kept).unwrap();
     std::fs::write(second, "no directory").unwrap();
-    cluster.wait_for_topic(&name, "another leader of what was moved", |partitions| {
-        partitions[MOVED].leader == 1 && partitions[MOVED].isr == [1, 2]
-    });
+    cluster.wait_for_topic(
+        &name,
+        "a new leader for the moved partition",
+        |partitions| partitions[MOVED].leader == 1 && partitions[MOVED].isr == [1, 2],
+    );
     let left = &cluster.partitions(&name)[LEFT];
     assert_eq!((left.leader, left.isr.len()), (JBOD as i32, 3), "{left:?}");
     if let Program::Klamm(_) = context.program {
@@ -76,14 +78,14 @@ pub(crate) fn one_fails(context: &mut Context) {
     context.assert_nothing_lost(&name);
 }
 
-/// Waits until the partitions of a topic are in these directories of the broker, and the controller
-/// knows.
+/// Waits until a topic's partitions are in these directories of the broker, and the controller has
+/// recorded that.
 fn wait_for_directories(cluster: &Cluster, topic: &str, dirs: [&Path; 2]) {
     let topic_id = cluster.topic_id(topic);
     for (partition, dir) in dirs.into_iter().enumerate() {
         let id = directory_id(dir);
         let replica = dir.join(format!("{topic}-{partition}"));
-        cluster.wait("the controller to know where a replica is", || {
+        cluster.wait("the controller to record the replica's directory", || {
             let records = cluster.metadata_since(0);
             let mut of_partition = records.iter().rev().filter(|record| {
                 record.changes_partition_of(&topic_id) && record.data["partitionId"] == partition

@@ -7,13 +7,13 @@ use klamm_harness::java::json;
 
 use crate::{CONTROLLER, Context};
 
-/// Changes that a client waits for before the controller is killed.
+/// The number of acknowledged changes before the controller is killed.
 const CHANGES: u64 = 10;
 
-/// Every change that was acknowledged is there after `kill -9` and a restart, whichever moment of the
-/// work on a change it hits, and the client that was cut off goes on.
+/// Every acknowledged change survives `kill -9` and a restart, at any stage of processing a change,
+/// and the disconnected client resumes.
 pub(crate) fn killed(context: &mut Context) {
-    // Apache Kafka's controller takes seconds to start, and is not what is tested.
+    // Apache Kafka's controller takes seconds to start, and is not under test.
     let is_long = klamm_harness::is_full() && matches!(crate::program(), Program::Klamm(_));
     let rounds = if is_long { 200 } else { 20 };
     let cluster = context.whole();
@@ -22,7 +22,7 @@ pub(crate) fn killed(context: &mut Context) {
         cluster.wait("changes", || {
             cluster.admin("quotas_count", json!({})).as_u64() >= Some(CHANGES)
         });
-        // A change takes a few milliseconds; each round hits another part of one.
+        // A change takes a few milliseconds. Each round interrupts a different stage.
         std::thread::sleep(Duration::from_micros(700 * round));
         context.restart_controller();
         assert_eq!(cluster.active_controller(), CONTROLLER);
@@ -34,7 +34,7 @@ pub(crate) fn killed(context: &mut Context) {
     context.whole();
 }
 
-/// So it is with topics, which brokers have replicas of.
+/// Topics, which have replicas on brokers, survive as well.
 pub(crate) fn killed_after_topics(context: &mut Context) {
     let names: Vec<String> = (0..5).map(|_| context.topic("durability")).collect();
     let cluster = context.whole();

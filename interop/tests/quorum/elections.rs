@@ -1,4 +1,4 @@
-//! Brokers fail and come back; leaders move, and are moved back.
+//! Brokers fail and restart; leadership moves, and is moved back.
 
 use std::process::Command;
 
@@ -9,7 +9,7 @@ use crate::Context;
 use crate::klamm::klamm;
 use crate::tools::tool;
 
-/// A broker is killed and comes back; its partitions are given back to it by Apache Kafka's tool, by
+/// A broker is killed and restarted. Its leadership is restored by Apache Kafka's tool, by
 /// librdkafka, by `klamm elect` through a broker, and by `klamm elect` through the controller.
 pub(crate) fn by_every_tool(context: &mut Context) {
     const VICTIM: i32 = 2;
@@ -20,7 +20,7 @@ pub(crate) fn by_every_tool(context: &mut Context) {
     }
     cluster.kill(VICTIM as u32);
     for name in &names {
-        cluster.wait_for_topic(name, "other leaders", |partitions| {
+        cluster.wait_for_topic(name, "new leaders", |partitions| {
             let without = |p: &Partition| p.leader >= 0 && !p.isr.contains(&VICTIM);
             partitions.len() == 2 && partitions.iter().all(without)
         });
@@ -65,8 +65,8 @@ pub(crate) fn by_every_tool(context: &mut Context) {
     }
 }
 
-/// A client produces while a broker is killed, comes back and leads again: what was acknowledged is
-/// there, once and in order.
+/// A client produces while a broker is killed, restarts and becomes leader again. Every
+/// acknowledged record is present exactly once and in order.
 pub(crate) fn producing(context: &mut Context) {
     let name = context.topic("producing");
     let cluster = context.whole();
@@ -84,7 +84,7 @@ pub(crate) fn producing(context: &mut Context) {
     };
     wait_for_more("records from all brokers");
     cluster.kill(3);
-    cluster.wait_for_topic(&name, "other leaders", |partitions| {
+    cluster.wait_for_topic(&name, "new leaders", |partitions| {
         partitions.iter().all(|p| p.leader >= 0 && p.leader != 3)
     });
     wait_for_more("records while a broker is dead");

@@ -1,7 +1,7 @@
-//! Where klamm fences earlier than Apache Kafka's controller, and where it must not.
+//! When klamm fences earlier than Apache Kafka's controller, and when it must not.
 //!
-//! Sessions are so long here that whatever happens before one ends cannot be for its end: nothing
-//! depends on how fast the machine is.
+//! Sessions are so long here that session expiry cannot explain an earlier event, so no test
+//! depends on the machine's speed.
 
 use klamm_harness::java::json;
 use klamm_harness::{Cluster, Logged};
@@ -11,24 +11,24 @@ use crate::{CONTROLLER, Context, SESSION_MS};
 
 /// Longer than the suite.
 const ENDLESS_MS: &str = "3600000";
-/// Longer than a broker needs to come back on any machine that tests run on.
+/// Longer than a broker needs to reconnect on any test machine.
 const PATIENT_MS: &str = "60000";
-/// Ten times as long as a broker needs to come back where twenty others want the processor.
+/// Ten times as long as a broker needs to reconnect while twenty processes compete for the CPU.
 const SHORT_MS: &str = "3000";
-/// Rounds of connections cut; between two of them the brokers come back.
+/// The number of times that connections are dropped. The brokers reconnect in between.
 const CUTS: usize = 5;
 
-/// All connections of brokers that are alive are cut, again and again: nobody is fenced, then or when
-/// the grace is over.
-pub(crate) fn connections_cut(context: &mut Context) {
+/// Repeatedly drops all connections of live brokers. None is fenced, either immediately or after
+/// the grace period.
+pub(crate) fn dropped_connections(context: &mut Context) {
     context.restart_controller_with(ENDLESS_MS, SHORT_MS);
     let cluster = context.whole();
     let from = cluster.metadata_end();
     for _ in 0..CUTS {
         let (_, before) = cluster.proxy().connections();
         cluster.proxy().cut();
-        // Each of the three has one to fetch by and one for heartbeats.
-        cluster.wait("the brokers to come back", || {
+        // Each of the three brokers has one connection for fetches and one for heartbeats.
+        cluster.wait("the brokers to reconnect", || {
             cluster.proxy().connections().1 >= before + 6
         });
     }
@@ -37,8 +37,8 @@ pub(crate) fn connections_cut(context: &mut Context) {
     assert_usable(context);
 }
 
-/// A controller that starts has seen nobody yet: brokers that cannot reach it for longer than the grace
-/// are not fenced for that.
+/// A newly started controller has seen no connections yet, so it does not fence brokers that cannot
+/// reach it for longer than the grace period.
 pub(crate) fn controller_restart(context: &mut Context) {
     let cluster = context.whole();
     cluster.kill(CONTROLLER);
@@ -48,8 +48,8 @@ pub(crate) fn controller_restart(context: &mut Context) {
     outlast_the_grace(cluster, "1");
     assert_eq!(fenced(cluster, from), [0; 0]);
     cluster.proxy().open();
-    // With a grace this short a broker whose two connections come one after the other may lose
-    // both for a moment: patience again, before they come.
+    // With such a short grace period, a broker that opens its two connections in sequence may
+    // briefly have neither. Restore the long grace period before the brokers connect.
     context.restart_controller_with(ENDLESS_MS, PATIENT_MS);
     assert_eq!(cluster.active_controller(), CONTROLLER);
     assert_usable(context);
@@ -69,8 +69,8 @@ fn outlast_the_grace(cluster: &Cluster, grace_ms: &str) {
     });
 }
 
-/// A broker that is killed is replaced long before its session ends; its next run registers at once,
-/// and leads again what nobody else could lead without a loss.
+/// A killed broker loses leadership long before its session expires. Its next incarnation registers
+/// immediately, and again leads the partitions that no other replica could lead without data loss.
 pub(crate) fn killed_and_back(context: &mut Context) {
     let names = [0; 2].map(|_| context.topic("failover"));
     let [clean, unclean] = &names;
@@ -80,24 +80,25 @@ pub(crate) fn killed_and_back(context: &mut Context) {
     cluster.create_topic(clean, &[&[1, 2, 3]], &[]);
     cluster.admin("produce_start", json!({ "topic": clean }));
     cluster.kill(1);
-    cluster.wait_for_topic(clean, "another leader", |p| [2, 3].contains(&p[0].leader));
+    cluster.wait_for_topic(clean, "a new leader", |p| [2, 3].contains(&p[0].leader));
     cluster.wait_for_topic(unclean, "no leader", |p| p[0].leader == -1);
-    // Rounds of unclean elections come each second here, and find nothing that they may do. Apache
-    // Kafka's tool is not told to: who asks for an unclean election gets one.
+    // Periodic unclean elections run every second here, and must elect no leader. The test does not
+    // request one with Apache Kafka's tool, because an explicit unclean election always proceeds.
     std::thread::sleep(std::time::Duration::from_secs(3));
     assert_eq!(cluster.partitions(unclean)[0].leader, -1);
     cluster.restart(1);
     cluster.wait_for_topic(unclean, "its old leader", |p| p[0].leader == 1);
     behind.catch_up(context);
-    // No acknowledged record is gone, so no offset went back.
+    // No acknowledged record was lost, so no offset decreased.
     context.assert_nothing_lost(unclean);
     context.in_sync(&[clean]);
     context.assert_nothing_lost(clean);
 }
 
-/// The next run of a broker does not wait for the session of the one before, which is over with its
-/// connections: those that the controller has seen end, and those that it never saw since it began.
-pub(crate) fn next_run(context: &mut Context) {
+/// A broker's new incarnation does not wait for the previous session to expire. That session ends
+/// with its connections, whether the controller saw them close or has not seen them since it
+/// started.
+pub(crate) fn new_incarnation(context: &mut Context) {
     const ID: i32 = 1;
     context.restart_controller_with(ENDLESS_MS, ENDLESS_MS);
     for controller_too in [false, true] {
@@ -108,7 +109,7 @@ pub(crate) fn next_run(context: &mut Context) {
             context.restart_controller_with(ENDLESS_MS, ENDLESS_MS);
         }
         cluster.restart(ID as u32);
-        cluster.wait("its next run to be in service", || {
+        cluster.wait("the new incarnation to be unfenced", || {
             let records = cluster.metadata_since(from);
             let registered = records.iter().position(|record| record.registers(ID));
             registered.is_some_and(|at| records[at..].iter().any(|record| record.unfences(ID)))
@@ -118,9 +119,9 @@ pub(crate) fn next_run(context: &mut Context) {
     assert_usable(context);
 }
 
-/// When the broker does not come back until its session would have ended, an unclean election is made
-/// where it is allowed, and not before.
-pub(crate) fn unclean_after_the_session(context: &mut Context) {
+/// If the broker does not return, an unclean election takes place where it is enabled, but not
+/// before the session would have expired.
+pub(crate) fn unclean_election_waits_for_session_expiry(context: &mut Context) {
     let name = context.topic("failover");
     context.restart_controller_with(SESSION_MS, "300");
     let behind = OutOfSync::made(context, &name);
@@ -134,20 +135,21 @@ pub(crate) fn unclean_after_the_session(context: &mut Context) {
     let elected = |record: &&Logged| record.new_leader(&id) == Some(2);
     let elected = records.iter().find(elected).unwrap();
     let waited = elected.time_ms - fenced.time_ms;
-    // The clock that records are stamped with is not the one that waits: a millisecond may be
-    // between.
+    // Record timestamps and timers use different clocks, which may differ by a millisecond.
     assert!(waited + 1 >= SESSION_MS.parse().unwrap(), "{waited} ms");
     cluster.restart(1);
-    // What broker 1 had alone was lost by decision, so what was acknowledged is not asked for.
+    // The unclean election discarded the records that only broker 1 had, so acknowledged records
+    // are not checked.
     behind.catch_up(context);
     cluster.admin("produce_stop", json!({ "topic": name }));
     context.restart_controller();
 }
 
-/// A partition of 2 and 1 whose leader is 1, while 2 is in service and behind, and a client produces.
+/// Creates a partition with replicas 2 and 1, led by 1, while 2 is unfenced but lagging and a
+/// client produces.
 ///
-/// The leader's throttle holds 2 back: it is in force before the topic is made, where that of a
-/// follower comes into force some time after a start.
+/// The leader throttle holds 2 back. It is in effect before the topic is created, whereas a
+/// follower throttle takes effect some time after startup.
 struct OutOfSync<'a>(&'a str);
 
 impl<'a> OutOfSync<'a> {
@@ -184,11 +186,11 @@ impl<'a> OutOfSync<'a> {
         let before = count();
         cluster.wait("records", || count() > before + 500);
         let partitions = cluster.partitions(name);
-        assert_eq!(partitions[0].isr, [1], "broker 2 is to be behind");
+        assert_eq!(partitions[0].isr, [1], "broker 2 must be out of sync");
         Self(name)
     }
 
-    /// Takes the throttle off, and waits until both replicas are in sync.
+    /// Removes the throttle, and waits until both replicas are in sync.
     fn catch_up(self, context: &Context) {
         let cluster = context.whole();
         let free = ["--alter", "--delete-config", Self::RATE];
@@ -205,7 +207,7 @@ fn fenced(cluster: &Cluster, from: i64) -> Vec<i64> {
     records.iter().filter_map(fenced).map(i64::from).collect()
 }
 
-/// The controller takes changes, and the brokers follow.
+/// Checks that the controller accepts changes, and that the brokers apply them.
 fn assert_usable(context: &mut Context) {
     let name = context.topic("failover");
     context.whole().create_topic(&name, &[&[1, 2, 3]], &[]);

@@ -5,7 +5,7 @@ use klamm_harness::java::json;
 use crate::Context;
 use crate::klamm::klamm;
 
-/// The name that the snapshot of a format begins with.
+/// The file name prefix of the snapshot written by formatting.
 const OF_FORMAT: &str = "00000000000000000000-";
 
 /// Apache Kafka's tool and `klamm explain` read all of it, and see the topics.
@@ -24,12 +24,12 @@ pub(crate) fn read_by_tools(context: &mut Context) {
     assert!(explained.contains(&name), "{explained}");
 }
 
-/// So are its snapshots, which come when there is enough that is new.
+/// The same tools read the snapshots, which are written after enough new records.
 pub(crate) fn snapshots(context: &mut Context) {
     let name = context.topic("files");
     let cluster = context.whole();
     cluster.admin("quotas_start", json!({}));
-    // What has the topic then has a quota, too.
+    // A snapshot that contains the topic then also contains a quota.
     cluster.wait("a quota", || {
         cluster.admin("quotas_count", json!({})).as_u64() > Some(0)
     });

@@ -30,7 +30,7 @@ const CONTROLLERS: &str = "2@k2:9093:JEXY6aqzQY-32P5TStzaFg,1@k1:9093:MvDxzVmcRs
 const SCRAM_256: &str = "SCRAM-SHA-256=[name=alice,iterations=8192,salt=\"N3E=\",password=pw]";
 const SCRAM_512: &str = "SCRAM-SHA-512=[name=bob,salt=\"N3E=\",saltedpassword=\"YCE=\"]";
 
-/// What is in the file beside directories, and the flags.
+/// The properties other than the directories, and the flags.
 const CASES: &[(&str, &str)] = &[
     (STATIC, ""),
     (STATIC, "--no-initial-controllers"),
@@ -56,8 +56,7 @@ const CASES: &[(&str, &str)] = &[
     (DYNAMIC, "--standalone --feature kraft.version=1"),
 ];
 
-/// The same files, the same ids, and the same records in the same batches, but for the times and for
-/// ids that are random.
+/// Both write the same files, ids, records and batches, except for timestamps and random ids.
 pub(crate) fn records(context: &mut Context) {
     let listed = format!("--initial-controllers {CONTROLLERS}");
     let users = format!("--standalone --add-scram {SCRAM_512} --add-scram {SCRAM_256}");
@@ -158,7 +157,7 @@ impl Formatted {
         self.dir.path().join(name)
     }
 
-    /// What was written, but for the lock that a server takes as well.
+    /// The written files, except for the lock file, which a server also creates.
     fn files(&self) -> BTreeSet<PathBuf> {
         let mut files = BTreeSet::new();
         collect(self.dir.path(), self.dir.path(), &mut files);
@@ -204,7 +203,7 @@ fn collect(root: &Path, dir: &Path, files: &mut BTreeSet<PathBuf>) {
     }
 }
 
-/// A batch without times and checksum.
+/// A batch without timestamps and checksum.
 #[derive(Debug, PartialEq)]
 struct BatchSeen {
     base_offset: i64,
@@ -216,7 +215,7 @@ struct BatchSeen {
 
 fn seen(batch: Batch, id: &[u8; 16]) -> BatchSeen {
     let Batch::V2(batch) = batch else {
-        panic!("an old format")
+        panic!("unexpected legacy message format")
     };
     batch.verify_crc().unwrap();
     let header = batch.header();
@@ -244,8 +243,7 @@ fn seen(batch: Batch, id: &[u8; 16]) -> BatchSeen {
     }
 }
 
-/// Zeros in the place of the directory's id, and of the time in a snapshot's header, which follows
-/// its version.
+/// Zeroes the directory id, and the timestamp that follows the version in a snapshot header.
 fn without_chance(value: &[u8], id: &[u8; 16], is_header: bool) -> Bytes {
     let mut value = value.to_vec();
     if is_header {

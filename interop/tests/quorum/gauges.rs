@@ -1,4 +1,4 @@
-//! What the controller tells of itself: klamm's by HTTP, Apache Kafka's by JMX.
+//! The controller's metrics: klamm's over HTTP, Apache Kafka's over JMX.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -9,12 +9,12 @@ use klamm_harness::{Cluster, Program};
 
 use crate::{CONTROLLER, Context};
 
-/// What they are and what they are called.
+/// The reference page that defines and names the gauges.
 const REFERENCE: &str = include_str!("../../../docs/reference/metrics.md");
 
-/// While a broker is away, with partitions that only it has: the same numbers from both, under the same
-/// names; and every name of Kafka's that the reference lists for a controller.
-pub(crate) fn as_told(context: &mut Context) {
+/// While a broker with single-replica partitions is down, both controllers report the same values
+/// under the same names, and every Kafka controller metric that the reference lists.
+pub(crate) fn match_the_cluster_state(context: &mut Context) {
     const GONE: u32 = 3;
     let names = [0; 2].map(|_| context.topic("gauges"));
     let [alone, shared] = &names;
@@ -23,13 +23,13 @@ pub(crate) fn as_told(context: &mut Context) {
     cluster.create_topic(shared, &[&[3, 1, 2], &[1, 2, 3]], &[]);
     cluster.kill(GONE);
     cluster.wait_for_topic(alone, "no leader", |p| p.iter().all(|p| p.leader == -1));
-    cluster.wait_for_topic(shared, "others to lead", |partitions| {
+    cluster.wait_for_topic(shared, "new leaders", |partitions| {
         let others = |id| id != -1 && id != GONE as i32;
         partitions.iter().all(|p| others(p.leader))
     });
     let mut told = BTreeMap::new();
     let mut differences = Vec::new();
-    cluster.wait("gauges that say so", || {
+    cluster.wait("the gauges to match", || {
         let expected = expected(cluster, GONE);
         told = tell(context);
         let differs = |(name, value): &(String, f64)| {
@@ -62,10 +62,11 @@ pub(crate) fn as_told(context: &mut Context) {
     context.in_sync(&[alone, shared]);
 }
 
-/// What a client sees, as gauges tell it.
+/// The gauge values that correspond to a client's view.
 fn expected(cluster: &Cluster, gone: u32) -> Vec<(String, f64)> {
     let mut partitions = cluster.all_partitions();
-    // Those of groups and transactions are topics as well, which a client does not list.
+    // The gauges also count the internal group and transaction topics, which a client does not
+    // list.
     for internal in ["__consumer_offsets", "__transaction_state"] {
         partitions.extend(cluster.partitions_now(internal));
     }
@@ -109,7 +110,7 @@ fn expected(cluster: &Cluster, gone: u32) -> Vec<(String, f64)> {
     all.chain(others).collect()
 }
 
-/// Names with labels, in lower case, and numbers.
+/// Lowercase metric names with labels, and their values.
 fn tell(context: &Context) -> BTreeMap<String, f64> {
     let port = context.cluster.metrics_port(CONTROLLER);
     match context.program {
@@ -137,7 +138,7 @@ fn by_http(port: u16) -> BTreeMap<String, f64> {
     numbers.collect()
 }
 
-/// What the JMX exporter of Prometheus makes of an MBean with the usual rules for Kafka.
+/// Converts an MBean as the Prometheus JMX exporter does with the usual rules for Kafka.
 fn exported(bean: &Value) -> Vec<(String, f64)> {
     let text = |value: &Value| value.as_str().unwrap().to_lowercase();
     let mut keys = bean["keys"].as_object().unwrap().clone();
@@ -167,7 +168,7 @@ fn exported(bean: &Value) -> Vec<(String, f64)> {
                 },
             },
         };
-        // A text is the label of a 1.
+        // A string becomes a label of a metric with value 1.
         if value.is_string() {
             labels.push(format!("{attribute}={value}"));
         }

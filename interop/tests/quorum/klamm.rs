@@ -1,8 +1,8 @@
-//! The `klamm` binary, run as a person runs it.
+//! Runs the `klamm` binary as a user would.
 
 use std::process::{Command, Stdio};
 
-/// Runs `klamm`, which has to succeed, and gives what it printed.
+/// Runs `klamm`, which must succeed, and returns its output.
 pub(crate) fn klamm(args: &[&str]) -> String {
     let output = Command::new(klamm_harness::binary())
         .args(args)

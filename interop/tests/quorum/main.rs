@@ -1,6 +1,6 @@
-//! A controller and three Apache Kafka brokers. The controller is klamm's; with `KLAMM_CONTROLLER`
-//! set to `apache` it is Apache Kafka's, which is how the suite itself is checked: what holds for
-//! Apache's controller has to hold for klamm's.
+//! A controller and three Apache Kafka brokers. The controller is klamm's, or Apache Kafka's with
+//! `KLAMM_CONTROLLER=apache`. The latter validates the suite itself: klamm's controller must pass
+//! the tests that Apache's passes.
 
 #![allow(clippy::unwrap_used, reason = "a test panics where it fails")]
 
@@ -37,19 +37,18 @@ const CONTROLLER: u32 = 101;
 /// The broker with two log directories.
 const JBOD: u32 = 3;
 
-/// How long a broker is silent before it is fenced, unless a test says otherwise: longer than one that
-/// is alive is silent on a busy machine. That long Apache Kafka's controller waits when one is killed.
+/// The default broker session timeout: longer than any heartbeat gap of a live broker on a busy
+/// machine. Apache Kafka's controller waits this long to fence a killed broker.
 const SESSION_MS: &str = "12000";
 
 /// The topic that a client produces to while the other tests run.
 const ALL_ALONG: &str = "all-along";
 
-/// What the tests share.
 struct Context {
     cluster: Cluster,
-    /// Whose code the controller runs.
+    /// The controller implementation.
     program: Program,
-    /// How many topics the tests have made, for their names.
+    /// The number of topics created so far, used for unique names.
     topics: u32,
 }
 
@@ -76,9 +75,9 @@ impl Context {
             .property("unclean.leader.election.interval.ms", "1000")
             .property("log.segment.delete.delay.ms", "1000")
             .property("log.initial.task.delay.ms", "1000")
-            // A failed directory is found out by what is written there that often.
+            // A broker detects a failed directory when it writes this checkpoint.
             .property("replica.high.watermark.checkpoint.interval.ms", "1000")
-            // Who is throttled stays so, however long a test takes on a slow machine.
+            // A throttled replica stays throttled, however long a test takes on a slow machine.
             .property("replication.quota.window.size.seconds", "3600")
             .role_property(
                 Role::Controller,
@@ -98,13 +97,13 @@ impl Context {
         context
     }
 
-    /// Ends the cluster, and starts another in its place.
+    /// Stops the cluster, and starts a new one in its place.
     fn replace(&mut self, spec: Spec) {
         self.cluster.end();
         self.cluster = spec.controllers(self.program.clone()).start();
     }
 
-    /// The cluster with all its nodes in service, and known to the controller as such.
+    /// The cluster with all nodes running, and unfenced according to the controller.
     fn whole(&self) -> &Cluster {
         self.cluster.wait_for_brokers(&[1, 2, 3]);
         self.cluster.wait_for_observers(&[1, 2, 3]);
@@ -122,7 +121,8 @@ impl Context {
         }
     }
 
-    /// Ends a client that produces to a topic: what was acknowledged is there, once and in order.
+    /// Stops a topic's producer, and checks that every acknowledged record is present exactly once
+    /// and in order.
     fn assert_nothing_lost(&self, topic: &str) {
         let outcome = self
             .cluster
@@ -140,20 +140,20 @@ impl Context {
         );
     }
 
-    /// A name that no topic has yet.
+    /// An unused topic name.
     fn topic(&mut self, name: &str) -> String {
         self.topics += 1;
         format!("{name}-{}", self.topics)
     }
 
-    /// Starts the controller again, with the code that it has in this run and the suite's settings.
+    /// Restarts the controller with this run's implementation and the suite's settings.
     fn restart_controller(&self) {
         self.cluster.kill(CONTROLLER);
         self.start_controller_with(SESSION_MS, GRACE_MS);
     }
 
-    /// Kills the controller, and starts it with another session timeout and another grace for brokers
-    /// that have lost their connections.
+    /// Kills the controller, and starts it with a different session timeout and a different grace
+    /// period for disconnected brokers.
     fn restart_controller_with(&self, session_ms: &str, grace_ms: &str) {
         self.cluster.kill(CONTROLLER);
         self.start_controller_with(session_ms, grace_ms);
@@ -171,7 +171,7 @@ const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorize
 /// A grace period, so that a broker is fenced early even before its listener has been validated.
 const GRACE_MS: &str = "300";
 
-/// Whose code the controller runs.
+/// The controller implementation to test.
 fn program() -> Program {
     match std::env::var("KLAMM_CONTROLLER").as_deref() {
         Ok("apache") => Program::Apache,
@@ -181,12 +181,12 @@ fn program() -> Program {
 
 fn main() -> ExitCode {
     let mut tests = vec![
-        Test("format::records_are_apaches", format::records),
+        Test("format::records_match_apache_kafka", format::records),
         Test(
             "format::tools_read_what_klamm_writes",
             format::read_by_tools,
         ),
-        Test("brokers::are_in_service", brokers::in_service),
+        Test("brokers::are_registered_and_unfenced", brokers::in_service),
         Test("brokers::follow_the_quorum", brokers::quorum),
         Test("changes::of_topics", changes::topics),
         Test("changes::of_configs", changes::configs),
@@ -200,35 +200,53 @@ fn main() -> ExitCode {
         Test("clients::of_transactions", clients::transactions),
         Test("files::are_read_by_tools", files::read_by_tools),
         Test("files::snapshots_are_read_by_tools", files::snapshots),
-        Test("gauges::as_told", gauges::as_told),
+        Test(
+            "gauges::match_the_cluster_state",
+            gauges::match_the_cluster_state,
+        ),
         Test("durability::of_changes", durability::killed),
         Test("durability::of_topics", durability::killed_after_topics),
         Test("moves::controlled_shutdown", moves::controlled_shutdown),
         Test("directories::one_fails", directories::one_fails),
     ];
     if program() != Program::Apache {
-        // Apache Kafka's controller always waits for the session: these are klamm's own rules.
+        // Apache Kafka's controller always waits for session expiry, so these apply only to klamm.
         tests.extend([
-            Test("failover::connections_cut", failover::connections_cut),
-            Test("failover::controller_restart", failover::controller_restart),
-            Test("failover::killed_and_back", failover::killed_and_back),
-            Test("failover::next_run_at_once", failover::next_run),
             Test(
-                "failover::unclean_after_the_session",
-                failover::unclean_after_the_session,
+                "failover::dropped_connections_do_not_fence",
+                failover::dropped_connections,
             ),
-            // Apache Kafka's controller refuses changes of so many records.
+            Test("failover::controller_restart", failover::controller_restart),
+            Test(
+                "failover::killed_broker_is_fenced_early_and_rejoins",
+                failover::killed_and_back,
+            ),
+            Test(
+                "failover::new_incarnation_registers_immediately",
+                failover::new_incarnation,
+            ),
+            Test(
+                "failover::unclean_election_waits_for_session_expiry",
+                failover::unclean_election_waits_for_session_expiry,
+            ),
+            // Apache Kafka's controller rejects changes with this many records.
             Test("transactions::large_topic", transactions::large_topic),
         ]);
     }
     tests.extend([
         Test("takeover::both_ways", takeover::both_ways),
         Test("moves::fourth_broker", moves::fourth_broker),
-        Test("clients::lost_nothing_all_along", clients::all_along),
-        // The last: they have other clusters.
-        Test("voters::in_the_log", voters::dynamic),
-        Test("voters::in_the_configuration", voters::configured),
-        Test("tokens::who_may_have_them", tokens::allowed),
+        Test(
+            "clients::background_producer_loses_no_records",
+            clients::all_along,
+        ),
+        // These run last, because they replace the cluster.
+        Test("voters::dynamic_quorum", voters::dynamic),
+        Test("voters::static_quorum", voters::configured),
+        Test(
+            "tokens::require_an_authenticated_principal",
+            tokens::allowed,
+        ),
         Test("oldest::smoke", oldest::smoke),
     ]);
     klamm_harness::run("quorum", &tests, Context::start)

@@ -1,4 +1,4 @@
-//! Brokers stop in good order, come new, and go for good.
+//! Controlled shutdown, addition and removal of brokers.
 
 use klamm_harness::Logged;
 use klamm_harness::java::json;
@@ -6,7 +6,7 @@ use klamm_harness::java::json;
 use crate::Context;
 use crate::tools::tool;
 
-/// A broker that is told to stop hands over what it leads first: no partition is without a leader.
+/// A controlled shutdown moves leadership first, so no partition becomes leaderless.
 pub(crate) fn controlled_shutdown(context: &mut Context) {
     const LEAVING: i32 = 2;
     let name = context.topic("shutdown");
@@ -47,13 +47,15 @@ pub(crate) fn controlled_shutdown(context: &mut Context) {
     assert!(moved.iter().all(elsewhere), "{records:?}");
     assert_eq!(leaders(&records[fenced..]), [0; 0], "{records:?}");
     let before = count();
-    cluster.wait("records without it", || count() > before + 100);
+    cluster.wait("records while the broker is down", || {
+        count() > before + 100
+    });
     cluster.restart(LEAVING as u32);
     context.in_sync(&[&name]);
     context.assert_nothing_lost(&name);
 }
 
-/// A new broker gets replicas and leads; then it gives them back, stops and is unregistered.
+/// A new broker receives replicas and leadership. Then it is drained, stopped and unregistered.
 pub(crate) fn fourth_broker(context: &mut Context) {
     const NEW: i32 = 4;
     let names = [0; 2].map(|_| context.topic("fourth"));
@@ -78,7 +80,7 @@ pub(crate) fn fourth_broker(context: &mut Context) {
         cluster.wait_for_topic(old, "its new replicas", |partitions| {
             partitions[0].replicas == replicas && partitions[0].isr.len() == 3
         });
-        // One that leaves takes its leadership with it, one that comes may have it.
+        // A removed replica loses leadership, and an added one may gain it.
         if cluster.partitions(old)[0].leader != replicas[0] {
             tool(cluster, "LeaderElectionCommand", &elect);
         }

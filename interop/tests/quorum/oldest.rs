@@ -1,4 +1,4 @@
-//! Brokers of Apache Kafka 4.0, in a cluster of their release.
+//! Apache Kafka 4.0 brokers, in a cluster of that release.
 
 use klamm_harness::java::json;
 use klamm_harness::{Release, Spec};
@@ -6,7 +6,8 @@ use klamm_harness::{Release, Spec};
 use crate::Context;
 use crate::tools::tool;
 
-/// They join, get topics, one is killed under load and comes back, and leads again.
+/// The brokers register and host topics. One is killed under load, restarts, and becomes leader
+/// again.
 pub(crate) fn smoke(context: &mut Context) {
     context.replace(
         Spec::separate(1, 3)
@@ -35,7 +36,7 @@ pub(crate) fn smoke(context: &mut Context) {
     };
     wait_for_more("records with all brokers");
     cluster.kill(2);
-    cluster.wait_for_topic(&name, "other leaders", |partitions| {
+    cluster.wait_for_topic(&name, "new leaders", |partitions| {
         partitions.iter().all(|p| p.leader >= 0 && p.leader != 2)
     });
     wait_for_more("records while a broker is dead");

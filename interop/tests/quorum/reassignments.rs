@@ -1,4 +1,4 @@
-//! Replicas move, by Apache Kafka's tool.
+//! Partition reassignments with Apache Kafka's tool.
 
 use klamm_harness::Cluster;
 use klamm_harness::java::json;
@@ -7,11 +7,11 @@ use crate::Context;
 use crate::tools::tool_in_time;
 
 pub(crate) const TOOL: &str = "org.apache.kafka.tools.reassign.ReassignPartitionsCommand";
-/// Of records that make a move take longer than any test.
+/// Enough records to make a reassignment outlast any test.
 const RECORD_BYTES: u32 = 10_000;
 const RECORDS: u64 = 500;
 
-/// Generated, executed, verified.
+/// Generates, executes and verifies a reassignment.
 pub(crate) fn executed(context: &mut Context) {
     let name = context.topic("reassignments");
     let cluster = context.whole();
@@ -30,7 +30,7 @@ pub(crate) fn executed(context: &mut Context) {
     let of_plan = ["--reassignment-json-file", &plan];
     let said = tool_in_time(cluster, TOOL, &[&["--execute"], &of_plan[..]].concat());
     assert!(said.contains("Successfully started"), "{said}");
-    cluster.wait("the end of the reassignment", || {
+    cluster.wait("the reassignment to complete", || {
         let said = tool_in_time(cluster, TOOL, &[&["--verify"], &of_plan[..]].concat());
         (0..3).all(|index| said.contains(&format!("{name}-{index} is completed")))
     });
@@ -41,8 +41,8 @@ pub(crate) fn executed(context: &mut Context) {
     });
 }
 
-/// One that takes long, and is cancelled: everything is as it was, and so is every record. The order of
-/// the replicas is that of the reassignment, in which the two that were there are as before.
+/// Cancelling a slow reassignment restores the previous state and keeps every record. The replicas
+/// keep the reassignment's order, in which the two original ones are ordered as before.
 pub(crate) fn cancelled(context: &mut Context) {
     let name = context.topic("reassignments");
     let cluster = context.whole();
@@ -68,7 +68,7 @@ pub(crate) fn cancelled(context: &mut Context) {
     assert!(said.contains("still in progress"), "{said}");
     let said = tool_in_time(cluster, TOOL, &[&["--cancel"], &of_plan[..]].concat());
     assert!(said.contains("Successfully cancelled"), "{said}");
-    cluster.wait_for_topic(&name, "what it was", |partitions| {
+    cluster.wait_for_topic(&name, "its original replicas", |partitions| {
         partitions[0].replicas == [1, 2] && partitions[0].isr.len() == 2
     });
     let listed = tool_in_time(cluster, TOOL, &["--list"]);
@@ -76,7 +76,7 @@ pub(crate) fn cancelled(context: &mut Context) {
     context.assert_nothing_lost(&name);
 }
 
-/// Another one each time.
+/// Writes `text` to a new file on every call.
 pub(crate) fn file(cluster: &Cluster, text: &str) -> String {
     let count = std::fs::read_dir(cluster.dir()).unwrap().count();
     let path = cluster.dir().join(format!("reassignment-{count}.json"));

@@ -8,8 +8,8 @@ use crate::{CONTROLLER, Context};
 
 const MANY: i32 = 1_000;
 
-/// With 1,000 partitions and ACLs, to the other one and back; each sees what the one before it did, and
-/// changes it.
+/// Switches to the other implementation and back, with 1,000 partitions and ACLs. Each sees its
+/// predecessor's changes, and modifies them.
 pub(crate) fn both_ways(context: &mut Context) {
     let klamm = Program::Klamm(klamm_harness::binary().to_owned());
     let other = match context.program {
@@ -37,19 +37,19 @@ pub(crate) fn both_ways(context: &mut Context) {
         assert_eq!(cluster.active_controller(), CONTROLLER);
         cluster.wait_for_brokers(&[1, 2, 3]);
         for (name, count) in &kept {
-            cluster.wait_for_topic(name, "what it was", |partitions| {
+            cluster.wait_for_topic(name, "its previous state", |partitions| {
                 partitions.len() == *count && partitions.iter().all(|p| p.isr.len() == 3)
             });
         }
         // A broker may have missed the last one before the controller stopped.
-        cluster.wait("the ACLs of everyone before", || {
+        cluster.wait("the ACLs of all previous controllers", || {
             let listed = tool(cluster, "AclCommand", &["--list"]);
             let mut known = users.iter().map(|user| format!("User:{user},"));
             known.all(|user| listed.contains(&user))
         });
         users.push(allow(cluster, &format!("of-turn-{turn}")));
         cluster.admin("delete_topics", json!({ "topics": [gone] }));
-        cluster.wait("the topic to be gone", || {
+        cluster.wait("the topic to be deleted", || {
             cluster.partitions_now(&gone).is_empty()
         });
         cluster.admin("create_topic", topic(&next, 3));
@@ -60,11 +60,11 @@ pub(crate) fn both_ways(context: &mut Context) {
         if program == Program::Apache {
             continue;
         }
-        // A broker that dies now is this controller's to replace.
+        // The new controller must handle a broker failure.
         let cluster = &context.cluster;
         cluster.kill(3);
         for (name, count) in &kept {
-            cluster.wait_for_topic(name, "two in sync", |partitions| {
+            cluster.wait_for_topic(name, "two in-sync replicas", |partitions| {
                 let without = |p: &Partition| p.isr.len() == 2 && p.leader >= 0 && p.leader != 3;
                 partitions.len() == *count && partitions.iter().all(without)
             });

@@ -1,4 +1,4 @@
-//! Delegation tokens. Brokers pass requests on for clients that said who they are.
+//! Delegation tokens. Brokers forward the requests of authenticated clients.
 
 use bytes::Bytes;
 use klamm_harness::{Spec, Wire};
@@ -15,8 +15,8 @@ use crate::{CONTROLLER, Context};
 
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 
-/// Who asks the controller itself has not shown who it is; whom a broker vouches for may have tokens,
-/// but none by another token.
+/// A direct request to the controller is unauthenticated. A principal forwarded by a broker may
+/// obtain tokens, unless it authenticated with a token.
 pub(crate) fn allowed(context: &mut Context) {
     let cluster = Spec::separate(1, 0)
         .controllers(context.program.clone())
@@ -61,7 +61,7 @@ pub(crate) fn allowed(context: &mut Context) {
     };
     let mismatch = ErrorCode::DELEGATION_TOKEN_OWNER_MISMATCH;
     let not_found = ErrorCode::DELEGATION_TOKEN_NOT_FOUND;
-    // Apache Kafka's controller knows a token by its HMAC some time after it has made it.
+    // Apache Kafka's controller can look up a token by its HMAC only some time after creating it.
     cluster.wait("the token to be known", || {
         let (code, _) = renew("mallory", &hmac);
         assert!([not_found, mismatch].contains(&code), "{code}");
@@ -75,7 +75,7 @@ pub(crate) fn allowed(context: &mut Context) {
     assert_eq!(ErrorCode(answer.error_code), mismatch);
     let answer = forwarded(&mut wire, "alice", false, 2, &expiry(&hmac));
     assert_eq!(ErrorCode(answer.error_code), ErrorCode::NONE);
-    cluster.wait("the token to be forgotten", || {
+    cluster.wait("the token to be removed", || {
         let answer = forwarded(&mut wire, "alice", false, 2, &expiry(&hmac));
         ErrorCode(answer.error_code) == not_found
     });
@@ -104,7 +104,7 @@ fn expiry(hmac: &Bytes) -> ExpireDelegationTokenRequest {
     }
 }
 
-/// Asks as a broker does for its client.
+/// Forwards a request as a broker does for its client.
 fn forwarded<R: Request>(
     wire: &mut Wire,
     user: &str,

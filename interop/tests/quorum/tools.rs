@@ -1,16 +1,16 @@
-//! Apache Kafka's tools, which have to succeed.
+//! Runs Apache Kafka's tools, which must succeed.
 
 use klamm_harness::Cluster;
 
-/// Runs a tool of `org.apache.kafka.tools` and gives what it printed.
+/// Runs a tool of `org.apache.kafka.tools` and returns its output.
 pub(crate) fn tool(cluster: &Cluster, name: &str, args: &[&str]) -> String {
     let (status, said) = cluster.tool(name, args);
     assert_eq!(status, 0, "{name} {args:?}: {said}");
     said
 }
 
-/// Runs one until it succeeds: it asks any broker, and one that has not heard of the latest change yet
-/// refuses what is right.
+/// Retries a tool until it succeeds: it picks any broker, and one with stale metadata rejects a
+/// valid request.
 pub(crate) fn tool_in_time(cluster: &Cluster, name: &str, args: &[&str]) -> String {
     let mut said = String::new();
     cluster.wait(&format!("{name} {args:?} to succeed"), || {

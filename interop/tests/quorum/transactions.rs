@@ -1,4 +1,4 @@
-//! Changes that are transactions of the metadata log.
+//! Changes that are written as metadata transactions.
 
 use klamm_harness::java::json;
 use klamm_harness::{Phantom, Wire};
@@ -8,8 +8,8 @@ use crate::{CONTROLLER, Context};
 /// More records than Apache Kafka's controller writes for one request.
 const PARTITIONS: usize = 10_001;
 
-/// Apache Kafka's brokers see a large topic as a whole. Its only replicas are those of a broker that
-/// nobody is behind.
+/// Apache Kafka's brokers see a large topic atomically. Its only replicas are on a broker that is
+/// registered but has no process.
 pub(crate) fn large_topic(context: &mut Context) {
     const PHANTOM: i32 = 9;
     let name = context.topic("large");

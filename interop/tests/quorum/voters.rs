@@ -1,5 +1,5 @@
-//! The set of voters: who asks a quorum of one to change it is answered with the same codes by Apache
-//! Kafka's controller and klamm's.
+//! Voter set changes on a single-voter quorum: Apache Kafka's controller and klamm's return the
+//! same error codes.
 
 use std::fmt::Write;
 
@@ -18,18 +18,18 @@ use klamm_protocol::{ErrorCode, Uuid};
 
 use crate::{CONTROLLER, Context};
 
-/// A node that there is not.
+/// A nonexistent node.
 const OTHER: i32 = 200;
-/// A directory that there is not.
+/// A nonexistent directory.
 const STRANGE: Uuid = Uuid::from_bytes([7; 16]);
-/// How features are changed.
+/// The upgrade types of a feature update.
 const UPGRADE: i8 = 1;
 const SAFE_DOWNGRADE: i8 = 2;
 const UNSAFE_DOWNGRADE: i8 = 3;
-/// A port that nobody listens on.
+/// A port without a listener.
 const NOWHERE: u16 = 1;
 
-/// The quorum as it says it is.
+/// The quorum's description of itself.
 struct Quorum<'a> {
     cluster: &'a Cluster,
     wire: Wire,
@@ -37,7 +37,7 @@ struct Quorum<'a> {
     epoch: i32,
     /// The directory of the only voter.
     directory: Uuid,
-    /// The same as the quorum tells it: zero where the voters are those of the configuration.
+    /// The directory id that the quorum reports: zero for a static quorum.
     described: Uuid,
     said: String,
 }
@@ -110,7 +110,7 @@ impl<'a> Quorum<'a> {
         self.note(&format!("remove {what}"), answer.error_code);
     }
 
-    /// An update of the only voter, to what it is already.
+    /// An update of the only voter that changes nothing.
     fn update(&mut self, what: &str, change: impl Fn(&mut UpdateRaftVoterRequest)) {
         let mut request = UpdateRaftVoterRequest {
             cluster_id: Some(self.cluster.id().into()),
@@ -158,7 +158,7 @@ impl<'a> Quorum<'a> {
         self.note(&what, answer.error_code);
     }
 
-    /// Whatever may be asked, but for what changes the voters.
+    /// Sends every kind of request that leaves the voter set unchanged.
     fn every_question(&mut self) -> String {
         let (own, port) = (CONTROLLER as i32, self.port);
         let directory = self.directory;
@@ -206,13 +206,13 @@ impl<'a> Quorum<'a> {
         self.take()
     }
 
-    /// What was answered so far.
+    /// The responses so far.
     fn take(&mut self) -> String {
         std::mem::take(&mut self.said)
     }
 }
 
-/// Voters that are in the log.
+/// A dynamic quorum, whose voters are in the log.
 pub(crate) fn dynamic(context: &mut Context) {
     let spec = Spec::separate(1, 0).dynamic_quorum();
     let cluster = spec.controllers(context.program.clone()).start();
@@ -232,7 +232,7 @@ pub(crate) fn dynamic(context: &mut Context) {
     "#]]
     .assert_eq(&quorum.take());
     if let Program::Apache = context.program {
-        // Its active controller closes the connection on an update of itself.
+        // Apache Kafka's active controller closes the connection on an update of itself.
         return;
     }
     quorum.update("with what it is", |_| {});
@@ -277,8 +277,8 @@ fn in_the_log() -> Expect {
     "#]]
 }
 
-/// Voters that are in the configuration, and with klamm's controller `kraft.version`, which puts them
-/// into the log.
+/// A static quorum and, with klamm's controller, the `kraft.version` upgrade that writes its voters
+/// to the log.
 pub(crate) fn configured(context: &mut Context) {
     let spec = Spec::separate(1, 0).controllers(context.program.clone());
     let cluster = spec.start();
@@ -319,7 +319,11 @@ pub(crate) fn configured(context: &mut Context) {
     quorum.level(2, UPGRADE, false);
     quorum.level(1, UPGRADE, true);
     quorum.look();
-    assert_eq!(quorum.described, Uuid::ZERO, "it was only a check");
+    assert_eq!(
+        quorum.described,
+        Uuid::ZERO,
+        "validation must not change the quorum"
+    );
     quorum.level(1, UPGRADE, false);
     quorum.look();
     assert_eq!(quorum.described, quorum.directory);

@@ -18,7 +18,7 @@ pub(crate) fn copy(data: &Path, to: &Path) {
 }
 
 fn copy_log(from: &Path, to: &Path) {
-    // Opening may repair files; the originals are for comparing.
+    // Opening a log may repair its files, and the originals are needed for comparison.
     let original = copy_of(from);
     let source = original.path();
     let (log, _) = match from.ends_with("__cluster_metadata-0") {
@@ -59,8 +59,8 @@ fn copy_snapshots(from: &Path, to: &Path) {
     }
 }
 
-/// A log that klamm copied batch by batch has the same bytes in its segments. Indexes may differ:
-/// Apache Kafka counts the bytes between two entries from its start on.
+/// A log that klamm copied batch by batch has identical segments. Indexes may differ: Apache Kafka
+/// counts the bytes between two entries from its own startup.
 pub(crate) fn are_the_same(context: &mut Context) {
     let data = context.stopped.path();
     let copies = tempfile::tempdir().unwrap();

@@ -42,7 +42,7 @@ fn write(dir: &Path) -> (usize, i64) {
     (segments, end.0)
 }
 
-/// Apache Kafka's tool finds every record, and nothing wrong with the indexes.
+/// Apache Kafka's tool finds every record, and no index errors.
 pub(crate) fn segments(context: &mut Context) {
     let temporary = tempfile::tempdir().unwrap();
     let dir = temporary.path().join("written-0");

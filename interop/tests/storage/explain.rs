@@ -1,4 +1,4 @@
-//! `klamm explain` on the directories of the partitions, beside Apache Kafka's own tool.
+//! Compares `klamm explain` with Apache Kafka's tool on partition directories.
 
 pub(crate) mod compare;
 mod dump;

@@ -13,7 +13,7 @@ const CHECKPOINTS: [OffsetCheckpoint; 3] = [
     OffsetCheckpoint::LogStart,
 ];
 
-/// Copies a directory with everything in it.
+/// Copies a directory recursively.
 pub(crate) fn copy(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {
@@ -59,8 +59,8 @@ pub(crate) fn rewrite_of_partition(from: &Path, to: &Path) {
     }
 }
 
-/// Every byte of the small files is the same when klamm has read and written them.
-pub(crate) fn come_back(context: &mut Context) {
+/// The small files are byte-identical after klamm has read and rewritten them.
+pub(crate) fn round_trip_unchanged(context: &mut Context) {
     let data = context.stopped.path();
     let new = tempfile::tempdir().unwrap();
     rewrite(data, new.path());

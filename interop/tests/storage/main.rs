@@ -1,5 +1,5 @@
-//! One node with traffic of every kind is killed, restarted and stopped; klamm reads its files,
-//! writes them again, and Apache Kafka's tools and the node itself read those.
+//! One node with traffic of every kind is killed, restarted and stopped. klamm reads and rewrites
+//! its files, and Apache Kafka's tools and the node itself read the result.
 
 #![allow(clippy::unwrap_used, reason = "a test panics where it fails")]
 
@@ -21,7 +21,6 @@ use tempfile::TempDir;
 
 use explain::{compare, whole};
 
-/// What the tests share.
 struct Context {
     /// One node, stopped.
     cluster: Cluster,
@@ -35,7 +34,7 @@ impl Context {
     fn start() -> Self {
         let cluster = Spec::combined(1)
             .authorizer()
-            // Assignments move with every heartbeat, which by default is one in five seconds.
+            // Assignments advance with each heartbeat, which is every five seconds by default.
             .property("group.consumer.min.heartbeat.interval.ms", "300")
             .property("group.consumer.heartbeat.interval.ms", "300")
             .property("group.share.min.heartbeat.interval.ms", "300")
@@ -47,7 +46,7 @@ impl Context {
             .start();
         cluster.admin("traffic", json!({}));
         let metadata = cluster.data_dir(1).join("__cluster_metadata-0");
-        cluster.wait("a snapshot of the metadata", || has_snapshot(&metadata));
+        cluster.wait("a metadata snapshot", || has_snapshot(&metadata));
         cluster.kill(1);
         let killed = copy_of(&cluster.data_dir(1));
         cluster.restart(1);
@@ -65,7 +64,7 @@ impl Context {
     }
 }
 
-/// Whether a node has made a snapshot: the one that it was formatted with ends at offset 0.
+/// Whether a node has written a snapshot. The bootstrap snapshot ends at offset 0.
 fn has_snapshot(dir: &Path) -> bool {
     let names = std::fs::read_dir(dir).unwrap();
     names.into_iter().any(|entry| {
@@ -81,7 +80,7 @@ fn copy_of(dir: &Path) -> TempDir {
     copy
 }
 
-/// The directories of the partitions, in the order of their names.
+/// The partition directories, sorted by name.
 fn partitions(data: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(data).unwrap();
     let paths = entries.map(|entry| entry.unwrap().path());
@@ -89,7 +88,7 @@ fn partitions(data: &Path) -> Vec<PathBuf> {
     dirs.sort_unstable();
     assert!(
         dirs.len() > 5,
-        "{} has few partitions: {dirs:?}",
+        "{} has too few partitions: {dirs:?}",
         data.display()
     );
     dirs
@@ -102,7 +101,7 @@ fn main() -> ExitCode {
             Test("reads::logs_that_were_closed", reads::closed),
             Test("reads::logs_of_a_killed_node", reads::killed),
             Test("reads::snapshots", reads::snapshots),
-            Test("files::come_back_as_they_were", files::come_back),
+            Test("files::round_trip_unchanged", files::round_trip_unchanged),
             Test("copies::are_the_same_files", copies::are_the_same),
             Test(
                 "transactions::rebuilt_state_matches",
@@ -114,15 +113,15 @@ fn main() -> ExitCode {
             ),
             Test("dumps::segments_and_indexes", dumps::segments),
             Test("dumps::snapshots", dumps::snapshots),
-            Test("explain::every_record_is_known", whole::records),
-            Test("explain::every_byte_is_known", whole::bytes),
+            Test("explain::every_record_is_decoded", whole::records),
+            Test("explain::every_byte_is_decoded", whole::bytes),
             Test("explain::every_kind_of_record_is_there", whole::kinds),
             Test("explain::metadata", compare::metadata),
             Test("explain::metadata_snapshots", compare::snapshots),
             Test("explain::groups", compare::groups),
             Test("explain::transactions", compare::transactions),
             Test("explain::share_states", compare::share_states),
-            Test("explain::topics_of_clients", compare::topics),
+            Test("explain::user_topics", compare::topics),
             Test("takeover::apache_starts_on_copies", takeover::of_copies),
             Test("takeover::of_a_killed_node", takeover::of_a_killed_node),
         ],

@@ -72,8 +72,12 @@ pub(crate) fn closed(context: &mut Context) {
                 .iter()
                 .flat_map(|b| b.bytes().to_vec())
                 .collect();
-            assert!(read == bytes, "{} reads otherwise", dir.display());
-            // An epoch without a record is only known to the leader that runs.
+            assert!(
+                read == bytes,
+                "the bytes read from {} differ",
+                dir.display()
+            );
+            // An epoch without records is known only to the running leader.
             let with_records: Vec<String> = String::from_utf8(epochs)
                 .unwrap()
                 .lines()
@@ -93,7 +97,7 @@ pub(crate) fn closed(context: &mut Context) {
     }
 }
 
-/// The indexes of a killed node are of no use: their room is filled with zeros.
+/// The indexes of a killed node are unusable: their preallocated space is filled with zeros.
 pub(crate) fn killed(context: &mut Context) {
     let copy = copy_of(context.killed.path());
     for dir in partitions(copy.path()) {
@@ -105,7 +109,11 @@ pub(crate) fn killed(context: &mut Context) {
                 .iter()
                 .flat_map(|b| b.bytes().to_vec())
                 .collect();
-            assert!(read == bytes, "{} reads otherwise", dir.display());
+            assert!(
+                read == bytes,
+                "the bytes read from {} differ",
+                dir.display()
+            );
         }
     }
 }

@@ -6,7 +6,8 @@ use klamm_log::Recover;
 use crate::reads::{batches, open};
 use crate::{Context, compaction, copies, files, partitions};
 
-/// Apache Kafka starts on a data directory that klamm wrote, metadata log and topics, and goes on.
+/// Apache Kafka starts on a data directory that klamm wrote, including the metadata log and topics,
+/// and continues.
 pub(crate) fn of_copies(context: &mut Context) {
     let copy = tempfile::tempdir().unwrap();
     copies::copy(context.stopped.path(), copy.path());
@@ -54,7 +55,7 @@ fn start_on(context: &Context, data: &Path) {
             .all(|partition| partition.leader == 1)
     });
     cluster.stop(1);
-    // Nothing that was there is gone or changed; more may have come.
+    // Existing data is neither lost nor changed, but more may have been appended.
     for (name, before) in before {
         let (log, recovery) = open(&ours.join(&name), Recover::Closed(None));
         assert_eq!(recovery.cut, None, "{name:?}");

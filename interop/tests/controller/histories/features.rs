@@ -1,4 +1,4 @@
-//! Random features: what nodes support, and what they are to become.
+//! Random supported feature ranges and feature updates.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use klamm_protocol::data::metadata::register_controller_record::ControllerFeatur
 use klamm_protocol::data::metadata::{RegisterBrokerRecord, RegisterControllerRecord};
 use klamm_protocol::messages::update_features::FeatureUpdateKey;
 
-/// What each node supports, by feature.
+/// Each node's supported range, by feature.
 pub(super) struct Nodes {
     brokers: BTreeMap<i32, BTreeMap<&'static str, (i16, i16)>>,
     controllers: BTreeMap<i32, BTreeMap<&'static str, (i16, i16)>>,
@@ -25,7 +25,7 @@ pub(super) struct Update {
 }
 
 impl Nodes {
-    /// The controller itself is node 100; a second one may have registered or not.
+    /// The controller is node 100. A second controller may be registered.
     pub(super) fn new(rng: &mut Rng, brokers: &[i32]) -> Self {
         let brokers = brokers.iter().map(|id| (*id, supported(rng))).collect();
         let voters = match rng.u8(..4) {
@@ -88,7 +88,7 @@ impl Nodes {
     }
 }
 
-/// Nodes of this release, and now and then an older one.
+/// Nodes of this release, and occasionally an older one.
 fn supported(rng: &mut Rng) -> BTreeMap<&'static str, (i16, i16)> {
     let is_old = rng.u8(..6) == 0;
     let mut features = BTreeMap::new();
@@ -112,7 +112,7 @@ fn to_json(nodes: &BTreeMap<i32, BTreeMap<&'static str, (i16, i16)>>) -> Value {
     json!(nodes.collect::<BTreeMap<_, _>>())
 }
 
-/// Up to three updates. That of `kraft.version` is the quorum's.
+/// Up to three updates. Updates of `kraft.version` are handled by the quorum.
 pub(super) fn updates(rng: &mut Rng) -> Vec<Update> {
     let known = Feature::ALL
         .iter()

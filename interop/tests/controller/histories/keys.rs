@@ -1,4 +1,4 @@
-//! Random resources, keys and values: some that are right, and many that are not.
+//! Random resources, keys and values: some valid, many invalid.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ const NODE: i8 = 4;
 const CLIENT_METRICS: i8 = 16;
 const GROUP: i8 = 32;
 
-/// Keys of nodes; what they are set to bears on no other resource.
+/// Node config keys whose values affect no other resource.
 const NODE_KEYS: &[&str] = &[
     "min.insync.replicas",
     "cordoned.log.dirs",
@@ -25,7 +25,7 @@ const NODE_KEYS: &[&str] = &[
     "no.such.key",
 ];
 
-/// Values that are right somewhere, and such that are right nowhere.
+/// Values that are valid for some key, and values that are valid for none.
 const VALUES: &[&str] = &[
     "",
     " ",
@@ -106,7 +106,7 @@ const VALUES: &[&str] = &[
     "/a,/b,/c",
 ];
 
-/// A resource and what is to become of it.
+/// A resource and its requested changes.
 pub(super) struct Resource {
     kind: i8,
     name: &'static str,
@@ -179,7 +179,7 @@ fn value(rng: &mut Rng, kind: i8, key: &str) -> String {
     }
 }
 
-/// What the controller's own file sets.
+/// The settings in the controller's properties file.
 pub(super) fn properties(rng: &mut Rng) -> BTreeMap<String, String> {
     const LINES: &[(&str, &str)] = &[
         ("remote.log.storage.system.enable", "true"),
@@ -199,7 +199,7 @@ pub(super) fn properties(rng: &mut Rng) -> BTreeMap<String, String> {
         .collect()
 }
 
-/// What resources have before the first request, keys of other releases among it.
+/// The resources' configs before the first request, including keys of other releases.
 pub(super) fn stored(rng: &mut Rng) -> Vec<(i8, &'static str, &'static str, &'static str)> {
     const STORED: &[(i8, &str, &str, &str)] = &[
         (TOPIC, "t", "message.format.version", "2.8"),

@@ -26,7 +26,7 @@ fn random_acl(rng: &mut Rng) -> AccessControlEntryRecord {
     }
 }
 
-/// A few ACLs, each with an id of its own.
+/// A few ACLs with distinct ids.
 fn stored_acls(rng: &mut Rng, image: &mut Image) -> Vec<Value> {
     let mut ids = BTreeSet::new();
     let acls: Vec<_> = (0..rng.usize(..12)).map(|_| random_acl(rng)).collect();
@@ -93,7 +93,7 @@ pub(super) fn created_acls(rng: &mut Rng, image: &mut Image, config: &Controller
     let decision = asked.decide(&view, || Uuid::from_bytes(rng.u128(..).to_be_bytes()));
     let results = decision.response.results.iter();
     let results = results.map(|result| {
-        // No error is an empty text on the wire, and none in Apache Kafka's own classes.
+        // On success, the error message is empty on the wire and null in Apache Kafka's classes.
         let said = text(&result.error_message).filter(|_| result.error_code != 0);
         json!([result.error_code, said])
     });
@@ -146,7 +146,7 @@ pub(super) fn deleted_acls(rng: &mut Rng, image: &mut Image, config: &Controller
     let decision = asked.decide(&View::new(image, config).unwrap());
     let results = decision.response.filter_results.iter();
     let results = results.map(|result| Value::from(result.matching_acls.len()));
-    // Both name the ACLs to remove by the ids that they had.
+    // Both identify the ACLs to remove by their existing ids.
     let records = decision.records.iter().map(|record| match record {
         Record::RemoveAccessControlEntry(_) => json!({}),
         other => panic!("{other:?}"),

@@ -1,4 +1,4 @@
-//! Quotas of clients.
+//! Client quotas.
 
 use std::collections::BTreeSet;
 
@@ -78,7 +78,7 @@ pub(super) fn altered_quotas(rng: &mut Rng, image: &mut Image, config: &Controll
                 });
             }
         }
-        // What is wrong in two ways may be refused for either.
+        // A request with two faults may be rejected for either.
         let is_wrong = |part: &quotas::RequestEntityData| {
             *part.entity_type == *"group" || part.entity_name.as_deref() == Some("")
         };

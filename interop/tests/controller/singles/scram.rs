@@ -87,7 +87,7 @@ fn said_scram(record: &UserScramCredentialRecord) -> Value {
     })
 }
 
-/// Bytes as JSON of Kafka has them.
+/// Bytes in Kafka's JSON encoding.
 fn base64(bytes: &[u8]) -> String {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let mut out = String::new();

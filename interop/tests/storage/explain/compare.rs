@@ -1,4 +1,4 @@
-//! Record by record, what Apache Kafka's own tool prints.
+//! Compares each record with the output of Apache Kafka's tool.
 
 use std::path::{Path, PathBuf};
 
@@ -25,7 +25,7 @@ const BATCH: [(&str, &str); 13] = [
     ("compression", "compresscodec"),
 ];
 
-/// Apache Kafka prints the states of transactions by name, in the order of their numbers.
+/// Apache Kafka prints transaction states by name. These are in numeric order.
 const STATES: [&str; 8] = [
     "Empty",
     "Ongoing",
@@ -76,11 +76,12 @@ pub(crate) fn share_states(context: &mut Context) {
 
 pub(crate) fn topics(context: &mut Context) {
     let count = compare(context, "orders", "log", "--print-data-log");
-    // Ten of each compression, and of three transactions a record and a marker in two partitions.
+    // Ten per compression type, plus a record and a marker in two partitions for each of three
+    // transactions.
     assert_eq!(count, 62);
 }
 
-/// Compares the files of a topic that end so; says how many records they have.
+/// Compares a topic's files with this extension. Returns their number of records.
 fn compare(context: &Context, topic: &str, extension: &str, flag: &str) -> usize {
     let files = files(context, topic, extension);
     let names: Vec<_> = files.iter().map(|file| file.to_str().unwrap()).collect();
@@ -202,7 +203,7 @@ fn compare_record(record: &Value, dumped: &Record, place: &str) {
     }
 }
 
-/// `TopicRecord` as Apache Kafka's enumerations write it: `TOPIC_RECORD`.
+/// Converts `TopicRecord` to Apache Kafka's enum spelling, `TOPIC_RECORD`.
 fn shouted(name: &str) -> String {
     let mut shouted = String::new();
     for letter in name.chars() {
@@ -214,13 +215,13 @@ fn shouted(name: &str) -> String {
     shouted
 }
 
-/// klamm's fields and Apache Kafka's, where the tool prints something of its own making.
+/// klamm's fields and Apache Kafka's, for records that the tool prints in a custom format.
 fn comparable(mut klamm: Value, kafka: &Value) -> (Value, Value) {
     let mut kafka = kafka.clone();
     if let Some(state) = klamm["transactionStatus"].as_u64() {
         klamm["transactionStatus"] = json!(STATES[usize::try_from(state).unwrap()]);
     }
-    // It opens what members of a classic group wrote; klamm shows that in the tree.
+    // The tool decodes the data of classic group members; klamm shows that in the tree.
     for side in [&mut klamm, &mut kafka] {
         for member in side["members"].as_array_mut().into_iter().flatten() {
             let member = member.as_object_mut().unwrap();

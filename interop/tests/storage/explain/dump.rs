@@ -1,20 +1,19 @@
-//! What Apache Kafka's `DumpLogSegments` prints.
+//! Parses the output of Apache Kafka's `DumpLogSegments`.
 
 use klamm_harness::java::{Value, json, parse};
 
-/// A batch: its numbers by their names, and its records.
+/// A batch: its numeric fields by name, and its records.
 pub(crate) struct Batch {
     pub(crate) line: String,
     pub(crate) records: Vec<Record>,
 }
 
-/// A record: its numbers by their names, and what is in it.
+/// A record: its numeric fields by name, and its content.
 pub(crate) struct Record {
     pub(crate) line: String,
     pub(crate) says: Says,
 }
 
-/// What a record holds.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Says {
     /// A control record that ends a transaction.
@@ -23,11 +22,11 @@ pub(crate) enum Says {
     Control(String, Value),
     /// Key and value, in JSON.
     Json(Option<Value>, Option<Value>),
-    /// Key and value of a topic of clients.
+    /// Key and value of a record in a user topic.
     Text(Option<String>, Option<String>),
 }
 
-/// The batches of each file, in order. `is_json` says whether the records are Apache Kafka's own.
+/// The batches of each file, in order. `is_json` is set for Apache Kafka's internal records.
 pub(crate) fn read(text: &str, is_json: bool) -> Vec<(String, Vec<Batch>)> {
     let mut files: Vec<(String, Vec<Batch>)> = Vec::new();
     for line in text.lines() {
@@ -36,7 +35,7 @@ pub(crate) fn read(text: &str, is_json: bool) -> Vec<(String, Vec<Batch>)> {
             continue;
         }
         let batches = files.last_mut().map(|(_, batches)| batches);
-        let batches = batches.unwrap_or_else(|| panic!("{line:?} is in no file"));
+        let batches = batches.unwrap_or_else(|| panic!("{line:?} precedes the first file"));
         if let Some(record) = line.strip_prefix("| ") {
             let batch = batches.last_mut().unwrap();
             batch.records.push(Record::read(record, is_json));
@@ -48,7 +47,7 @@ pub(crate) fn read(text: &str, is_json: bool) -> Vec<(String, Vec<Batch>)> {
         } else {
             let heading = ["Log starting offset: ", "Snapshot end offset: "];
             let is_heading = heading.iter().any(|heading| line.starts_with(heading));
-            assert!(is_heading, "{line:?} is new");
+            assert!(is_heading, "unrecognized line {line:?}");
         }
     }
     files

@@ -6,10 +6,11 @@ use std::sync::OnceLock;
 
 use klamm_harness::java::{Value, parse};
 
-/// The objects that `--output json` prints, which says that nothing is wrong.
+/// The objects that `--output json` prints.
 ///
 /// # Panics
-/// If something is wrong.
+///
+/// If klamm reports a problem.
 pub(crate) fn explain(path: &Path, args: &[&str]) -> Vec<Value> {
     let mut command = Command::new(klamm_harness::binary());
     let command = command
@@ -19,10 +20,11 @@ pub(crate) fn explain(path: &Path, args: &[&str]) -> Vec<Value> {
     run(command)
 }
 
-/// The number of a type of record, by the list that klamm prints.
+/// The id of a record type, according to the list that klamm prints.
 ///
 /// # Panics
-/// If the list does not have it.
+///
+/// If the type is not listed.
 pub(crate) fn code(kind: &str) -> i64 {
     static LIST: OnceLock<Vec<Value>> = OnceLock::new();
     let list = LIST.get_or_init(|| {

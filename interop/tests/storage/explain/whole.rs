@@ -1,4 +1,4 @@
-//! Nothing in the data directory is unknown.
+//! Everything in the data directory is decoded.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use klamm_harness::java::Value;
 use super::klamm::{explain, of_kind};
 use crate::{Context, partitions};
 
-/// The records of every directory, with nothing wrong about them.
+/// The records of every directory decode without problems.
 pub(crate) fn records(context: &mut Context) {
     let mut count = 0;
     for directory in partitions(context.stopped.path()) {
@@ -28,7 +28,7 @@ pub(crate) fn records(context: &mut Context) {
             count += 1;
         }
         for end in of_kind(&lines, "end") {
-            // An index that was open has room for more entries.
+            // An index that was open is preallocated for more entries.
             let is_index = end["entries"].is_u64();
             let is_whole =
                 end["stopped"].is_null() || is_index && end["stopped"]["what"] == "zeros";
@@ -39,7 +39,7 @@ pub(crate) fn records(context: &mut Context) {
     assert!(count > 200, "{count} records");
 }
 
-/// Byte by byte.
+/// Every byte is accounted for.
 pub(crate) fn bytes(context: &mut Context) {
     for directory in partitions(context.stopped.path()) {
         let lines = explain(&directory, &["--tree"]);
@@ -62,7 +62,8 @@ fn assert_read(node: &Value, place: &str) {
     }
 }
 
-/// The traffic leaves what the other tests compare: a kind that is missing would not be compared.
+/// The traffic produces every record kind that the other tests compare: a missing kind would go
+/// untested.
 pub(crate) fn kinds(context: &mut Context) {
     let mut seen = BTreeSet::new();
     for directory in partitions(context.stopped.path()) {
