@@ -11,18 +11,24 @@ pub(super) fn check(sources: &[Source], findings: &mut Vec<Finding>) {
         .map(|source| (source.path.as_str(), source))
         .collect();
     let explicit: BTreeSet<String> = sources.iter().flat_map(explicit_roots).collect();
+    // The files beside a `tests/main.rs` are its modules.
+    let has_main = |path: &str| {
+        let (folder, name) = path.rsplit_once('/').unwrap_or_default();
+        let main = format!("{folder}/main.rs");
+        folder.ends_with("tests") && name != "main.rs" && files.contains_key(main.as_str())
+    };
+    let is_target = |path: &String| is_root(path) && !has_main(path) || explicit.contains(path);
     let mut reached = BTreeSet::new();
     let mut open: Vec<&Source> = files
         .values()
         .copied()
-        .filter(|source| is_root(&source.path) || explicit.contains(&source.path))
+        .filter(|source| is_target(&source.path))
         .collect();
     while let Some(source) = open.pop() {
         if !reached.insert(source.path.as_str()) {
             continue;
         }
-        let is_root = is_root(&source.path) || explicit.contains(&source.path);
-        let children = children(source, is_root);
+        let children = children(source, is_target(&source.path));
         open.extend(children.iter().filter_map(|path| files.get(path.as_str())));
     }
     let dead = files.keys().filter(|path| !reached.contains(*path));
