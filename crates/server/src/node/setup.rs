@@ -80,6 +80,9 @@ pub(crate) fn open_store(
     locked: &LockedDir,
     options: LogOptions,
 ) -> Result<(Store, Start), StartError> {
+    if options.refuse_emptied {
+        Store::check_present(&locked.path)?;
+    }
     let path = locked.path.join(METADATA_DIR);
     let dir = OsDir::create(&path).map_err(|source| StartError::Dir { path, source })?;
     let Opened { store, start, cut } = Store::open(dir, options)?;

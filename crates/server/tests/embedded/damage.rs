@@ -189,6 +189,21 @@ async fn voter_with_a_damaged_file_recovers_or_names_the_file() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn voter_without_its_metadata_log_directory_refuses_to_start() {
+    let mut cluster = Cluster::quorum(Role::Controller, 3);
+    cluster.start_dynamic(3).await;
+    cluster.commit_write().await;
+    cluster.kill(1).await;
+    let dir = cluster.metadata_dir(1);
+    fs::remove_dir_all(&dir).unwrap();
+    for case in ["missing", "empty"] {
+        let error = cluster.try_spawn(1).await.err().expect(case).to_string();
+        assert!(error.contains("__cluster_metadata-0"), "{case}: {error}");
+        fs::create_dir_all(&dir).unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn leader_replaces_a_damaged_snapshot_that_a_voter_fetches() {
     let mut cluster = Cluster::quorum(Role::Controller, 3);
     cluster.set(SNAPSHOT_BYTES, "1");

@@ -4,7 +4,7 @@
 //! that forgets its vote can help to elect two leaders. Recovery therefore repairs only what a
 //! crash explains, or what other files cover.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, RwLock};
 
 use klamm_log::{
@@ -15,7 +15,10 @@ use klamm_protocol::Offset;
 use klamm_raft::{ElectionState, LogShape, ReplicaKey, Settings, Start, VoterSet};
 
 use super::voter_checkpoint::{self, VoterCheckpoint, VoterState};
-use super::{Defect, Store, StoreError, damaged, log_truncation, offset_and_epoch, validate};
+use super::{
+    Defect, OLD_BOOTSTRAP, Store, StoreError, damaged, log_truncation, offset_and_epoch, validate,
+};
+use crate::format::METADATA_DIR;
 use crate::quorum::identity::voters;
 
 /// The maximum number of metadata log files that are kept open.
@@ -31,6 +34,22 @@ pub(crate) struct Opened {
 }
 
 impl Store {
+    /// Checks that a controller's formatted directory `root` still has its metadata log directory.
+    /// Formatting puts the bootstrap records there, or else into `bootstrap.checkpoint`.
+    pub(crate) fn check_present(root: &Path) -> Result<(), StoreError> {
+        let path = root.join(METADATA_DIR);
+        let is_lost = match std::fs::read_dir(&path) {
+            Ok(mut entries) => entries.next().is_none(),
+            Err(error) => error.kind() == std::io::ErrorKind::NotFound,
+        };
+        if is_lost && !root.join(OLD_BOOTSTRAP).exists() {
+            let problem = "the directory is missing or empty, so this node would vote without the \
+                           records that it has acknowledged";
+            return Err(damaged(path, problem));
+        }
+        Ok(())
+    }
+
     /// Opens and recovers the files in an existing directory. A controller must set
     /// [`LogOptions::refuse_emptied`], and call [`Store::start_voter`] next.
     pub(crate) fn open(dir: Arc<dyn Dir>, options: LogOptions) -> Result<Opened, StoreError> {
