@@ -136,9 +136,11 @@ impl History {
         let trimmed = events(|kind| matches!(kind, EventKind::RecordsDeleted { .. }));
         let recreated = events(|kind| matches!(kind, EventKind::Recreated { .. }));
         let unclean = events(|kind| matches!(kind, EventKind::UncleanElection));
+        let has_failed = |sent: &&Sent| matches!(sent.outcome, Some((_, Err(_))));
         vec![
             ("records sent", self.sent.len()),
             ("acknowledged", acknowledged),
+            ("failed", self.sent.iter().filter(has_failed).count()),
             ("DeleteRecords", trimmed),
             ("partitions recreated", recreated),
             ("unclean elections", unclean),
