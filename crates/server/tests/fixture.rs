@@ -186,7 +186,8 @@ impl Cluster {
     /// Starts a node without waiting until it is ready.
     pub(crate) async fn spawn(&mut self, id: i32) -> &mut ServerNode {
         let node = self.try_spawn(id).await.unwrap();
-        self.nodes.entry(id).insert_entry(node).into_mut()
+        self.nodes.insert(id, node);
+        self.nodes.get_mut(&id).unwrap()
     }
 
     /// Starts a node that the caller owns.

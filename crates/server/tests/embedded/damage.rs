@@ -197,7 +197,7 @@ async fn voter_without_its_metadata_log_directory_refuses_to_start() {
     let dir = cluster.metadata_dir(1);
     fs::remove_dir_all(&dir).unwrap();
     for case in ["missing", "empty"] {
-        let error = cluster.try_spawn(1).await.err().expect(case).to_string();
+        let error = cluster.try_spawn(1).await.expect_err(case).to_string();
         assert!(error.contains("__cluster_metadata-0"), "{case}: {error}");
         fs::create_dir_all(&dir).unwrap();
     }
