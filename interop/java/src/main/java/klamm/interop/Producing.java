@@ -30,10 +30,9 @@ import org.apache.kafka.common.serialization.LongSerializer;
  * that every acknowledged record was written exactly once and in order.
  */
 final class Producing {
-    private static final int MOST_IN_FLIGHT = 200;
+    private static final int MAX_IN_FLIGHT = 200;
     private static final Duration POLL = Duration.ofMillis(200);
     private static final long DEADLINE_MS = 60_000;
-    private static final int DELIVERY_MS = 600_000;
     /** Shorter than the caller's timeout, so that a stuck producer can be reported. */
     private static final long STOP_TIMEOUT_MS = 150_000;
 
@@ -47,7 +46,7 @@ final class Producing {
                 args.path("pause_ms").asInt(1),
                 args.path("bytes").asInt(0));
             if (runs.putIfAbsent(topic(args), run) != null) {
-                throw new IllegalStateException("it produces already");
+                throw new IllegalStateException("a producer for this topic is already running");
             }
             run.start();
             return Peer.NODES.nullNode();
@@ -64,10 +63,10 @@ final class Producing {
     private static final class Run extends Thread {
         private final Map<String, Object> client;
         private final String topic;
-        /** Between two records: a steady load, and not as much as the machine can take. */
+        /** The pause between records, which keeps the load steady and below saturation. */
         private final int pauseMs;
-        /** What each record has beside its number. */
-        private final byte[] more;
+        /** Padding that each record carries in a header. */
+        private final byte[] padding;
         private final Set<Long> acknowledged = new ConcurrentSkipListSet<>();
         private final AtomicReference<Throwable> failure = new AtomicReference<>();
         private volatile boolean stopping;
@@ -79,16 +78,14 @@ final class Producing {
             this.client = Map.of("bootstrap.servers", bootstrap);
             this.topic = topic;
             this.pauseMs = pauseMs;
-            this.more = new byte[bytes];
+            this.padding = new byte[bytes];
         }
 
         @Override
         public void run() {
-            Map<String, Object> config = new HashMap<>(client);
-            config.put("delivery.timeout.ms", DELIVERY_MS);
-            Semaphore inFlight = new Semaphore(MOST_IN_FLIGHT);
+            Semaphore inFlight = new Semaphore(MAX_IN_FLIGHT);
             try (Producer<Long, Long> producer =
-                    new KafkaProducer<>(config, new LongSerializer(), new LongSerializer())) {
+                    new KafkaProducer<>(client, new LongSerializer(), new LongSerializer())) {
                 int partitions = producer.partitionsFor(topic).size();
                 // Every partition gets a record, however soon the producer is stopped.
                 for (long number = 0; number < partitions; number++) {
@@ -120,7 +117,7 @@ final class Producing {
         private ProducerRecord<Long, Long> record(long number, int partitions) {
             ProducerRecord<Long, Long> record =
                 new ProducerRecord<>(topic, (int) (number % partitions), number, number);
-            record.headers().add("more", more);
+            record.headers().add("more", padding);
             return record;
         }
 
